@@ -7,9 +7,9 @@ COPY . .
 ARG QUORUMKV_COMMIT
 ENV RUSTFLAGS="-C target-feature=+crt-static"
 RUN target=$(rustc -vV | sed -n 's/^host: //p') && \
-    cargo build --release --locked --target "$target" -p kvd -p kvctl -p quorumkv-keeper -p quorumkv-broker && \
-    install -D -t /out/bin "target/$target/release/kvd" "target/$target/release/kvctl" \
-        "target/$target/release/keeperd" "target/$target/release/brokerd" && \
+    cargo build --profile dist --locked --target "$target" -p kvd -p kvctl -p quorumkv-keeper -p quorumkv-broker && \
+    install -D -t /out/bin "target/$target/dist/kvd" "target/$target/dist/kvctl" \
+        "target/$target/dist/keeperd" "target/$target/dist/brokerd" && \
     install -d /out/data
 
 FROM busybox:1.37-musl

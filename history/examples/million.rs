@@ -1,4 +1,4 @@
-//! Measures how long it takes to check a million operations: `cargo run --release -p quorumkv-history
+//! Measures how long it takes to check a million operations: `cargo run --profile dist -p quorumkv-history
 //! --example million`.
 
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! Loads a coordination server, keeperd or Apache ZooKeeper, in a closed loop, and prints one line of JSON.
 //!
 //! ```text
-//! cargo run --release -p quorumkv-keeper --example load -- HOST:PORT set|get CLIENTS CONNECTIONS SECONDS [VALUE_BYTES]
+//! cargo run --profile dist -p quorumkv-keeper --example load -- HOST:PORT set|get CLIENTS CONNECTIONS SECONDS [VALUE_BYTES]
 //! ```
 //!
 //! Each client has one request on its way at any time. With fewer connections than clients, several clients

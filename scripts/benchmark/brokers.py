@@ -271,7 +271,7 @@ def main() -> None:
     build = [
         "cargo",
         "build",
-        "--release",
+        "--profile=dist",
         "--locked",
         "--quiet",
         "-p",
@@ -286,7 +286,7 @@ def main() -> None:
         logs = [
             "cargo",
             "build",
-            "--release",
+            "--profile=dist",
             "--locked",
             "--quiet",
             "-p",

@@ -83,7 +83,7 @@ def main() -> None:
     parser.add_argument("--system", choices=(Kvd.name, Keepers.name), help="only this one")
     arguments = parser.parse_args()
     subprocess.run(
-        ["cargo", "build", "--release", "--locked", "--quiet", "-p", "kvctl", "--bin", "kvctl"],
+        ["cargo", "build", "--profile=dist", "--locked", "--quiet", "-p", "kvctl", "--bin", "kvctl"],
         cwd=ROOT,
         check=True,
     )

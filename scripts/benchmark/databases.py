@@ -298,7 +298,7 @@ def main() -> None:
     build = [
         "cargo",
         "build",
-        "--release",
+        "--profile=dist",
         "--locked",
         "--quiet",
         "-p",

@@ -164,7 +164,7 @@ def main() -> None:
         "cargo",
         "build",
         "--profile",
-        "release",
+        "dist",
         "--locked",
         "--quiet",
         "-p",

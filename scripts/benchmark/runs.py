@@ -60,7 +60,7 @@ def measure(
         parser.error(f"{arguments.out} holds the results of another run: delete it, or name another file")
     # What was started ends with this, however it is asked to end.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    build = ["cargo", "build", "--release", "--locked", "--quiet", "-p", "kvd", "-p", "kvctl"]
+    build = ["cargo", "build", "--profile=dist", "--locked", "--quiet", "-p", "kvd", "-p", "kvctl"]
     build += ["-p", "quorumkv-keeper", "--bin", "kvd", "--bin", "kvctl", "--bin", "keeperd"]
     try:
         subprocess.run(build, cwd=ROOT, check=True)

@@ -36,6 +36,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
@@ -245,6 +246,17 @@ impl Server {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
+        Self::boxed_start(config).await
+    }
+
+    /// The code of a future is generated in the crate that polls it. Behind a box, the server is compiled here once, and not in every
+    /// program that has a keeper.
+    #[inline(never)]
+    fn boxed_start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::recover_and_serve(config))
+    }
+
+    async fn recover_and_serve(config: Config) -> Result<Self, StartError> {
         let handshakes = Arc::default();
         let acceptor =
             config.secure.as_ref().map(|secure| secure.acceptor(Arc::clone(&handshakes))).transpose()?;
