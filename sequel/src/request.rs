@@ -5,6 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::sql::begins_with;
+
 /// The largest batch. ZooKeeper takes 1 MiB, of which paths and ACLs take a part.
 pub const MAX_BATCH: usize = 900 * 1024;
 
@@ -14,6 +16,11 @@ pub const MAX_REQUESTS: usize = 128;
 /// Every batch begins with this. What does not is somebody else's.
 const MAGIC: &[u8] = b"sequel";
 const FORMAT: u8 = 1;
+
+/// Statements that leave something in their transaction which a later request would notice: a new value of an enum that cannot be used
+/// yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two equal ones once.
+const ALONE: &[&str] =
+    &["alter", "create", "declare", "do", "drop", "notify", "release", "rollback", "savepoint"];
 
 /// Requests that one server has ordered together.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -109,18 +116,15 @@ impl Request {
         matches!(self.work, Work::Nothing)
     }
 
-    /// Whether it needs a transaction of its own: PostgreSQL sends two equal notifications of one transaction once, and the databases are
-    /// compared between two transactions.
+    /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers, so none may notice the others.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         match &self.work {
             Work::Nothing => false,
             Work::Compare => true,
-            Work::Statements(statements) => statements.iter().any(|statement| {
-                let sql = statement.sql.trim_start().as_bytes();
-                sql.get(..6).is_some_and(|word| word.eq_ignore_ascii_case(b"notify"))
-                    || statement.sql.contains("pg_notify")
-            }),
+            Work::Statements(statements) => statements
+                .iter()
+                .any(|statement| begins_with(&statement.sql, ALONE) || statement.sql.contains("pg_notify")),
         }
     }
 }

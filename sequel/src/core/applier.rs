@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorumkv_mutants::mutant;
 
-use super::errors::is_result;
+use super::errors::{is_result, may_be_of_neighbours};
 use super::reader::Entry;
 use super::sequencer::Sequencer;
 use super::transaction::Transaction;
@@ -303,6 +303,12 @@ impl Applier {
         outputs: &mut Vec<Output>,
     ) {
         match failure {
+            Failure::Error { code, .. }
+                if may_be_of_neighbours(&code) && transaction.has_several_batches() =>
+            {
+                self.suspect = transaction.end.position;
+                self.undo(now, *transaction, outputs);
+            }
             Failure::Error { code, reply, .. }
                 if transaction.was_executing(steps)
                     && mutant!(ServerErrorIsResult => true, else is_result(&code)) =>

@@ -51,6 +51,12 @@ pub fn is_result(code: &str) -> bool {
     }
 }
 
+/// Whether an earlier request of the same transaction may have caused this error, from within a function: by a new value of an enum, by a
+/// cursor that is still open, or by a table that is still in use.
+pub(super) fn may_be_of_neighbours(code: &str) -> bool {
+    matches!(code, "55P04" | "42P03" | "55006")
+}
+
 /// Functions choose codes of their own with `RAISE … USING ERRCODE`. PostgreSQL leaves the classes from 5 to 9 and from I to Z to them, of
 /// which it uses some itself.
 fn is_of_the_user(code: &str) -> bool {

@@ -142,6 +142,20 @@ pub struct Reply {
     pub frames: Vec<Bytes>,
 }
 
+/// For so many positions, a request with the same name gets the first one's result.
+pub const NAMES_LAST: u64 = 100_000;
+
+/// The result of a request that a client has named.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Named {
+    /// The name.
+    pub name: String,
+    /// The position of the request.
+    pub position: u64,
+    /// Its result.
+    pub reply: Reply,
+}
+
 /// The moment and the chance that a request sees, which are the same in every database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
@@ -166,7 +180,12 @@ pub enum Step {
         savepoints: bool,
     },
     /// Look up the result of a request that a client has named.
-    Recall(String),
+    Recall {
+        /// The name.
+        name: String,
+        /// A result from before this position has expired, whether the database has deleted it yet or not.
+        since: u64,
+    },
     /// Execute a request. If it fails, the transaction waits for [`Step::Undo`] or [`Step::Rollback`].
     Execute {
         /// The request.
@@ -185,7 +204,7 @@ pub enum Step {
         /// Where it is from now on, with the senders that have changed.
         standing: Standing,
         /// Results of requests that clients have named.
-        named: Vec<(String, Reply)>,
+        named: Vec<Named>,
     },
     /// Commit.
     Commit,

@@ -66,7 +66,7 @@ fn steps(outputs: &[Output]) -> String {
     });
     let name = |step: &Step| match step {
         Step::Begin { savepoints, .. } => if *savepoints { "begin with care" } else { "begin" }.to_owned(),
-        Step::Recall(name) => format!("recall {name}"),
+        Step::Recall { name, .. } => format!("recall {name}"),
         Step::Execute { request, .. } => match &request.work {
             Work::Statements(statements) => statements[0].sql.clone(),
             work => format!("{work:?}"),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 
 use super::reader::Entry;
-use super::{Done, Moment, Reply, Standing, Step};
+use super::{Done, Moment, NAMES_LAST, Named, Reply, Standing, Step};
 use crate::request::Request;
 
 /// Stands for a position that is not compared, which only a deliberate bug has.
@@ -35,7 +35,7 @@ pub(super) struct Transaction {
     executing: Range<usize>,
     /// Whether it was told to commit.
     finishing: bool,
-    named: Vec<(String, Reply)>,
+    named: Vec<Named>,
 }
 
 #[derive(Debug)]
@@ -54,6 +54,12 @@ impl Transaction {
 
     pub(super) const fn requests(&self) -> usize {
         self.jobs.len()
+    }
+
+    /// Whether its requests come from more than one position.
+    pub(super) fn has_several_batches(&self) -> bool {
+        let position = |job: &Job| job.moment.position;
+        self.jobs.first().map(position) != self.jobs.last().map(position)
     }
 
     /// Adds a request. `wanted` says whether a client of this server waits for it.
@@ -76,7 +82,8 @@ impl Transaction {
             });
             for (index, job) in self.jobs.iter().enumerate() {
                 if let Some(name) = &job.request.name {
-                    steps.push(Step::Recall(name.clone()));
+                    let since = job.moment.position.saturating_sub(NAMES_LAST);
+                    steps.push(Step::Recall { name: name.clone(), since });
                     self.recalled.push_back(index);
                 }
             }
@@ -101,8 +108,8 @@ impl Transaction {
             if let Some(name) = &job.request.name {
                 let mut named = self.named.iter();
                 let known =
-                    named.find(|(known, _)| mutant!(NamedRequestRunsAgain => false, else known == name));
-                if let Some((_, reply)) = known {
+                    named.find(|known| mutant!(NamedRequestRunsAgain => false, else known.name == *name));
+                if let Some(Named { reply, .. }) = known {
                     job.reply = Some(reply.clone());
                     continue;
                 }
@@ -162,7 +169,11 @@ impl Transaction {
                 }
                 let Some(job) = self.jobs.get_mut(self.done) else { return };
                 if let Some(name) = &job.request.name {
-                    self.named.push((name.clone(), reply.clone()));
+                    self.named.push(Named {
+                        name: name.clone(),
+                        position: job.moment.position,
+                        reply: reply.clone(),
+                    });
                 }
                 job.reply = Some(reply);
                 self.done += 1;

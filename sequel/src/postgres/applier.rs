@@ -5,16 +5,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::connect::{Address, ConnectError, connect};
+use super::connect::Address;
 use super::pipeline::{Answers, Kept, Link, Pipeline, PipelineError};
 use super::prepared::Prepared;
-use super::session::{OWN, SESSION, USUAL, search_path};
-use crate::core::{Done, Failure, Moment, Outcome, Reply, Standing, Step};
+use super::session::{OWN, open};
+use super::values::{array, explain, first_value, hex, time_text};
+use crate::core::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
 use crate::database::{Database, DatabaseError, Identity, recall, remember};
 use crate::request::{Request, Work};
-use crate::wire::{Body, Frame, error_field};
+use crate::wire::{Frame, error_field};
 
 const SCHEMA: &str = include_str!("schema.sql");
+const FUNCTIONS: &str = include_str!("functions.sql");
 
 /// How long a dead server's connection may keep the database.
 const LOCK_PATIENCE: Duration = Duration::from_secs(15);
@@ -60,19 +62,11 @@ impl Applier {
 
     /// Executes statements of this program, and returns the first column of each one's rows.
     async fn ask(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
-        let mut pipeline = Pipeline::default();
-        for sql in statements {
-            pipeline.prepare("", sql);
-            pipeline.execute_in("", &[], &[], Kept::Rows);
-        }
-        let link =
-            self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))?;
-        let Answers { done, failure, .. } = link.exchange(pipeline).await;
-        match failure {
-            None => Ok(done.iter().map(first_column).collect()),
-            Some(PipelineError::Refused(frame)) => Err(DatabaseError::Refused(explain(&frame))),
-            Some(PipelineError::Lost(reason)) => Err(DatabaseError::Unavailable(reason)),
-        }
+        Ok(self.link()?.ask(statements).await?)
+    }
+
+    fn link(&mut self) -> Result<&mut Link, DatabaseError> {
+        self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))
     }
 
     async fn lock(&mut self) -> Result<(), DatabaseError> {
@@ -102,7 +96,9 @@ impl Applier {
                     pipeline.execute("restore", &[], Kept::Nothing);
                 }
             }
-            Step::Recall(name) => pipeline.execute("recall", &[Some(name)], Kept::Rows),
+            Step::Recall { name, since } => {
+                pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Kept::Rows);
+            }
             Step::Execute { request, moment, wanted } => self.execute(pipeline, request, *moment, *wanted),
             Step::Undo => {
                 pipeline.execute("undo", &[], Kept::Nothing);
@@ -111,9 +107,11 @@ impl Applier {
             Step::Finish { previous, standing, named } => {
                 // The last request may have changed the role.
                 pipeline.execute("owner", &[], Kept::Nothing);
-                for (name, reply) in named {
-                    let (position, reply) = (standing.position.to_string(), hex(&remember(reply)));
-                    pipeline.execute("name", &[Some(name), Some(&position), Some(&reply)], Kept::Nothing);
+                for Named { name, position, reply } in named {
+                    let since = position.saturating_sub(NAMES_LAST).to_string();
+                    let (position, reply) = (position.to_string(), hex(&remember(reply)));
+                    let values = [name, &position, &reply, &since].map(|value| Some(value.as_str()));
+                    pipeline.execute("name", &values, Kept::Nothing);
                 }
                 let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
                 let senders =
@@ -176,7 +174,7 @@ impl Applier {
             let own: Vec<Bytes> = own.filter(|bytes| !bytes.is_empty()).collect();
             match step {
                 Step::Execute { .. } => results.push(Done::Executed(Reply { failed: false, frames: own })),
-                Step::Recall(_) => {
+                Step::Recall { .. } => {
                     let known = own.first().and_then(first_value).and_then(|bytes| recall(&bytes));
                     results.push(Done::Recalled(known));
                 }
@@ -237,23 +235,7 @@ impl Database for Applier {
     async fn connect(&mut self) -> Result<Identity, DatabaseError> {
         self.link = None;
         self.prepared = Prepared::default();
-        let mut settings: Vec<(String, String)> =
-            USUAL.iter().chain(SESSION).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
-        // PostgreSQL refuses an ordinary role that names the replication role, even with its usual value.
-        settings.retain(|(name, _)| {
-            !matches!(name.as_str(), "search_path" | "application_name" | "session_replication_role")
-        });
-        settings.push(("search_path".to_owned(), search_path("\"$user\", public")));
-        settings.push(("application_name".to_owned(), self.name.clone()));
-        let connected = connect(&self.address, &settings).await.map_err(|error| match error {
-            ConnectError::Io { .. } | ConnectError::Late(_) => DatabaseError::Unavailable(error.to_string()),
-            // The server starts, stops or has too many clients.
-            ConnectError::Refused { ref code, .. } if code.starts_with("57") || code.starts_with("53") => {
-                DatabaseError::Unavailable(error.to_string())
-            }
-            _ => DatabaseError::Refused(error.to_string()),
-        })?;
-        self.link = Some(Link::new(connected.stream));
+        self.link = Some(open(&self.address, &self.name).await?);
         self.lock().await?;
         let asked = [
             "SELECT to_regclass('sequel.applied') IS NOT NULL",
@@ -276,11 +258,11 @@ impl Database for Applier {
         let log = log.replace('\'', "''");
         let schema = if self.has_schema { "" } else { SCHEMA };
         let sql = format!(
-            "BEGIN; {schema} TRUNCATE sequel.applied, sequel.senders, sequel.named, sequel.sequences; \
-             INSERT INTO sequel.applied VALUES ('{log}', 0, 0); SELECT sequel.save(seqrelid) FROM pg_catalog.pg_sequence; COMMIT;"
+            "BEGIN; {schema} {FUNCTIONS} TRUNCATE sequel.applied, sequel.senders, sequel.named, sequel.sequences; \
+             INSERT INTO sequel.applied VALUES ('{log}', 0, 0); SELECT sequel.save(seqrelid) FROM pg_catalog.pg_sequence; \
+             SET LOCAL synchronous_commit = on; COMMIT;"
         );
-        let link =
-            self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))?;
+        let link = self.link()?;
         match link.query(&sql).await {
             None => Ok(()),
             Some(PipelineError::Refused(frame)) => Err(DatabaseError::Refused(format!(
@@ -299,17 +281,16 @@ impl Database for Applier {
     }
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
-        let link =
-            self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))?;
+        let link = self.link()?;
+        if let Some(failure) = link.query(FUNCTIONS).await {
+            return Err(failure.into());
+        }
         let mut pipeline = Pipeline::default();
         for (name, sql) in OWN {
             pipeline.prepare(name, sql);
         }
         if let Some(failure) = link.exchange(pipeline).await.failure {
-            return Err(match failure {
-                PipelineError::Refused(frame) => DatabaseError::Refused(explain(&frame)),
-                PipelineError::Lost(reason) => DatabaseError::Unavailable(reason),
-            });
+            return Err(failure.into());
         }
         let asked = [
             "SELECT position FROM sequel.applied",
@@ -365,55 +346,4 @@ impl Database for Applier {
         };
         self.outcome(&steps, &owners, answers)
     }
-}
-
-fn explain(frame: &Frame) -> String {
-    let field = |field| error_field(frame.body(), field);
-    let message = field(b'M').unwrap_or("an error without a message");
-    match field(b'D') {
-        Some(detail) => format!("{message}: {detail}"),
-        None => message.to_owned(),
-    }
-}
-
-/// A time as PostgreSQL reads it whatever its settings are.
-fn time_text(micros: i64) -> String {
-    let since = Duration::from_micros(micros.max(0).cast_unsigned());
-    humantime::format_rfc3339_micros(std::time::UNIX_EPOCH + since).to_string()
-}
-
-/// An array of texts in PostgreSQL's notation.
-fn array<'a>(texts: impl Iterator<Item = &'a str>) -> String {
-    let quoted: Vec<String> =
-        texts.map(|text| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))).collect();
-    format!("{{{}}}", quoted.join(","))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold("\\x".to_owned(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// The first column of all rows in these frames, as text.
-fn first_column(frames: &Bytes) -> Vec<Option<String>> {
-    rows(frames).map(|value| value.map(|value| String::from_utf8_lossy(&value).into_owned())).collect()
-}
-
-fn first_value(frames: &Bytes) -> Option<Bytes> {
-    rows(frames).next().flatten()
-}
-
-fn rows(frames: &Bytes) -> impl Iterator<Item = Option<Bytes>> {
-    let mut buffer = bytes::BytesMut::from(&frames[..]);
-    std::iter::from_fn(move || Frame::take(&mut buffer).ok().flatten())
-        .filter(|frame| frame.tag() == b'D')
-        .map(|frame| {
-            let mut body = Body(frame.body());
-            let value = body.i16().and_then(|_| body.value()).ok().flatten();
-            value.map(Bytes::copy_from_slice)
-        })
 }

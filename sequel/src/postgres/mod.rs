@@ -8,6 +8,7 @@ mod connect;
 mod pipeline;
 mod prepared;
 mod session;
+mod values;
 
 pub use applier::Applier;
 pub use connect::{Address, ConnectError, Connected, cancel, connect};

@@ -5,9 +5,11 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::values::{explain, first_column};
+use crate::database::DatabaseError;
 use crate::request::Statement;
 use crate::stream::Stream;
-use crate::wire::{Frame, Message, empty, frame, put_text};
+use crate::wire::{Frame, Message, empty, error_field, frame, put_text};
 
 /// The most bytes of rows that are kept for a client until the commit.
 const MAX_ROWS: usize = 64 << 20;
@@ -46,6 +48,21 @@ pub(super) enum PipelineError {
     Refused(Frame),
     /// The connection is gone. Whether the next statement was executed is not known.
     Lost(String),
+}
+
+impl From<PipelineError> for DatabaseError {
+    fn from(error: PipelineError) -> Self {
+        match error {
+            PipelineError::Refused(frame) => {
+                match error_field(frame.body(), b'C').and_then(|code| code.get(..2)) {
+                    // A conflict, a lack of room, a lock or an operator: all of them pass.
+                    Some("40" | "53" | "55" | "57") => Self::Unavailable(explain(&frame)),
+                    _ => Self::Refused(explain(&frame)),
+                }
+            }
+            PipelineError::Lost(reason) => Self::Unavailable(reason),
+        }
+    }
 }
 
 /// How a statement is named in a pipeline.
@@ -182,6 +199,20 @@ impl Link {
         self.send(out, kept).await
     }
 
+    /// Executes statements of this program, and returns the first column of each one's rows.
+    pub(super) async fn ask(
+        &mut self,
+        statements: &[&str],
+    ) -> Result<Vec<Vec<Option<String>>>, PipelineError> {
+        let mut pipeline = Pipeline::default();
+        for sql in statements {
+            pipeline.prepare("", sql);
+            pipeline.execute_in("", &[], &[], Kept::Rows);
+        }
+        let Answers { done, failure, .. } = self.exchange(pipeline).await;
+        failure.map_or_else(|| Ok(done.iter().map(first_column).collect()), Err)
+    }
+
     /// Has PostgreSQL execute a text with many statements, and says why it does not.
     pub(super) async fn query(&mut self, sql: &str) -> Option<PipelineError> {
         let mut out = BytesMut::new();
@@ -270,7 +301,7 @@ impl Reading {
         let reason = self
             .refused
             .as_ref()
-            .and_then(|frame| crate::wire::error_field(frame.body(), b'M'))
+            .and_then(|frame| error_field(frame.body(), b'M'))
             .map_or(reason, ToOwned::to_owned);
         Answers { done: self.done, begun: Bytes::new(), failure: Some(PipelineError::Lost(reason)) }
     }

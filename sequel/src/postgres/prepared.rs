@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::pipeline::{Kept, Pipeline, Source};
 use crate::request::Statement;
+use crate::sql::begins_with;
 
 /// Statements that PostgreSQL keeps prepared. Then all are forgotten.
 const MOST: usize = 500;
@@ -76,8 +77,5 @@ impl Prepared {
 
 /// Whether a statement only reads and writes rows, so that it changes no definition.
 fn is_plain(sql: &str) -> bool {
-    let word: String = sql.trim_start().chars().take_while(char::is_ascii_alphabetic).collect();
-    ["insert", "update", "delete", "merge", "select", "with"]
-        .iter()
-        .any(|plain| word.eq_ignore_ascii_case(plain))
+    begins_with(sql, &["insert", "update", "delete", "merge", "select", "with"])
 }

@@ -1,4 +1,8 @@
-//! What the applier's session with PostgreSQL begins with.
+//! What this program's own sessions with PostgreSQL begin with.
+
+use super::connect::{Address, ConnectError, connect};
+use super::pipeline::Link;
+use crate::database::DatabaseError;
 
 /// Statements of this program, by the names that PostgreSQL knows them by.
 pub(super) const OWN: &[(&str, &str)] = &[
@@ -10,8 +14,8 @@ pub(super) const OWN: &[(&str, &str)] = &[
     ("immediate", "SET CONSTRAINTS ALL IMMEDIATE"),
     ("release", "RELEASE SAVEPOINT sequel"),
     ("undo", "ROLLBACK TO SAVEPOINT sequel"),
-    ("recall", "SELECT reply FROM sequel.named WHERE name = $1"),
-    ("name", "SELECT sequel.name($1, $2, $3)"),
+    ("recall", "SELECT reply FROM sequel.named WHERE name = $1 AND position >= $2"),
+    ("name", "SELECT sequel.name($1, $2, $3, $4)"),
     ("owner", "RESET SESSION AUTHORIZATION"),
     ("finish", "SELECT sequel.finish($1, $2, $3, $4, $5)"),
     ("synced", "SET LOCAL synchronous_commit = on"),
@@ -41,7 +45,7 @@ pub(crate) const USUAL: &[(&str, &str)] = &[
 /// Settings of the connection itself. A request is never interrupted by a time limit, which would strike only some servers, unless it waits
 /// for a session that holds a lock: then the server says so, and tries again. A dead server's transaction ends soon, and plans do not depend
 /// on what other sessions read.
-pub(super) const SESSION: &[(&str, &str)] = &[
+const SESSION: &[(&str, &str)] = &[
     ("default_transaction_read_only", "off"),
     ("synchronous_commit", "off"),
     ("statement_timeout", "0"),
@@ -61,4 +65,25 @@ pub(crate) fn search_path(of_client: &str) -> String {
         None if of_client.trim().is_empty() => "sequel, pg_catalog".to_owned(),
         None => format!("{of_client}, sequel, pg_catalog"),
     }
+}
+
+/// Opens a session with these settings. PostgreSQL shows `name` as its application.
+pub(super) async fn open(address: &Address, name: &str) -> Result<Link, DatabaseError> {
+    let mut settings: Vec<(String, String)> =
+        USUAL.iter().chain(SESSION).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+    // PostgreSQL refuses an ordinary role that names the replication role, even with its usual value.
+    settings.retain(|(name, _)| {
+        !matches!(name.as_str(), "search_path" | "application_name" | "session_replication_role")
+    });
+    settings.push(("search_path".to_owned(), search_path("\"$user\", public")));
+    settings.push(("application_name".to_owned(), name.to_owned()));
+    let connected = connect(address, &settings).await.map_err(|error| match error {
+        ConnectError::Io { .. } | ConnectError::Late(_) => DatabaseError::Unavailable(error.to_string()),
+        // The server starts, stops or has too many clients.
+        ConnectError::Refused { ref code, .. } if code.starts_with("57") || code.starts_with("53") => {
+            DatabaseError::Unavailable(error.to_string())
+        }
+        _ => DatabaseError::Refused(error.to_string()),
+    })?;
+    Ok(Link::new(connected.stream))
 }

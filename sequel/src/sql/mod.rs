@@ -15,7 +15,7 @@ use squawk_lexer::TokenKind;
 
 pub use kind::{Kind, kind};
 pub use template::{Template, name};
-pub use words::Words;
+pub use words::{Words, begins_with};
 pub use writes::{Write, write};
 
 /// Whose statements they are.

@@ -20,11 +20,7 @@ impl<'a> Words<'a> {
         for token in tokenize(sql) {
             let start = end;
             end += token.len as usize;
-            let is_space = matches!(
-                token.kind,
-                TokenKind::Whitespace | TokenKind::LineComment | TokenKind::BlockComment { .. }
-            );
-            if !is_space && token.len > 0 {
+            if !is_space(token.kind) && token.len > 0 {
                 tokens.push((token.kind, start..end));
             }
         }
@@ -89,4 +85,22 @@ impl<'a> Words<'a> {
             .find(|&at| self.kind(at + 1) == TokenKind::OpenParen && self.is_one_of(at, functions))
             .map(|at| self.text(at))
     }
+}
+
+/// Whether a statement begins with one of these words. The rest of it is not read.
+#[must_use]
+pub fn begins_with(sql: &str, words: &[&str]) -> bool {
+    let mut start = 0;
+    for token in tokenize(sql) {
+        let end = start + token.len as usize;
+        if !is_space(token.kind) {
+            return words.iter().any(|word| sql[start..end].eq_ignore_ascii_case(word));
+        }
+        start = end;
+    }
+    false
+}
+
+const fn is_space(kind: TokenKind) -> bool {
+    matches!(kind, TokenKind::Whitespace | TokenKind::LineComment | TokenKind::BlockComment { .. })
 }

@@ -70,6 +70,10 @@ pub fn write(dialect: Dialect, sql: &str) -> Result<Write, Message> {
     if dialect == Dialect::Sqlite {
         return Ok(Write { sql: sql.to_owned(), warning });
     }
+    if words.is(0, "declare") && (1..words.len()).any(|at| words.is(at - 1, "with") && words.is(at, "hold")) {
+        return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
+            .hint("Declare it in a message of its own."));
+    }
     if let Some(name) = words.call(DIFFERENT) {
         return Err(Message::error("0A000", format!("{name}() has another value on every server"))
             .hint("Ask for the value first, and send it with the statement; for random identifiers there is gen_random_uuid()."));

@@ -22,6 +22,13 @@ const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS _sequel_senders (sender INTEGER PRIMARY KEY, number INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS _sequel_named (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, reply BLOB NOT NULL);";
 
+/// Gives named results their positions, in a database whose table has none.
+const POSITIONS: &str = "
+    BEGIN;
+    ALTER TABLE _sequel_named ADD COLUMN position INTEGER NOT NULL DEFAULT 0;
+    CREATE INDEX _sequel_named_position ON _sequel_named (position);
+    COMMIT;";
+
 /// The one connection that changes a SQLite database.
 #[derive(Debug)]
 pub struct Applier {
@@ -225,6 +232,9 @@ fn adopt(connection: &Connection, log: &str) -> rusqlite::Result<()> {
 }
 
 fn standing(connection: &Connection) -> rusqlite::Result<Standing> {
+    if !connection.column_exists(None, "_sequel_named", "position")? {
+        connection.execute_batch(POSITIONS)?;
+    }
     let (position, time) = connection.query_row("SELECT position, time FROM _sequel_log", [], |row| {
         Ok((row.get::<_, i64>(0)?.cast_unsigned(), row.get(1)?))
     })?;

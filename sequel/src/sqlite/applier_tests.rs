@@ -255,17 +255,14 @@ async fn results_of_named_requests_are_kept() {
     let mut applier = open(&directory.path().join("a.db")).await;
     let reply = Reply { failed: false, frames: vec![bytes::Bytes::from_static(b"done")] };
     let standing = Standing { position: 1, ..Standing::default() };
-    let named = vec![("order 7".to_owned(), reply.clone())];
-    let steps = vec![
-        BEGIN,
-        Step::Recall("order 7".to_owned()),
-        Step::Finish { previous: 0, standing, named },
-        Step::Commit,
-    ];
+    applier.standing().await.expect("a position");
+    let recall = |since| Step::Recall { name: "order 7".to_owned(), since };
+    let named = vec![crate::core::Named { name: "order 7".to_owned(), position: 0, reply: reply.clone() }];
+    let steps = vec![BEGIN, recall(0), Step::Finish { previous: 0, standing, named }, Step::Commit];
     assert_eq!(applier.run(steps).await.results, [Done::Recalled(None)]);
     applier.connect().await.expect("a database");
-    let outcome = applier.run(vec![BEGIN, Step::Recall("order 7".to_owned()), Step::Rollback]).await;
-    assert_eq!(outcome.results, [Done::Recalled(Some(reply))]);
+    let outcome = applier.run(vec![BEGIN, recall(0), recall(1), Step::Rollback]).await;
+    assert_eq!(outcome.results, [Done::Recalled(Some(reply)), Done::Recalled(None)]);
 }
 
 #[tokio::test]

@@ -14,16 +14,13 @@ use super::parameters::Parameters;
 use super::rows::{Columns, Known, values};
 use super::tags::Tag;
 use super::{casts, compare};
-use crate::core::{ANYWHERE, Done, Failure, Moment, Outcome, Reply, Standing, Step};
+use crate::core::{ANYWHERE, Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
 use crate::database::{recall, remember};
 use crate::request::{self, Request, Work};
 use crate::wire::{Message, command_complete, empty};
 
 /// The most bytes of rows that a client gets back from a write.
 const MOST_ROWS: usize = 64 << 20;
-
-/// Named results that are kept, from the newest.
-const MOST_NAMED: u32 = 100_000;
 
 /// Statements that stay prepared.
 const MOST_PREPARED: usize = 256;
@@ -102,9 +99,9 @@ impl<'c> Writer<'c> {
     fn step(&mut self, step: Step) -> Result<Option<Done>, Failure> {
         let done = match step {
             Step::Begin { durable, .. } => self.begin(durable),
-            Step::Recall(name) => {
+            Step::Recall { name, since } => {
                 return self
-                    .recall(&name)
+                    .recall(&name, since)
                     .map(|known| Some(Done::Recalled(known)))
                     .map_err(|error| self.fail(&error));
             }
@@ -158,10 +155,14 @@ impl<'c> Writer<'c> {
         self.own("BEGIN IMMEDIATE", []).map(drop)
     }
 
-    fn recall(&self, name: &str) -> rusqlite::Result<Option<Reply>> {
+    fn recall(&self, name: &str, since: u64) -> rusqlite::Result<Option<Reply>> {
         let known: Option<Vec<u8>> = self
             .connection
-            .query_row("SELECT reply FROM _sequel_named WHERE name = ?", [name], |row| row.get(0))
+            .query_row(
+                "SELECT reply FROM _sequel_named WHERE name = ? AND position >= ?",
+                params![name, since.cast_signed()],
+                |row| row.get(0),
+            )
             .optional()?;
         Ok(known.and_then(|bytes| recall(&bytes)))
     }
@@ -335,12 +336,7 @@ impl<'c> Writer<'c> {
     }
 
     /// Notes where the database is. Returns false if it is not where it should be.
-    fn finish(
-        &mut self,
-        previous: u64,
-        standing: &Standing,
-        named: &[(String, Reply)],
-    ) -> rusqlite::Result<bool> {
+    fn finish(&mut self, previous: u64, standing: &Standing, named: &[Named]) -> rusqlite::Result<bool> {
         let moved = self.own(
             "UPDATE _sequel_log SET position = ?1, time = ?2 WHERE position = ?3 OR ?4",
             params![
@@ -356,16 +352,12 @@ impl<'c> Writer<'c> {
                 [sender.cast_signed(), number.cast_signed()],
             )?;
         }
-        for (name, reply) in named {
+        for Named { name, position, reply } in named {
+            let since = position.saturating_sub(NAMES_LAST);
+            self.own("DELETE FROM _sequel_named WHERE position < ?", [since.cast_signed()])?;
             self.own(
-                "INSERT OR REPLACE INTO _sequel_named (name, reply) VALUES (?, ?)",
-                params![name, remember(reply)],
-            )?;
-        }
-        if !named.is_empty() {
-            self.own(
-                "DELETE FROM _sequel_named WHERE id <= (SELECT max(id) FROM _sequel_named) - ?",
-                [MOST_NAMED],
+                "INSERT INTO _sequel_named (name, position, reply) VALUES (?, ?, ?)",
+                params![name, position.cast_signed(), remember(reply)],
             )?;
         }
         Ok(moved == 1)

@@ -1,75 +1,15 @@
 //! What goes wrong around a log: strangers, deleted requests, wrong databases, a full disk, a ZooKeeper that is gone or has forgotten.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
+use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_sequel::config::connect_string;
-use quorumkv_zookeeper::{Config, Pace, Session, establish};
-use tokio::runtime::Runtime;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::NoTls;
 
-use crate::support::{Kind, PATIENCE, Servers};
-
-/// Runs one of the program's commands.
-fn sequeld(arguments: &[&str]) -> Result<Output> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sequeld"));
-    Ok(command.args(arguments).stdin(Stdio::null()).output()?)
-}
-
-fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
-}
-
-/// Waits until something is so.
-fn until(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !is()? {
-        ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        thread::sleep(Duration::from_millis(50));
-    }
-    Ok(())
-}
-
-struct Log {
-    runtime: Runtime,
-    session: Session,
-}
-
-impl Log {
-    fn open(servers: &Servers) -> Result<Self> {
-        let runtime = Runtime::new()?;
-        let connect = connect_string(&servers.keeper.address())?;
-        let config = Config { connect, session_timeout: PATIENCE, operation_timeout: PATIENCE };
-        let session = runtime.block_on(establish(&config, &Arc::new(Pace::default()), None));
-        let session = session.map_err(|_| anyhow::anyhow!("a new session cannot have expired"))?;
-        Ok(Self { runtime, session })
-    }
-
-    fn client(&self, servers: &Servers, at: usize) -> Result<Client> {
-        let _inside = self.runtime.enter();
-        let (client, connection) = self.runtime.block_on(tokio_postgres::connect(&servers.url(at), NoTls))?;
-        self.runtime.spawn(connection);
-        Ok(client)
-    }
-
-    fn execute(&self, servers: &Servers, at: usize, sql: &str) -> Result<()> {
-        let client = self.client(servers, at)?;
-        Ok(self.runtime.block_on(client.batch_execute(sql))?)
-    }
-
-    /// The rows of the table that all tests here have, at one server, when it has executed everything.
-    fn rows(&self, servers: &Servers, at: usize) -> Result<i64> {
-        let client = self.client(servers, at)?;
-        self.runtime.block_on(async {
-            client.batch_execute("SET sequel.reads = 'sync'").await?;
-            Ok(client.query_one("SELECT count(*) FROM t", &[]).await?.get(0))
-        })
-    }
-}
+use crate::operator::{Log, sequeld, text, until};
+use crate::support::{Kind, Servers};
 
 #[test]
 fn strangers_are_skipped_and_deleted_requests_stop_who_lacks_them() -> Result<()> {

@@ -6,4 +6,6 @@ mod clients;
 mod clients_sqlx;
 mod clients_together;
 mod edges;
+mod operator;
+mod sameness;
 mod support;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorumkv_sequel::core::{Moment, Reply, Standing};
+use quorumkv_sequel::core::{Moment, Named, Reply, Standing};
 
 /// Counters that requests add to.
 pub(super) const COUNTERS: usize = 4;
@@ -32,7 +32,7 @@ pub(super) struct Noted {
     pub(super) standing: Standing,
     pub(super) sequence: i64,
     /// Results of requests that clients have named.
-    pub(super) named: Vec<(String, Reply)>,
+    pub(super) named: Vec<Named>,
 }
 
 /// What is the same in all databases that are at the same position.
@@ -85,8 +85,8 @@ impl Content {
             self.standing.time = standing.time;
             self.standing.senders.extend(&standing.senders);
             self.sequence = *sequence;
-            for (name, reply) in named {
-                self.digest.1 = mixed(self.digest.1, (name, reply.failed, &reply.frames));
+            for Named { name, position, reply } in named {
+                self.digest.1 = mixed(self.digest.1, (name, position, reply.failed, &reply.frames));
                 let before = self.names.insert(name.clone(), reply.clone());
                 assert!(before.is_none(), "{name} has two results");
             }

@@ -174,7 +174,9 @@ impl Database {
         let transaction = self.transaction.as_mut().expect("there is a transaction");
         assert_eq!(transaction.failed, step == Step::Undo, "only what has failed is undone: {step:?}");
         match step {
-            Step::Recall(name) => results.push(Done::Recalled(self.content.names.get(&name).cloned())),
+            Step::Recall { name, .. } => {
+                results.push(Done::Recalled(self.content.names.get(&name).cloned()));
+            }
             Step::Execute { request, moment, wanted } => {
                 transaction.savepoint = transaction.changes.added.len();
                 let ran = execute(&request, moment, &self.content, &mut self.sequence, transaction);

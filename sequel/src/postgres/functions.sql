@@ -1,0 +1,127 @@
+-- The functions of sequeld. A server replaces them whenever it connects, so a copy from another version gets those of this one.
+
+-- The time of a request, and the usual one outside of requests.
+CREATE OR REPLACE FUNCTION sequel.now() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT coalesce(nullif(pg_catalog.current_setting('sequel.time', true), '')::timestamptz, pg_catalog.now()) $$;
+CREATE OR REPLACE FUNCTION sequel.clock_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE AS $$ SELECT sequel.now() $$;
+CREATE OR REPLACE FUNCTION sequel.statement_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE AS $$ SELECT sequel.now() $$;
+CREATE OR REPLACE FUNCTION sequel.transaction_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE AS $$ SELECT sequel.now() $$;
+CREATE OR REPLACE FUNCTION sequel.timeofday() RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT to_char(sequel.now(), 'Dy Mon DD HH24:MI:SS.US YYYY TZ') $$;
+
+-- A setting that a session has had once is empty afterwards, and otherwise null: here it is always the same.
+CREATE OR REPLACE FUNCTION sequel.current_setting(name text, missing_ok boolean) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT CASE WHEN name LIKE '%.%' THEN nullif(pg_catalog.current_setting(name, true), '') ELSE pg_catalog.current_setting(name, missing_ok) END $$;
+CREATE OR REPLACE FUNCTION sequel.current_setting(name text) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT CASE WHEN name LIKE '%.%' THEN coalesce(pg_catalog.current_setting(name, true), '') ELSE pg_catalog.current_setting(name) END $$;
+
+CREATE OR REPLACE FUNCTION sequel.age(timestamptz) RETURNS interval LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT pg_catalog.age(sequel.now()::date::timestamptz, $1) $$;
+CREATE OR REPLACE FUNCTION sequel.age(timestamp) RETURNS interval LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT pg_catalog.age(sequel.now()::date::timestamp, $1) $$;
+
+-- random() begins anew with each request, and is the same in all versions from 15 on. These bits are made of it, outside of requests not.
+CREATE OR REPLACE FUNCTION sequel.gen_random_uuid() RETURNS uuid LANGUAGE plpgsql VOLATILE AS $$
+DECLARE
+    bits bytea := '';
+BEGIN
+    IF coalesce(pg_catalog.current_setting('sequel.time', true), '') = '' THEN RETURN pg_catalog.gen_random_uuid(); END IF;
+    FOR i IN 1 .. 4 LOOP
+        bits := bits || int4send(floor(pg_catalog.random() * 4294967296 - 2147483648)::int);
+    END LOOP;
+    bits := set_byte(set_byte(bits, 6, get_byte(bits, 6) & 15 | 64), 8, get_byte(bits, 8) & 63 | 128);
+    RETURN encode(bits, 'hex')::uuid;
+END $$;
+
+-- Begins a request: nothing that an earlier one has left in the session counts.
+-- It is called for each of them, so it has assignments, which cost less than queries. psql would take the name "begin" for a keyword.
+CREATE OR REPLACE FUNCTION sequel.enter(at text, seed float8, names text[], settings text[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    ignored text;
+BEGIN
+    RESET SESSION AUTHORIZATION;
+    DISCARD TEMP;
+    DISCARD SEQUENCES;
+    RESET ALL;
+    PERFORM setseed(seed);
+    ignored := set_config('sequel.time', at, true);
+    ignored := set_config('application_name', '', true);
+    IF names <> '{}' THEN
+        FOR i IN 1 .. array_length(names, 1) LOOP
+            ignored := set_config(names[i], settings[i], true);
+        END LOOP;
+    END IF;
+END $$;
+
+-- Whether constraints may be checked only at the end of a transaction. Each request has to see its own errors, and none of the settings of
+-- the one before it.
+CREATE OR REPLACE FUNCTION sequel.has_deferred() RETURNS boolean LANGUAGE sql STABLE
+    AS $$ SELECT EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE condeferrable) $$;
+CREATE OR REPLACE FUNCTION sequel.defer() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    names text;
+BEGIN
+    -- A name may belong to constraints of several tables, and means all of them.
+    SELECT string_agg(name, ', ') INTO names FROM (
+        SELECT format('%I.%I', n.nspname, c.conname) AS name
+            FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_namespace n ON n.oid = c.connamespace
+            GROUP BY 1 HAVING bool_or(c.condeferred) AND bool_and(c.condeferrable)) deferred;
+    IF names IS NOT NULL THEN EXECUTE 'SET CONSTRAINTS ' || names || ' DEFERRED'; END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION sequel.save(sequence regclass) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    at bigint;
+    is_called boolean;
+BEGIN
+    EXECUTE 'SELECT last_value, is_called FROM ' || sequence INTO at, is_called;
+    INSERT INTO sequel.sequences VALUES (sequence, at, is_called)
+        ON CONFLICT ON CONSTRAINT sequences_pkey DO UPDATE SET value = excluded.value, called = excluded.called;
+END $$;
+
+-- Whoever moves a sequence holds a lock on it until the end of the transaction.
+CREATE OR REPLACE FUNCTION sequel.save_sequences() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF EXISTS (SELECT FROM pg_catalog.pg_sequence) THEN
+        PERFORM sequel.save(moved) FROM (
+            SELECT DISTINCT l.relation::regclass AS moved
+                FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_sequence s ON s.seqrelid = l.relation
+                WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock') locked;
+    END IF;
+END $$;
+CREATE OR REPLACE FUNCTION sequel.restore_sequences() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    DELETE FROM sequel.sequences s WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_sequence q WHERE q.seqrelid = s.sequence);
+    PERFORM setval(sequence, value, called) FROM sequel.sequences;
+END $$;
+
+-- Ends a transaction. The database has to be where the server believes.
+CREATE OR REPLACE FUNCTION sequel.finish(previous bigint, next bigint, at bigint, who bigint[], numbers bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM sequel.save_sequences();
+    UPDATE sequel.applied SET position = next, time = at WHERE position = previous;
+    IF NOT FOUND THEN RAISE EXCEPTION 'this database is not at position %', previous USING ERRCODE = 'XXSEQ'; END IF;
+    INSERT INTO sequel.senders SELECT * FROM unnest(who, numbers)
+        ON CONFLICT ON CONSTRAINT senders_pkey DO UPDATE SET number = excluded.number;
+END $$;
+
+-- The newest results are kept.
+CREATE OR REPLACE FUNCTION sequel.name(called text, at bigint, result bytea, since bigint) RETURNS void LANGUAGE sql AS $$
+    DELETE FROM sequel.named WHERE position < since;
+    INSERT INTO sequel.named VALUES (called, at, result);
+$$;
+
+-- What each table holds: a line with its name, the number of rows, and a sum over all of them that does not depend on their order.
+CREATE OR REPLACE FUNCTION sequel.compare() RETURNS SETOF text LANGUAGE plpgsql AS $$
+DECLARE
+    name text;
+    found text;
+BEGIN
+    FOR name IN
+        SELECT format('%I.%I', n.nspname, c.relname) FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+            WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel') ORDER BY 1
+    LOOP
+        EXECUTE format('SELECT format(''%%s %%s'', count(*), coalesce(sum(hashtextextended(t::text, 0)), 0)) FROM ONLY %s t', name) INTO found;
+        RETURN NEXT name || ' ' || found;
+    END LOOP;
+END $$;
