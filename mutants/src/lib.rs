@@ -312,6 +312,12 @@ mutants! {
     LostResultsAnswered,
     /// A server whose clock is set back waits until the old time comes again.
     PausesFollowWallClock,
+    /// An error that may be one server's is a result without asking the others.
+    NobodyIsConsulted,
+    /// A server that comes late to an error does not believe what the others have agreed on.
+    AgreementForgotten,
+    /// A server executes the batch that it has in memory, although an operator has taken it out of the log.
+    HeldBatchNotReadAgain,
 }
 
 impl Mutant {

@@ -1,6 +1,7 @@
 //! What this program needs of a database. PostgreSQL and SQLite each have it in their own module.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use thiserror::Error;
 
 use crate::core::{Outcome, Reply, Standing, Step};
@@ -26,6 +27,9 @@ pub enum DatabaseError {
     Refused(String),
 }
 
+/// Has the statement fail that a connection is busy with, if there is one.
+pub type Interrupter = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// The one connection that changes a database.
 pub trait Database: Send {
     /// Connects anew, keeps other servers out, and says which log the database belongs to.
@@ -44,6 +48,9 @@ pub trait Database: Send {
     fn lost(&mut self) -> impl Future<Output = String> + Send {
         std::future::pending()
     }
+
+    /// What interrupts the present connection, if there is one.
+    fn interrupter(&self) -> Option<Interrupter>;
 
     /// Does these steps, up to the first that fails.
     fn run(&mut self, steps: Vec<Step>) -> impl Future<Output = Outcome> + Send;

@@ -1,15 +1,20 @@
 //! `sequeld skip`: takes a request out of the log that no server can execute.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
-use quorumkv_zookeeper::{Session, number_text};
+use quorumkv_zookeeper::Session;
+use tokio::time::{Instant, sleep};
 
 use super::{CommandError, close, say, session};
 use crate::config::connect_string;
-use crate::server::servers::list;
+use crate::core::Hold;
+use crate::request::{Batch, Work};
+use crate::server::log::{hold_path, number, request_path};
+use crate::server::servers::{About, list};
 
-/// Takes a batch of writes out of the log that no server can execute, so that all go on. This is refused if one of them has executed it:
+/// Takes a batch of writes out of the log that no server can execute, or that never ends, so that all go on. This is refused if one of them has executed it:
 /// then give the others a copy of its database.
 #[derive(Parser, Clone, Debug)]
 #[command(
@@ -30,6 +35,12 @@ pub struct Skip {
 /// What takes the place of the batch. It is none, so every server skips it.
 const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 
+/// How long the servers may take to stop before the batch.
+const HOLD_PATIENCE: Duration = Duration::from_secs(60);
+
+/// So many characters of each statement are shown.
+const SHOWN: usize = 200;
+
 impl Skip {
     /// Does it.
     ///
@@ -46,12 +57,52 @@ impl Skip {
     }
 
     async fn skip(&self, session: &Session, root: &str) -> Result<(), CommandError> {
-        let refused = |reason: String| Err(CommandError::Other(reason));
+        let is_stuck = |about: &About| about.position == self.position && about.trouble.is_some();
+        if let Some(name) = self.exception(session, root, is_stuck).await? {
+            return refused(format!("{name} is not stuck there, and may execute it: see `sequeld status`"));
+        }
+        let path = request_path(root, number(self.position));
+        let Some((data, version)) = session.read(&path).await? else {
+            return refused(format!("there is no request at position {}", self.position));
+        };
+        // The hold ends with this session, so the servers go on if this command does not.
+        let hold = Hold { position: self.position, id: rand::random() };
+        if !session.create_ephemeral(&hold_path(root), &serde_json::to_vec(&hold).unwrap_or_default()).await?
+        {
+            return refused("another `sequeld skip` is at work: wait for it, and look again".to_owned());
+        }
+        say("The servers stop before this batch …");
+        let deadline = Instant::now() + HOLD_PATIENCE;
+        while let Some(name) = self.exception(session, root, |about| about.held == Some(hold)).await? {
+            if Instant::now() > deadline {
+                return refused(format!(
+                    "{name} has not stopped within {HOLD_PATIENCE:?}, so nothing was taken out: see its log"
+                ));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        if !session.replace_and_delete(&path, TAKEN_OUT, version, vec![hold_path(root)]).await? {
+            return refused("somebody else has just changed it; look again".to_owned());
+        }
+        for request in Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default() {
+            let Work::Statements(statements) = &request.work else { continue };
+            for statement in statements {
+                say(format!("  taken out: {:?}", statement.sql.chars().take(SHOWN).collect::<String>()));
+            }
+        }
+        Ok(())
+    }
+
+    /// A server that is not as `wanted`. It is an error if any server has executed the batch, or may have.
+    async fn exception(
+        &self,
+        session: &Session,
+        root: &str,
+        wanted: impl Fn(&About) -> bool,
+    ) -> Result<Option<String>, CommandError> {
         let servers = list(session, root).await?;
         if servers.is_empty() {
-            return refused(
-                "no server of this log is known, so nobody knows whether it can be executed".to_owned(),
-            );
+            return refused("no server of this log is known: is --zookeeper right?".to_owned());
         }
         for (name, (about, runs)) in &servers {
             if about.position > self.position {
@@ -64,29 +115,11 @@ impl Skip {
                     "{name} is away, and may have executed it: start it, or take it off the list for good (sequeld forget)"
                 ));
             }
-            if about.position < self.position || about.trouble.is_none() {
-                return refused(format!(
-                    "{name} is not stuck there, and may execute it: see `sequeld status`"
-                ));
-            }
         }
-        // The lower half of a position is the number of its znode.
-        let number = u32::try_from(self.position & u64::from(u32::MAX)).unwrap_or(0).cast_signed();
-        let path = format!("{root}/requests/r-{}", number_text(number));
-        let Some((_, version)) = session.read(&path).await? else {
-            return refused(format!("there is no request at position {}", self.position));
-        };
-        if !session.replace(&path, TAKEN_OUT, version).await? {
-            return refused("somebody else has just changed it; look again".to_owned());
-        }
-        // One of them may have succeeded in the last moment.
-        let quicker =
-            list(session, root).await?.into_iter().find(|(_, (about, _))| about.position > self.position + 1);
-        if let Some((name, _)) = quicker {
-            return refused(format!(
-                "{name} has executed it meanwhile: give the others a copy of its database"
-            ));
-        }
-        Ok(())
+        Ok(servers.into_iter().find(|(_, (about, _))| !wanted(about)).map(|(name, _)| name))
     }
+}
+
+const fn refused<T>(reason: String) -> Result<T, CommandError> {
+    Err(CommandError::Other(reason))
 }

@@ -58,6 +58,7 @@ impl ShowStatus {
                 let state = match (runs, about.serving) {
                     (false, _) => "away",
                     (true, true) => "serves",
+                    (true, false) if about.trouble.is_some() => "stuck",
                     (true, false) => "replays",
                 };
                 let behind = newest - about.position;

@@ -51,6 +51,15 @@ pub fn is_result(code: &str) -> bool {
     }
 }
 
+/// Whether the installation of one server can cause this error as well as the request can: a missing extension, role, right, time zone or
+/// encoding, or another version. It is a result only if the other servers have it too (`ballot`).
+///
+/// Errors that applications meet all day, such as a duplicate key, follow from the data, and nobody is asked about them.
+pub(super) fn needs_ballot(code: &str) -> bool {
+    matches!(code.get(..2), Some("0A" | "28" | "38" | "39" | "3D" | "3F" | "42"))
+        || matches!(code, "22023" | "22P05" | "54001")
+}
+
 /// Whether an earlier request of the same transaction may have caused this error, from within a function: by a new value of an enum, by a
 /// cursor that is still open, or by a table that is still in use.
 pub(super) fn may_be_of_neighbours(code: &str) -> bool {

@@ -8,21 +8,24 @@
 //! **A position** counts the znodes of the log from 0 in 64 bits. ZooKeeper's own number is its lower half, which wraps.
 
 mod applier;
+pub mod ballot;
 pub mod errors;
 mod reader;
 mod sequencer;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod transaction;
 pub mod trim;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
+use serde::{Deserialize, Serialize};
 
 use crate::request::Request;
+pub use steps::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Step};
 pub use transaction::ANYWHERE;
 
 use applier::Applier;
@@ -79,6 +82,10 @@ pub enum Input {
     /// The database has done what it was told, or a part of it. A connection that breaks while nothing is under way is told in the same
     /// way, at once, since the database may have gone back.
     Ran(Outcome),
+    /// The other servers have the error too, or why that is not known.
+    Consulted(Result<(), String>),
+    /// Which batch an operator holds back, if any. This is told before the database is open, and whenever it may have changed.
+    Hold(Option<Hold>),
     /// Time has passed. This comes a few times a second.
     Tick,
 }
@@ -101,12 +108,25 @@ pub enum Output {
     Open,
     /// Have the database do this, up to the first step that fails.
     Run(Vec<Step>),
+    /// Have the step fail that the database is busy with.
+    Interrupt,
+    /// Find out whether the request of this moment fails on the other servers too.
+    Consult(Moment),
     /// Answer a client.
     Answer(Ticket, Answer),
     /// Clients are served from now on, or have to wait.
     Serve(bool),
     /// This server cannot go on.
     Stop(String),
+}
+
+/// An operator wants no server to execute a batch, in order to take it out of the log.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hold {
+    /// The position of the batch.
+    pub position: u64,
+    /// No earlier hold has had it.
+    pub id: u64,
 }
 
 /// How far a database is.
@@ -140,114 +160,6 @@ pub struct Reply {
     pub failed: bool,
     /// What the client gets for each statement, in PostgreSQL's protocol.
     pub frames: Vec<Bytes>,
-}
-
-/// For so many positions, a request with the same name gets the first one's result.
-pub const NAMES_LAST: u64 = 100_000;
-
-/// The result of a request that a client has named.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Named {
-    /// The name.
-    pub name: String,
-    /// The position of the request.
-    pub position: u64,
-    /// Its result.
-    pub reply: Reply,
-}
-
-/// The moment and the chance that a request sees, which are the same in every database.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Moment {
-    /// The position of its batch.
-    pub position: u64,
-    /// Microseconds since 1970. It never goes back.
-    pub time: i64,
-    /// What random values come from.
-    pub seed: u64,
-}
-
-/// A step of a transaction.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
-    /// Begin.
-    Begin {
-        /// Whether the commit has to be on disk before it is reported.
-        durable: bool,
-        /// Whether sequences may have moved on without a commit, and have to be set back first.
-        restore: bool,
-        /// Whether a request that fails can be undone alone. It costs less if it cannot.
-        savepoints: bool,
-    },
-    /// Look up the result of a request that a client has named.
-    Recall {
-        /// The name.
-        name: String,
-        /// A result from before this position has expired, whether the database has deleted it yet or not.
-        since: u64,
-    },
-    /// Execute a request. If it fails, the transaction waits for [`Step::Undo`] or [`Step::Rollback`].
-    Execute {
-        /// The request.
-        request: Arc<Request>,
-        /// What it sees.
-        moment: Moment,
-        /// Whether anybody wants its rows.
-        wanted: bool,
-    },
-    /// Undo the request that has failed, and go on.
-    Undo,
-    /// Note the position, with the positions of all sequences. This fails if the database is not where this server believes.
-    Finish {
-        /// Where the database has to be.
-        previous: u64,
-        /// Where it is from now on, with the senders that have changed.
-        standing: Standing,
-        /// Results of requests that clients have named.
-        named: Vec<Named>,
-    },
-    /// Commit.
-    Commit,
-    /// Undo everything.
-    Rollback,
-}
-
-/// How far the steps have come.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Outcome {
-    /// How many steps were done.
-    pub steps: usize,
-    /// The results of steps that have one, which are `Recall` and `Execute`, in their order.
-    pub results: Vec<Done>,
-    /// Why not all steps were done.
-    pub failure: Option<Failure>,
-}
-
-/// The result of a step.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Done {
-    /// A request was executed.
-    Executed(Reply),
-    /// What is known of a named request.
-    Recalled(Option<Reply>),
-}
-
-/// Why a step was not done.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Failure {
-    /// The database refuses a step. The others wait.
-    Error {
-        /// PostgreSQL's code.
-        code: String,
-        /// What it says, for people.
-        message: String,
-        /// The same for the client.
-        reply: Reply,
-    },
-    /// The database is not at the position that was named.
-    Misplaced,
-    /// The connection is gone. If the last step was under way, it may have been done.
-    Lost(String),
 }
 
 /// The longest time between two calls, in microseconds. If there seems to be more, somebody has set the clock.
@@ -305,7 +217,13 @@ impl Core {
     /// Why this server does not get on, for people.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        self.reader.trouble().or_else(|| self.applier.trouble())
+        self.reader.trouble().or_else(|| self.applier.trouble(self.clock))
+    }
+
+    /// The hold at which this server stands. It has not executed the batch, and reads it again before it does.
+    #[must_use]
+    pub fn held(&self) -> Option<Hold> {
+        self.applier.held()
     }
 
     /// Takes in what has happened, and returns what to do. `wall` is the wall clock in microseconds.
@@ -344,6 +262,12 @@ impl Core {
             Input::Opened(standing) => self.opened(now, standing, &mut outputs),
             Input::Unopened(reason) => self.applier.unopened(now, reason),
             Input::Ran(outcome) => self.applier.ran(now, outcome, &mut self.sequencer, &mut outputs),
+            Input::Consulted(shared) => self.applier.consulted(now, shared, &mut outputs),
+            Input::Hold(hold) => {
+                if let Some(released) = self.applier.hold(hold) {
+                    self.reader.forget(released);
+                }
+            }
             Input::Tick => {
                 self.sequencer.give_up(now, &mut outputs);
                 outputs.extend(self.reader.doubt(now).map(Output::Explain));

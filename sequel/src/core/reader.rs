@@ -62,6 +62,11 @@ impl Reader {
         self.deleted = None;
     }
 
+    /// Something else may stand at this position now. It is asked for after the next reset.
+    pub(super) fn forget(&mut self, position: u64) {
+        self.found.remove(&position);
+    }
+
     pub(super) const fn connected(&mut self) {
         self.connected = true;
     }

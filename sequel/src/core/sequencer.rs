@@ -220,10 +220,14 @@ impl Sequencer {
         Vec::new()
     }
 
-    /// What stands here is no batch any more. Returns who waits for it, if it was one of this server's.
-    pub(super) fn taken_out(&mut self, position: u64) -> Vec<Ticket> {
-        let taken = self.sent.pop_front_if(|sent| sent.place == Place::At(position));
-        taken.into_iter().flat_map(|sent| sent.tickets).flatten().collect()
+    /// What stands here is no batch any more. Those who wait for it are told so, if it was one of this server's.
+    pub(super) fn taken_out(&mut self, position: u64, outputs: &mut Vec<Output>) {
+        let Some(sent) = self.sent.pop_front_if(|sent| sent.place == Place::At(position)) else { return };
+        let reason = "an operator has taken it out of the log".to_owned();
+        // An attempt that was interrupted may have left a second copy.
+        let answer = if sent.doubtful { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
+        outputs
+            .extend(sent.tickets.into_iter().flatten().map(|ticket| Output::Answer(ticket, answer.clone())));
     }
 
     /// The database has executed the batches up to this number. Returns who waits for them.
@@ -251,7 +255,9 @@ impl Sequencer {
         for sent in self.sent.iter_mut().filter(|sent| now - sent.since > PATIENCE) {
             for ticket in sent.tickets.iter_mut().filter_map(Option::take) {
                 let reason = match sent.place {
-                    Place::At(_) => "it has its place in the log, and will be executed",
+                    Place::At(_) => {
+                        "it has its place in the log, and this server has not finished it within 30 s"
+                    }
                     _ => "ZooKeeper has not confirmed it",
                 };
                 outputs.push(Output::Answer(ticket, Answer::Unknown(reason.to_owned())));

@@ -23,6 +23,8 @@ pub(super) struct Transaction {
     pub(super) durable: bool,
     /// Whether a request that fails can be undone alone.
     pub(super) savepoints: bool,
+    /// When it has begun.
+    pub(super) since: i64,
     jobs: Vec<Job>,
     /// The jobs before this one have their results.
     done: usize,
@@ -179,6 +181,11 @@ impl Transaction {
                 self.done += 1;
             }
         }
+    }
+
+    /// The moment of the first request that has no result yet.
+    pub(super) fn next_moment(&self) -> Option<Moment> {
+        self.jobs.iter().skip(self.done).find(|job| job.reply.is_none()).map(|job| job.moment)
     }
 
     /// A request has failed by itself: that is its result.

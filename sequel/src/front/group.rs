@@ -215,7 +215,9 @@ impl Group {
                 Kind::Begin | Kind::Commit => (false, false),
                 Kind::Session => (false, true),
                 // SQLite has no settings that a request could need.
-                Kind::Setting => (dialect == Dialect::Postgres, !statement.is_local()),
+                Kind::Setting => {
+                    (dialect == Dialect::Postgres && !statement.is_limit(), !statement.is_local())
+                }
                 _ => (true, false),
             };
             if is_for_session {

@@ -79,6 +79,15 @@ impl Prepared {
         Words::of(&self.sql).is(1, "local")
     }
 
+    /// Whether it sets a time limit or the mode of a transaction. A request has neither: a limit would strike the slower servers only, and
+    /// requests are executed one after the other in transactions that they share.
+    pub(super) fn is_limit(&self) -> bool {
+        let words = Words::of(&self.sql);
+        let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        words.is(at, "transaction")
+            || (name(words.text(at)).ends_with("_timeout") && words.text(at + 1) != ".")
+    }
+
     /// What PostgreSQL says when it is done, if it returns no rows.
     pub(super) fn tag(&self) -> String {
         let words = Words::of(&self.sql);

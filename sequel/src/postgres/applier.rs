@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use super::connect::Address;
+use super::connect::{Address, cancel};
 use super::pipeline::{Answers, Kept, Link, Pipeline, PipelineError};
 use super::prepared::Prepared;
 use super::session::{OWN, open};
 use super::values::{array, explain, first_value, hex, time_text};
 use crate::core::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity, recall, remember};
+use crate::database::{Database, DatabaseError, Identity, Interrupter, recall, remember};
 use crate::request::{Request, Work};
 use crate::wire::{Frame, error_field};
 
@@ -215,6 +215,8 @@ impl Applier {
             Some("RevalidateCachedQuery") => "40001",
             // Whoever raises an error chooses its code, and every server does the same.
             Some("exec_stmt_raise") => "P0001",
+            // A policy refuses a row with the code of a missing right, and that follows from the data.
+            Some("ExecWithCheckOptions") => "44000",
             _ => code,
         };
         Failure::Error {
@@ -319,6 +321,18 @@ impl Database for Applier {
         let reason = link.broken().await;
         self.link = None;
         reason
+    }
+
+    fn interrupter(&self) -> Option<Interrupter> {
+        let session = (self.address.clone(), self.link.as_ref()?.cancel.clone());
+        Some(Box::new(move || {
+            let (address, request) = session.clone();
+            Box::pin(async move {
+                if let Err(error) = cancel(&address, &request).await {
+                    tracing::warn!(%error, "cannot interrupt a write");
+                }
+            })
+        }))
     }
 
     async fn run(&mut self, steps: Vec<Step>) -> Outcome {

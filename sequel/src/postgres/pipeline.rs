@@ -5,14 +5,18 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::connect::Connected;
 use super::values::{explain, first_column};
 use crate::database::DatabaseError;
 use crate::request::Statement;
 use crate::stream::Stream;
-use crate::wire::{Frame, Message, empty, error_field, frame, put_text};
+use crate::wire::{Frame, Message, WireError, empty, error_field, frame, put_text};
 
 /// The most bytes of rows that are kept for a client until the commit.
 const MAX_ROWS: usize = 64 << 20;
+
+/// The length and the code of a `CancelRequest`. The key of the session follows.
+const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
 
 /// Statements that are sent together, after which PostgreSQL says that it is ready. If one fails, it skips the others.
 #[derive(Debug, Default)]
@@ -185,11 +189,14 @@ fn put_count(out: &mut BytesMut, count: usize) {
 pub(super) struct Link {
     stream: Stream,
     buffer: BytesMut,
+    /// The message that cancels what this session does.
+    pub(super) cancel: Bytes,
 }
 
 impl Link {
-    pub(super) fn new(stream: Stream) -> Self {
-        Self { stream, buffer: BytesMut::with_capacity(64 * 1024) }
+    pub(super) fn new(Connected { stream, greeting }: Connected) -> Self {
+        let key = greeting.iter().find(|frame| frame.tag() == b'K').map_or(&[][..], Frame::body);
+        Self { stream, buffer: BytesMut::with_capacity(64 * 1024), cancel: [CANCEL, key].concat().into() }
     }
 
     /// Sends a pipeline, and waits until PostgreSQL is ready again.
@@ -234,8 +241,13 @@ impl Link {
     async fn send(&mut self, mut out: BytesMut, kept: Vec<Kept>) -> Answers {
         let mut reading =
             Reading { kept, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
+        // The bytes of a message that is too long to keep. Every server gets it, so it must not break the connection.
+        let mut unwanted = 0_usize;
         loop {
             loop {
+                let skipped = unwanted.min(self.buffer.len());
+                self.buffer.advance(skipped);
+                unwanted -= skipped;
                 match Frame::take(&mut self.buffer) {
                     Ok(Some(frame)) if frame.tag() == b'Z' => {
                         let failure = reading.refused.map(PipelineError::Refused);
@@ -243,6 +255,10 @@ impl Link {
                     }
                     Ok(Some(frame)) => reading.take(frame),
                     Ok(None) => break,
+                    Err(WireError::Length(length)) if length > 4 && matches!(self.buffer[0], b'D' | b'N') => {
+                        reading.too_many |= self.buffer[0] == b'D';
+                        unwanted = usize::try_from(length + 1).unwrap_or(usize::MAX);
+                    }
                     Err(error) => return reading.lost(error.to_string()),
                 }
             }

@@ -85,5 +85,5 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
         }
         _ => DatabaseError::Refused(error.to_string()),
     })?;
-    Ok(Link::new(connected.stream))
+    Ok(Link::new(connected))
 }

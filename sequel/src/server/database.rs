@@ -2,21 +2,24 @@
 
 use std::sync::{Arc, OnceLock};
 
-use quorumkv_zookeeper::Session;
-use tokio::sync::{mpsc, watch};
+use quorumkv_zookeeper::{OperationError, Session};
+use tokio::sync::{Notify, mpsc, watch};
 use tracing::{info, warn};
 
 use super::Event;
+use super::ballots::consult;
 use super::begin::{Admission, admit, connected, continues, found, trimmed};
+use super::log::hold;
 use super::owner::Run;
 use super::servers::publish_comparison;
-use crate::core::{Done, Failure, Input, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError};
+use crate::core::{Done, Failure, Input, Moment, Outcome, Standing, Step};
+use crate::database::{Database, DatabaseError, Interrupter};
 use crate::request::Work;
 
 /// What a database task needs of the rest of the server.
 pub(super) struct Surroundings {
     pub(super) runs: mpsc::Receiver<Run>,
+    pub(super) interrupts: Arc<Notify>,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
@@ -32,11 +35,12 @@ pub(super) struct DatabaseTask<D> {
     around: Surroundings,
     /// The log with which the database was compared.
     admitted: Option<String>,
+    interrupter: Option<Interrupter>,
 }
 
 impl<D: Database> DatabaseTask<D> {
     pub(super) const fn new(database: D, around: Surroundings) -> Self {
-        Self { database, around, admitted: None }
+        Self { database, around, admitted: None, interrupter: None }
     }
 
     pub(super) async fn run(mut self) -> Option<String> {
@@ -45,9 +49,7 @@ impl<D: Database> DatabaseTask<D> {
                 biased;
                 run = self.around.runs.recv() => run,
                 reason = self.database.lost() => {
-                    // Clients have to wait: what the database shows next may be older than what they have seen.
-                    let outcome = Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason)) };
-                    if self.around.events.send(Event::Input(Input::Ran(outcome))).await.is_err() {
+                    if self.around.events.send(Event::Input(lost(reason))).await.is_err() {
                         return None;
                     }
                     continue;
@@ -62,9 +64,10 @@ impl<D: Database> DatabaseTask<D> {
                     }
                     Err(DatabaseError::Refused(reason)) => Event::Stop(reason),
                 },
+                Run::Consult(moment) => Event::Input(self.consult(moment).await),
                 Run::Steps(steps) => {
                     let compares = comparison(&steps);
-                    let outcome = self.database.run(steps).await;
+                    let outcome = self.execute(steps).await;
                     if let Some(position) = compares {
                         self.publish(position, &outcome).await;
                     }
@@ -77,11 +80,38 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
+    async fn execute(&mut self, steps: Vec<Step>) -> Outcome {
+        let mut running = std::pin::pin!(self.database.run(steps));
+        loop {
+            tokio::select! {
+                outcome = &mut running => return outcome,
+                () = self.around.interrupts.notified() => {
+                    if let Some(interrupt) = &self.interrupter {
+                        interrupt().await;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn consult(&mut self, moment: Moment) -> Input {
+        let Surroundings { session, root, name, .. } = &mut self.around;
+        let shared = async {
+            let session = connected(session).await.map_err(|error| error.to_string())?;
+            consult(&session, root, name, moment).await.map_err(|error| error.to_string())?
+        };
+        tokio::select! {
+            shared = shared => Input::Consulted(shared),
+            reason = self.database.lost() => lost(reason),
+        }
+    }
+
     async fn open(&mut self) -> Result<Standing, DatabaseError> {
         let identity = self.database.connect().await?;
+        self.interrupter = self.database.interrupter();
+        let session = connected(&mut self.around.session).await?;
         // A database that has restarted is the same if its log is. Another one may stand at the same address.
         if self.admitted.is_none() || self.admitted != identity.log {
-            let session = connected(&mut self.around.session).await?;
             match admit(&session, &self.around.root, &self.around.name, &identity, &self.around.about).await?
             {
                 Admission::Member => self.admitted = identity.log,
@@ -94,26 +124,26 @@ impl<D: Database> DatabaseTask<D> {
             }
         }
         let standing = self.database.standing().await?;
-        let session = self.around.session.borrow().clone();
-        if let Some(session) = session {
-            let trimmed = trimmed(&session, &self.around.root).await;
-            let trimmed = trimmed.map_err(|error| DatabaseError::Unavailable(error.to_string()))?;
-            let continues = continues(&session, &self.around.root, &standing).await;
-            if !continues.map_err(|error| DatabaseError::Unavailable(error.to_string()))? {
-                return Err(DatabaseError::Refused(format!(
-                    "this database is at position {}, and the log in ZooKeeper has not what it has executed last: ZooKeeper was restored from \
+        let unavailable = |error: OperationError| DatabaseError::Unavailable(error.to_string());
+        let trimmed = trimmed(&session, &self.around.root).await.map_err(unavailable)?;
+        if !continues(&session, &self.around.root, &standing).await.map_err(unavailable)? {
+            return Err(DatabaseError::Refused(format!(
+                "this database is at position {}, and the log in ZooKeeper has not what it has executed last: ZooKeeper was restored from \
                      an older state; docs/sql.md#a-lost-log says what to do",
-                    standing.position
-                )));
-            }
-            if standing.position < trimmed {
-                return Err(DatabaseError::Refused(format!(
-                    "this database is at position {}, and the requests up to {trimmed} are deleted, because it was away for too long. \
-                     Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …",
-                    standing.position
-                )));
-            }
+                standing.position
+            )));
         }
+        if standing.position < trimmed {
+            return Err(DatabaseError::Refused(format!(
+                "this database is at position {}, and the requests up to {trimmed} are deleted, because it was away for too long. \
+                     Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …",
+                standing.position
+            )));
+        }
+        // An earlier process of this server may have promised to stop there.
+        let hold = hold(&session, &self.around.root).await.map_err(unavailable)?;
+        // The owner may be gone.
+        let _ = self.around.events.send(Event::Input(Input::Hold(hold))).await;
         info!(position = standing.position, "the database is open");
         Ok(standing)
     }
@@ -128,6 +158,11 @@ impl<D: Database> DatabaseTask<D> {
             warn!(%error, "what the tables hold could not be published");
         }
     }
+}
+
+/// The connection has broken between two steps. Clients have to wait: what the database shows next may be older than what they have seen.
+const fn lost(reason: String) -> Input {
+    Input::Ran(Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason)) })
 }
 
 /// The position at which databases are compared, if these steps do so.

@@ -8,6 +8,8 @@
 //! | `requests/r-<number>` | a batch of requests |
 //! | `trimmed` | the position up to which requests are deleted |
 //! | `skipped/<number>` | somebody else's znode has taken this number |
+//! | `failed/<position>` | on which servers requests of this batch have failed |
+//! | `hold` | which batch an operator is about to take out: ephemeral |
 //! | `founded` | the first database takes part |
 //! | `compared/<position>/<name>` | what a server's tables hold, while somebody compares them |
 //! | `servers/<name>` | how far a server is |
@@ -22,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
 use super::Event;
-use crate::core::Input;
+use crate::core::{Hold, Input};
 
 /// The folder of requests, and how their names begin.
 const REQUESTS: &str = "requests";
@@ -48,7 +50,7 @@ pub(super) struct Log {
 }
 
 /// The number of the znode at a position, which is its lower half.
-pub(super) fn number(position: u64) -> i32 {
+pub(crate) fn number(position: u64) -> i32 {
     u32::try_from(position & u64::from(u32::MAX)).unwrap_or(0).cast_signed()
 }
 
@@ -58,8 +60,18 @@ pub(super) fn skipped_path(root: &str, number: i32) -> String {
 }
 
 /// The path of a request.
-pub(super) fn request_path(root: &str, number: i32) -> String {
+pub(crate) fn request_path(root: &str, number: i32) -> String {
     format!("{root}/{REQUESTS}/{PREFIX}{}", number_text(number))
+}
+
+/// The path of the hold.
+pub(crate) fn hold_path(root: &str) -> String {
+    format!("{root}/hold")
+}
+
+/// Which batch an operator holds back.
+pub(super) async fn hold(session: &Session, root: &str) -> Result<Option<Hold>, OperationError> {
+    Ok(session.read(&hold_path(root)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
 }
 
 impl Log {

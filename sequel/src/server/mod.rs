@@ -1,9 +1,10 @@
 //! A server: its database, the log, and clients.
 
 mod admin;
+mod ballots;
 mod begin;
 mod database;
-mod log;
+pub(crate) mod log;
 mod owner;
 pub mod servers;
 mod upkeep;
@@ -18,12 +19,12 @@ use quorumkv_zookeeper::{ConnectString, Session};
 use socket2::SockRef;
 use thiserror::Error;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::core::{Answer, Input};
+use crate::core::{Answer, Hold, Input};
 use crate::front::{Backend, Front, Users};
 use crate::postgres::{self, Address};
 use crate::request::Request;
@@ -96,6 +97,8 @@ pub enum ServerError {
 /// How a server is, for all of its parts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Status {
+    /// Whether the database has been open, so that it belongs to this log and its position is known.
+    pub admitted: bool,
     /// Whether clients are served.
     pub serving: bool,
     /// The position of the next request that the database lacks.
@@ -108,6 +111,8 @@ pub struct Status {
     pub heavy: u64,
     /// Why the server does not get on.
     pub trouble: Option<String>,
+    /// The hold at which it stands.
+    pub held: Option<Hold>,
 }
 
 enum Event {
@@ -187,7 +192,7 @@ impl Server {
         let (log_commands, commands) = mpsc::channel(COMMANDS);
         let (session_sender, session) = watch::channel(None);
         let (status_sender, status) = watch::channel(Status::default());
-        let orderer = Orderer { events: events.clone(), status: status.clone() };
+        let orderer = Orderer { events: events.clone(), status };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),
             session_timeout: Duration::from_secs(6),
@@ -208,8 +213,10 @@ impl Server {
             None
         });
         let (steps, runs) = mpsc::channel(4);
+        let interrupts = Arc::new(Notify::new());
         let around = Surroundings {
             runs,
+            interrupts: Arc::clone(&interrupts),
             events,
             session: session.clone(),
             root: root.clone(),
@@ -227,10 +234,10 @@ impl Server {
                 Backend::Sqlite(Sessions::new(path.clone()))
             }
         };
-        let owner = Owner::new(received, log_commands, steps, status_sender);
+        let owner = Owner::new(received, log_commands, steps, interrupts, status_sender);
         tasks.spawn(async move { Some(owner.run().await) });
         let advertised = config.advertised.replace(":0", &format!(":{}", address.port()));
-        tasks.spawn(upkeep::run(session.clone(), status, root, config.name, advertised));
+        tasks.spawn(upkeep::run(session.clone(), orderer.clone(), root, config.name, advertised));
         let places = Arc::new(Semaphore::new(config.max_connections));
         let front = Arc::new(Front {
             places: Arc::clone(&places),

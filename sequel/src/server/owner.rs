@@ -1,15 +1,16 @@
 //! The task that owns the core: it passes on what happens, and has others do what follows.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 use super::log::Command;
 use super::{Event, Status};
-use crate::core::{Answer, Core, Input, Output, Step, Ticket};
+use crate::core::{Answer, Core, Input, Moment, Output, Step, Ticket};
 
 /// How often the core looks at the time.
 const TICK: Duration = Duration::from_millis(100);
@@ -22,6 +23,7 @@ const MOST_BYTES: usize = 256 << 20;
 pub(super) enum Run {
     Open,
     Steps(Vec<Step>),
+    Consult(Moment),
 }
 
 pub(super) struct Owner {
@@ -29,9 +31,11 @@ pub(super) struct Owner {
     events: mpsc::Receiver<Event>,
     log: mpsc::Sender<Command>,
     database: mpsc::Sender<Run>,
+    interrupts: Arc<Notify>,
     status: watch::Sender<Status>,
     clients: HashMap<Ticket, oneshot::Sender<Answer>>,
     tickets: Ticket,
+    admitted: bool,
     weights: Weights,
     /// So many requests of clients were executed.
     answered: u64,
@@ -43,6 +47,7 @@ impl Owner {
         events: mpsc::Receiver<Event>,
         log: mpsc::Sender<Command>,
         database: mpsc::Sender<Run>,
+        interrupts: Arc<Notify>,
         status: watch::Sender<Status>,
     ) -> Self {
         Self {
@@ -50,7 +55,9 @@ impl Owner {
             events,
             log,
             database,
+            interrupts,
             status,
+            admitted: false,
             clients: HashMap::new(),
             tickets: 0,
             weights: Weights::default(),
@@ -80,6 +87,7 @@ impl Owner {
             if let Input::Found { data, .. } = &input {
                 self.weights.note(data.len());
             }
+            self.admitted |= matches!(input, Input::Opened(_));
             let outputs = self.core.handle(now(), input);
             for output in outputs {
                 if let Some(reason) = self.carry_out(output).await {
@@ -101,6 +109,11 @@ impl Owner {
             Output::Explain(number) => Command::Explain(number),
             Output::Open => return self.tell_database(Run::Open).await,
             Output::Run(steps) => return self.tell_database(Run::Steps(steps)).await,
+            Output::Consult(moment) => return self.tell_database(Run::Consult(moment)).await,
+            Output::Interrupt => {
+                self.interrupts.notify_waiters();
+                return None;
+            }
             Output::Answer(ticket, answer) => {
                 self.answered += u64::from(matches!(answer, Answer::Reply(_)));
                 if let Some(client) = self.clients.remove(&ticket) {
@@ -137,6 +150,8 @@ impl Owner {
         }
         let position = self.core.position();
         let status = Status {
+            admitted: self.admitted,
+            held: self.core.held(),
             serving: self.core.is_serving(),
             position,
             durable: self.core.durable(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
-use crate::core::Reply;
+use crate::core::{Hold, Reply};
 use crate::wire::{Body, Frame};
 
 /// What a server says of itself.
@@ -22,6 +22,9 @@ pub struct About {
     pub serving: bool,
     /// Why it does not get on.
     pub trouble: Option<String>,
+    /// The hold at which it stands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held: Option<Hold>,
     /// Its version.
     pub version: String,
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use quorumkv_zookeeper::{OperationError, Session};
 use tokio::sync::watch;
-use tokio::time::sleep;
-use tracing::{debug, info};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
 
-use super::Status;
 use super::begin::trimmed;
-use super::log::{number, request_path};
+use super::log::{hold, number, request_path};
 use super::servers::{About, list};
+use super::{Event, Orderer, Status, ballots};
+use crate::core::Input;
 use crate::core::trim::deletable;
 
 /// How often that happens.
@@ -21,11 +22,14 @@ const AT_ONCE: u64 = 500;
 
 pub(super) async fn run(
     mut sessions: watch::Receiver<Option<Session>>,
-    status: watch::Receiver<Status>,
+    orderer: Orderer,
     root: String,
     name: String,
     address: String,
 ) -> Option<String> {
+    let Orderer { events, mut status } = orderer;
+    // A server that is refused must not stand on the list, where others would wait for it.
+    status.wait_for(|status| status.admitted).await.ok()?;
     let mut told = About::default();
     let mut registered = None;
     loop {
@@ -40,6 +44,7 @@ pub(super) async fn run(
             durable: now.durable,
             serving: now.serving,
             trouble: now.trouble.clone(),
+            held: now.held,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let done = async {
@@ -52,6 +57,8 @@ pub(super) async fn run(
                 session.write(&format!("{root}/servers/{name}"), &text).await?;
                 told = about;
             }
+            // The owner may be gone.
+            let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
             if now.serving { trim(&session, &root, &now).await } else { Ok(()) }
         };
         if let Err(error) = done.await {
@@ -66,7 +73,12 @@ pub(super) async fn run(
                  Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …"
             ));
         }
-        sleep(INTERVAL).await;
+        if now.serving {
+            sleep(INTERVAL).await;
+        } else {
+            // Ballots wait for this server only when it has said that it serves.
+            let _ = timeout(INTERVAL, status.wait_for(|status| status.serving)).await;
+        }
     }
 }
 
@@ -88,7 +100,7 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
     let path = format!("{root}/trimmed");
     let Some((data, version)) = session.read(&path).await? else { return Ok(()) };
     let trimmed: u64 = String::from_utf8_lossy(&data).trim().parse().unwrap_or(0);
-    if status.position.saturating_sub(trimmed) < AT_ONCE {
+    if status.position.saturating_sub(trimmed) < AT_ONCE && status.heavy <= trimmed {
         return Ok(());
     }
     let durable: Vec<u64> = list(session, root).await?.values().map(|(about, _)| about.durable).collect();
@@ -115,7 +127,8 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
         from = to;
     }
     if from > trimmed {
-        info!(up_to = from, "deleted requests that every server has executed");
+        ballots::trim(session, root, from).await?;
+        debug!(up_to = from, "deleted requests that every server has executed");
     }
     Ok(())
 }

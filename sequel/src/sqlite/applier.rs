@@ -2,10 +2,11 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::sync::Arc;
+use std::{fmt, thread};
 
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OptionalExtension as _, ffi};
+use rusqlite::{Connection, InterruptHandle, OptionalExtension as _, ffi};
 use tokio::sync::{mpsc, oneshot};
 
 use super::deferred::{self, Brake};
@@ -14,7 +15,7 @@ use super::guard::{Guard, Purpose};
 use super::lock::Lock;
 use super::writer::Writer;
 use crate::core::{Failure, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity};
+use crate::database::{Database, DatabaseError, Identity, Interrupter};
 
 /// The tables of this program. Any copy of the database holds them, and so is a start for another server.
 const TABLES: &str = "
@@ -37,13 +38,22 @@ pub struct Applier {
 }
 
 /// The thread that has the connection. It ends when nobody can send commands any more.
-#[derive(Debug)]
 struct Worker {
     /// There is one command at a time, since each waits for its answer.
     commands: mpsc::Sender<Command>,
     /// Is closed when the thread has ended, and the file is free.
     ended: oneshot::Receiver<()>,
+    interrupt: Arc<InterruptHandle>,
 }
+
+impl fmt::Debug for Worker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Worker").finish_non_exhaustive()
+    }
+}
+
+/// Hears whether the thread has opened the database.
+type Opened = oneshot::Sender<Result<(Identity, InterruptHandle), DatabaseError>>;
 
 enum Command {
     Adopt(String, oneshot::Sender<rusqlite::Result<()>>),
@@ -71,7 +81,7 @@ impl Applier {
 
 impl Database for Applier {
     async fn connect(&mut self) -> Result<Identity, DatabaseError> {
-        if let Some(Worker { commands, ended }) = self.worker.take() {
+        if let Some(Worker { commands, ended, .. }) = self.worker.take() {
             drop(commands);
             let _ = ended.await;
         }
@@ -87,8 +97,9 @@ impl Database for Applier {
             .name("sqlite writer".to_owned())
             .spawn(work)
             .map_err(|error| DatabaseError::Unavailable(format!("cannot start a thread: {error}")))?;
-        let identity = opening.await.map_err(|_| DatabaseError::Unavailable(LOST.to_owned()))??;
-        self.worker = Some(Worker { commands, ended });
+        let (identity, interrupt) =
+            opening.await.map_err(|_| DatabaseError::Unavailable(LOST.to_owned()))??;
+        self.worker = Some(Worker { commands, ended, interrupt: Arc::new(interrupt) });
         Ok(identity)
     }
 
@@ -103,6 +114,14 @@ impl Database for Applier {
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
         explained(&self.path, self.ask(Command::Standing).await)
+    }
+
+    fn interrupter(&self) -> Option<Interrupter> {
+        let handle = Arc::clone(&self.worker.as_ref()?.interrupt);
+        Some(Box::new(move || {
+            handle.interrupt();
+            Box::pin(std::future::ready(()))
+        }))
     }
 
     async fn run(&mut self, steps: Vec<Step>) -> Outcome {
@@ -125,11 +144,7 @@ fn refusal(path: &Path, error: &rusqlite::Error) -> DatabaseError {
 }
 
 /// Opens the database, and does what it is told until nobody is there.
-fn serve(
-    path: &Path,
-    opened: oneshot::Sender<Result<Identity, DatabaseError>>,
-    commands: mpsc::Receiver<Command>,
-) {
+fn serve(path: &Path, opened: Opened, commands: mpsc::Receiver<Command>) {
     let mut opened = Some(opened);
     if let Err(error) = work(path, &mut opened, commands)
         && let Some(opened) = opened
@@ -141,7 +156,7 @@ fn serve(
 
 fn work(
     path: &Path,
-    opened: &mut Option<oneshot::Sender<Result<Identity, DatabaseError>>>,
+    opened: &mut Option<Opened>,
     mut commands: mpsc::Receiver<Command>,
 ) -> Result<(), DatabaseError> {
     let refuse = |error| refusal(path, &error);
@@ -154,7 +169,7 @@ fn work(
     let mut writer = Writer::new(&connection, brake, guard, present).map_err(refuse)?;
     let file = file(path);
     if let Some(opened) = opened.take() {
-        let _ = opened.send(Ok(identity));
+        let _ = opened.send(Ok((identity, connection.get_interrupt_handle())));
     }
     while let Some(command) = commands.blocking_recv() {
         match command {

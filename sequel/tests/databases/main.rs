@@ -6,6 +6,7 @@ mod clients;
 mod clients_sqlx;
 mod clients_together;
 mod edges;
+mod long_writes;
 mod operator;
 mod sameness;
 mod support;

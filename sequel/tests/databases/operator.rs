@@ -24,6 +24,20 @@ pub(crate) fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
+/// What `sequeld status` prints.
+pub(crate) fn status(servers: &Servers) -> Result<String> {
+    Ok(text(&sequeld(&["status", "--zookeeper", &servers.zookeeper])?))
+}
+
+/// Changes the database of one server, past the log.
+pub(crate) fn directly(servers: &Servers, at: usize, sql: &str) -> Result<()> {
+    match &servers.servers[at].postgres {
+        Some(postgres) => drop(postgres.run("psql", &["-d", &servers.database(at), "-c", sql])?),
+        None => rusqlite::Connection::open(servers.database(at))?.execute_batch(sql)?,
+    }
+    Ok(())
+}
+
 /// Waits until something is so.
 pub(crate) fn until(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;

@@ -184,7 +184,9 @@ impl Database {
                 let frames = if wanted || ran.failed { vec![Bytes::from(text)] } else { Vec::new() };
                 let reply = Reply { failed: ran.failed, frames };
                 if ran.failed {
-                    let (code, message) = ("23505".to_owned(), "duplicate key".to_owned());
+                    // Some requests fail with an error that could as well be this server's.
+                    let code = if ran.id.is_multiple_of(8) { "42501" } else { "23505" };
+                    let (code, message) = (code.to_owned(), "duplicate key".to_owned());
                     return Err(Failure::Error { code, message, reply });
                 }
                 results.push(Done::Executed(reply));

@@ -12,6 +12,8 @@ pub(super) struct History {
     prints: BTreeMap<u64, Print>,
     acknowledged: BTreeSet<u64>,
     refused: BTreeSet<u64>,
+    /// The positions of batches that an operator has taken out.
+    pub(super) taken_out: BTreeSet<u64>,
     /// After the last request that any client has seen the effect of.
     pub(super) seen: u64,
 }
@@ -21,6 +23,10 @@ impl History {
     pub(super) fn committed(&mut self, server: usize, content: &Content, changes: &Changes) {
         for ran in &changes.ran {
             let id = ran.id;
+            assert!(
+                !self.taken_out.contains(&ran.moment.position),
+                "request {id} was taken out, and is executed"
+            );
             let first = self.results.entry(id).or_insert(*ran);
             assert_eq!(first, ran, "request {id} has another result on server {server}");
             assert!(!self.refused.contains(&id), "request {id} was refused, and is executed");

@@ -56,6 +56,11 @@ impl Log {
         (position, watches)
     }
 
+    /// Replaces a batch by something that is none.
+    pub(super) fn take_out(&mut self, position: u64) {
+        self.nodes.insert(position, Node::Request(Vec::new()));
+    }
+
     /// The data of a request, or a watch for it.
     pub(super) fn read(&mut self, position: u64, session: Session) -> Option<Vec<u8>> {
         if let Some(Node::Request(data)) = self.nodes.get(&position) {

@@ -5,6 +5,7 @@
 //! checked all the while: all databases are equal at equal positions, what was acknowledged is in them once, what was refused is in none,
 //! a server never shows less than it has shown, and a read that waits for the order sees all that anybody has seen before.
 
+mod agreements;
 mod clients;
 mod content;
 mod database;
@@ -40,6 +41,8 @@ pub struct Summary {
     pub cuts: u64,
     /// Znodes that were deleted.
     pub deleted: u64,
+    /// Batches that an operator has taken out.
+    pub taken_out: u64,
     /// What the source of chance says at the end: it is the same if everything before was.
     pub fingerprint: u64,
 }
@@ -55,6 +58,7 @@ impl Summary {
         self.lost += other.lost;
         self.cuts += other.cuts;
         self.deleted += other.deleted;
+        self.taken_out += other.taken_out;
         self.fingerprint ^= other.fingerprint;
     }
 }
@@ -64,7 +68,7 @@ impl fmt::Display for Summary {
         write!(
             f,
             "{} requests acknowledged, {} sent again by name, {} reads, {} transactions, {} kills, {} databases crashed, \
-             {} commits lost in them, {} connections to ZooKeeper lost, {} znodes deleted",
+             {} commits lost in them, {} connections to ZooKeeper lost, {} znodes deleted, {} batches taken out",
             self.acknowledged,
             self.repeated,
             self.reads,
@@ -73,7 +77,8 @@ impl fmt::Display for Summary {
             self.crashes,
             self.lost,
             self.cuts,
-            self.deleted
+            self.deleted,
+            self.taken_out
         )
     }
 }

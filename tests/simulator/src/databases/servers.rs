@@ -23,6 +23,8 @@ pub(super) struct Server {
     pub(super) full_until: u64,
     /// What it has published: up to where its database has everything on disk.
     pub(super) durable: u64,
+    /// The highest position that it has published.
+    pub(super) reached: u64,
     /// After the last request of which clients have seen the effect here.
     pub(super) shown: u64,
 }
@@ -55,7 +57,16 @@ pub(super) enum Scope {
 impl Server {
     pub(super) fn new(first: u64, ahead: i64) -> Self {
         let (database, process) = (Database::new(first), None);
-        Self { database, process, incarnation: 0, ahead, full_until: 0, durable: first, shown: first }
+        Self {
+            database,
+            process,
+            incarnation: 0,
+            ahead,
+            full_until: 0,
+            durable: first,
+            reached: first,
+            shown: first,
+        }
     }
 
     /// Whether clients can read here.
@@ -240,7 +251,13 @@ impl World {
                 }
             }
             Output::Answer(ticket, answer) => self.answer(id, ticket, &answer),
-            Output::Serve(_) => {}
+            Output::Consult(moment) => {
+                if let Some(connection) = process.connection {
+                    self.schedule(delay, Event::Consult { id, connection, moment, looks: 0 });
+                }
+            }
+            // Steps take no time here, so an interruption always comes too late.
+            Output::Serve(_) | Output::Interrupt => {}
             Output::Stop(reason) => panic!("server {id} stops for no reason: {reason}"),
         }
     }
@@ -296,6 +313,7 @@ impl World {
     }
 
     pub(super) fn open(&mut self, id: usize) {
+        self.tell_core(id, Input::Hold(self.hold));
         let connection = self.name();
         let server = &mut self.servers[id];
         let input = if server.database.is_up {
@@ -319,6 +337,12 @@ impl World {
             2 | 3 if !self.healed => Some(Mishap::Cut(at)),
             4 | 5 if !self.healed => Some(Mishap::Error(at, "40P01")),
             6 | 7 if !self.healed => Some(Mishap::Unheard),
+            8..40 if !self.healed => {
+                let Step::Execute { moment, .. } = &steps[at] else { return None };
+                let is_own = self.another_has_passed(id, moment.position)
+                    && !self.ballots.contains_key(&(moment.position, moment.time));
+                is_own.then_some(Mishap::Error(at, "42501"))
+            }
             _ => None,
         }
     }

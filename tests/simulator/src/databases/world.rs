@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use fastrand::Rng;
-use quorumkv_sequel::core::{Input, Step};
+use quorumkv_sequel::core::ballot::Ballot;
+use quorumkv_sequel::core::{Hold, Input, Moment, Step};
 
 use super::Summary;
 use super::clients::{Call, Client};
@@ -39,6 +40,8 @@ pub(super) enum Event {
     Open(usize, u64),
     Run(usize, u64, Vec<Step>),
     Tell(usize, Scope, Box<Input>),
+    Consult { id: usize, connection: u64, moment: Moment, looks: u32 },
+    EndHold,
     DatabaseUp(usize),
     EndOrphan(usize),
     ClientStep(usize),
@@ -56,6 +59,9 @@ pub(super) struct World {
     pub(super) servers: Vec<Server>,
     pub(super) clients: Vec<Client>,
     pub(super) history: History,
+    /// By the position and the time of their requests.
+    pub(super) ballots: BTreeMap<(u64, i64), Ballot>,
+    pub(super) hold: Option<Hold>,
     /// The last batch that each process has in the log.
     pub(super) last_batches: BTreeMap<(usize, u64), u64>,
     /// Whether clients ask nothing more.
@@ -84,6 +90,8 @@ impl World {
             servers,
             clients,
             history: History::default(),
+            ballots: BTreeMap::new(),
+            hold: None,
             last_batches: BTreeMap::new(),
             clients_rest: false,
             healed: false,
@@ -159,6 +167,12 @@ impl World {
                     self.tell_core(id, *input);
                 }
             }
+            Event::Consult { id, connection, moment, looks } => {
+                if self.servers[id].has(Scope::Connection(connection)) {
+                    self.consult(id, connection, moment, looks);
+                }
+            }
+            Event::EndHold => self.end_hold(),
             Event::DatabaseUp(id) => self.servers[id].database.is_up = true,
             Event::EndOrphan(id) => self.end_orphan(id),
             Event::ClientStep(client) => self.client_step(client),
@@ -174,7 +188,7 @@ impl World {
             return;
         }
         let id = self.rng.usize(0..self.servers.len());
-        match self.rng.u32(0..13) {
+        match self.rng.u32(0..14) {
             0 | 1 => self.kill_for_a_while(id),
             2 => (0..self.servers.len()).for_each(|id| self.kill_for_a_while(id)),
             3..=5 => self.cut_off(id),
@@ -186,6 +200,7 @@ impl World {
                     self.append(Node::Other);
                 }
             }
+            12 => self.begin_hold(),
             11 => {
                 self.note(|| format!("somebody sets the clock of server {id}"));
                 self.servers[id].ahead = self.rng.i64(0..1_000_000_000);
@@ -223,6 +238,7 @@ impl World {
                 && let Some(process) = &server.process
             {
                 server.durable = process.core.durable();
+                server.reached = server.reached.max(process.core.position());
                 let durable = server.database.durable();
                 assert!(server.durable <= durable, "server {id} has only {durable} on disk");
             }

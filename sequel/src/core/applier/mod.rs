@@ -3,17 +3,19 @@
 //! A transaction takes some batches whole. It names the position at which the database has to be, so that one that has gone back in a crash,
 //! or that another server writes to, is noticed and nothing is executed twice or left out.
 //!
-//! An error that every database gives is the request's result. Any other is this server's trouble: everything is undone and tried again.
+//! `failures` says what follows when a step fails, and `overdue` what happens to a write that does not end.
+
+mod failures;
+mod overdue;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorumkv_mutants::mutant;
 
-use super::errors::{is_result, may_be_of_neighbours};
 use super::reader::Entry;
 use super::sequencer::Sequencer;
 use super::transaction::Transaction;
-use super::{Answer, Failure, Moment, Outcome, Output, Reply, Standing, Step};
+use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
 use crate::request::{Batch, MAX_REQUESTS};
 
 /// Entries that wait for the database. Any more wait in the reader, which asks for none while it has enough.
@@ -29,12 +31,8 @@ const LONGEST_PAUSE: i64 = 5_000_000;
 /// After so many failures in a row this server no longer believes that the next attempt will do.
 const STUCK: u32 = 4;
 
-/// So many transactions after a request that fails have savepoints, because such requests come in numbers. The others have none, and are
-/// done again if a request fails.
-const CAREFUL: u32 = 200;
-
-/// Failures in a row, after which the database is opened anew and what it lacks is read again.
-const REREAD_AFTER: u32 = 5;
+/// Failures in a row, after which the database is opened anew: the connection itself may be what is wrong.
+const REOPEN_AFTER: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Applier {
@@ -60,6 +58,13 @@ pub(super) struct Applier {
     /// are done.
     suspect: u64,
     trouble: Option<String>,
+    /// Up to this position batches are executed one at a time too, because they take long.
+    slow_until: u64,
+    /// When the database was interrupted last.
+    interrupted_at: i64,
+    hold: Option<Hold>,
+    /// Whether a batch in the queue may have been taken out of the log.
+    is_stale: bool,
 }
 
 #[derive(Debug)]
@@ -69,6 +74,12 @@ enum State {
     Opening,
     Idle,
     Running(Box<Transaction>),
+    /// A request has failed, and the other servers are asked whether it has there too.
+    Consulting {
+        transaction: Box<Transaction>,
+        reason: String,
+        reply: Reply,
+    },
     /// A transaction is undone; the next begins at this time.
     Undoing(i64),
     Pausing(i64),
@@ -102,8 +113,8 @@ impl Applier {
         self.is_open() && self.queue.len() < QUEUED
     }
 
-    pub(super) fn trouble(&self) -> Option<String> {
-        let reason = self.trouble.as_ref()?;
+    pub(super) fn trouble(&self, now: i64) -> Option<String> {
+        let reason = self.overdue(now).or(self.trouble.as_deref())?;
         Some(format!("stuck at position {}: {reason}", self.standing.position))
     }
 
@@ -128,6 +139,7 @@ impl Applier {
         self.standing = standing;
         self.unstored.clear();
         self.queue.clear();
+        self.is_stale = false;
         self.restore = true;
         self.durable = 0;
         self.synced_at = now - SYNC_AFTER;
@@ -146,8 +158,12 @@ impl Applier {
         now + pause
     }
 
-    /// Opens the database, or ends a pause, if it is time.
+    /// Opens the database, ends a pause or interrupts a transaction, if it is time.
     pub(super) fn wake(&mut self, now: i64, outputs: &mut Vec<Output>) {
+        self.interrupt(now, outputs);
+        if self.is_stale && self.is_at_rest() {
+            self.state = State::Closed(now);
+        }
         match self.state {
             State::Closed(at) if now >= at => {
                 self.state = State::Opening;
@@ -173,9 +189,7 @@ impl Applier {
         let mut any = false;
         while let Some(entry) = self.queue.front() {
             if entry.batch.is_none() {
-                let reason = "an operator has taken it out of the log".to_owned();
-                let answer = |ticket| Output::Answer(ticket, Answer::NotOrdered(reason.clone()));
-                outputs.extend(sequencer.taken_out(entry.position).into_iter().map(answer));
+                sequencer.taken_out(entry.position, outputs);
             }
             if let Some(batch) = &entry.batch {
                 let is_next = Self::is_next(self.standing.senders.get(&batch.sender), batch);
@@ -201,10 +215,14 @@ impl Applier {
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
         let is_behind = durable && self.durable < self.standing.position;
-        if !matches!(self.state, State::Idle) || (self.queue.is_empty() && !is_behind) {
+        if !matches!(self.state, State::Idle)
+            || (self.queue.is_empty() && !is_behind)
+            || self.holds(self.standing.position)
+        {
             return;
         }
-        let transaction = self.next_transaction(durable, sequencer);
+        let mut transaction = self.next_transaction(durable, sequencer);
+        transaction.since = now;
         self.tell(Box::new(transaction), outputs);
     }
 
@@ -216,8 +234,8 @@ impl Applier {
             durable,
             self.careful > 0,
         );
-        let most = if self.stored < self.suspect { 1 } else { MAX_REQUESTS };
-        while let Some(entry) = self.queue.front() {
+        let most = if self.stored < self.suspect.max(self.slow_until) { 1 } else { MAX_REQUESTS };
+        while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)) {
             let batch = entry.batch.as_ref().filter(|batch| {
                 let last = transaction.end.senders.get(&batch.sender);
                 Self::is_next(last.or_else(|| self.standing.senders.get(&batch.sender)), batch)
@@ -282,80 +300,17 @@ impl Applier {
                     Some(failure) => self.failed(now, transaction, outcome.steps, failure, outputs),
                 }
             }
-            // An operator may have taken out the request that fails everywhere, so it is read again.
-            (State::Undoing(until), None) if self.failures >= REREAD_AFTER => {
+            (State::Undoing(until), None) if self.failures >= REOPEN_AFTER => {
                 self.state = State::Closed(until);
             }
             (State::Undoing(until), None) => self.state = State::Pausing(until),
             (State::Undoing(until), Some(_)) => self.state = State::Closed(until),
             // The connection broke while nothing was under way.
-            (State::Idle | State::Pausing(_), Some(Failure::Lost(reason))) => self.lost(now, reason),
-            (state, _) => self.state = state,
-        }
-    }
-
-    fn failed(
-        &mut self,
-        now: i64,
-        mut transaction: Box<Transaction>,
-        steps: usize,
-        failure: Failure,
-        outputs: &mut Vec<Output>,
-    ) {
-        match failure {
-            Failure::Error { code, .. }
-                if may_be_of_neighbours(&code) && transaction.has_several_batches() =>
-            {
-                self.suspect = transaction.end.position;
-                self.undo(now, *transaction, outputs);
-            }
-            Failure::Error { code, reply, .. }
-                if transaction.was_executing(steps)
-                    && mutant!(ServerErrorIsResult => true, else is_result(&code)) =>
-            {
-                if transaction.savepoints {
-                    transaction.fail(reply);
-                    self.tell(transaction, outputs);
-                    return;
-                }
-                self.careful = CAREFUL;
-                self.undo(now, *transaction, outputs);
-            }
-            Failure::Error { code, message, .. } => {
-                self.trouble = Some(format!("{message} ({code})"));
-                self.suspect = transaction.end.position;
-                let later = self.after_pause(now);
-                self.undo(later, *transaction, outputs);
-            }
-            Failure::Misplaced => self.state = State::Closed(now),
-            Failure::Lost(reason) => {
-                self.suspect = transaction.end.position;
-                if mutant!(LostResultsAnswered => transaction.is_finishing(), else transaction.has_results())
-                {
-                    self.unsure = Some(*transaction);
-                }
+            (State::Idle | State::Pausing(_) | State::Consulting { .. }, Some(Failure::Lost(reason))) => {
                 self.lost(now, reason);
             }
+            (state, _) => self.state = state,
         }
-    }
-
-    /// Undoes a transaction, which begins again at this time.
-    fn undo(&mut self, until: i64, transaction: Transaction, outputs: &mut Vec<Output>) {
-        self.restore = mutant!(TroubleMovesSequences => self.restore, else true);
-        for (entry, _) in transaction.entries.into_iter().rev() {
-            self.queue.push_front(entry);
-        }
-        self.state = State::Undoing(until);
-        outputs.push(Output::Run(vec![Step::Rollback]));
-    }
-
-    /// The connection to the database is gone. The first time it is made again at once.
-    fn lost(&mut self, now: i64, reason: String) {
-        tracing::warn!(reason, "the connection to the database is lost");
-        self.trouble = Some(reason);
-        let is_first = self.failures == 0;
-        let later = self.after_pause(now);
-        self.state = State::Closed(if is_first { now } else { later });
     }
 
     fn committed(

@@ -1,0 +1,123 @@
+//! What follows when a step fails.
+//!
+//! An error that every database gives is the request's result. Any other is this server's trouble: everything is undone and tried again.
+
+use quorumkv_mutants::mutant;
+
+use super::{Applier, State};
+use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot};
+use crate::core::transaction::Transaction;
+use crate::core::{Failure, Output, Reply, Step};
+
+/// So many transactions after a request that fails have savepoints, because such requests come in numbers. The others have none, and are
+/// done again if a request fails.
+const CAREFUL: u32 = 200;
+
+impl Applier {
+    /// The step after so many has failed.
+    pub(super) fn failed(
+        &mut self,
+        now: i64,
+        transaction: Box<Transaction>,
+        steps: usize,
+        failure: Failure,
+        outputs: &mut Vec<Output>,
+    ) {
+        match failure {
+            Failure::Error { code, .. }
+                if may_be_of_neighbours(&code) && transaction.has_several_batches() =>
+            {
+                self.suspect = transaction.end.position;
+                self.undo(now, *transaction, outputs);
+            }
+            Failure::Error { code, message, reply } => {
+                let reason = format!("{message} ({code})");
+                let is_result = transaction.was_executing(steps)
+                    && mutant!(ServerErrorIsResult => true, else is_result(&code));
+                match transaction.next_moment().filter(|_| is_result) {
+                    Some(moment) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
+                        outputs.push(Output::Consult(moment));
+                        self.state = State::Consulting { transaction, reason, reply };
+                    }
+                    Some(_) => self.take_as_result(now, transaction, reply, outputs),
+                    None => self.take_as_trouble(now, *transaction, reason, outputs),
+                }
+            }
+            Failure::Misplaced => self.state = State::Closed(now),
+            Failure::Lost(reason) => {
+                self.suspect = transaction.end.position;
+                if mutant!(LostResultsAnswered => transaction.is_finishing(), else transaction.has_results())
+                {
+                    self.unsure = Some(*transaction);
+                }
+                self.lost(now, reason);
+            }
+        }
+    }
+
+    /// The other servers have the error too, or that is not known.
+    pub(in crate::core) fn consulted(
+        &mut self,
+        now: i64,
+        shared: Result<(), String>,
+        outputs: &mut Vec<Output>,
+    ) {
+        match (std::mem::replace(&mut self.state, State::Idle), shared) {
+            (State::Consulting { transaction, reply, .. }, Ok(())) => {
+                self.take_as_result(now, transaction, reply, outputs);
+            }
+            (State::Consulting { transaction, reason, .. }, Err(others)) => {
+                self.take_as_trouble(now, *transaction, format!("{reason}; {others}"), outputs);
+            }
+            (state, _) => self.state = state,
+        }
+    }
+
+    fn take_as_result(
+        &mut self,
+        now: i64,
+        mut transaction: Box<Transaction>,
+        reply: Reply,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.careful = CAREFUL;
+        if transaction.savepoints {
+            transaction.fail(reply);
+            self.tell(transaction, outputs);
+        } else {
+            self.undo(now, *transaction, outputs);
+        }
+    }
+
+    fn take_as_trouble(
+        &mut self,
+        now: i64,
+        transaction: Transaction,
+        reason: String,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.trouble = Some(reason);
+        self.suspect = transaction.end.position;
+        let later = self.after_pause(now);
+        self.undo(later, transaction, outputs);
+    }
+
+    /// Undoes a transaction, which begins again at this time.
+    fn undo(&mut self, until: i64, transaction: Transaction, outputs: &mut Vec<Output>) {
+        self.restore = mutant!(TroubleMovesSequences => self.restore, else true);
+        for (entry, _) in transaction.entries.into_iter().rev() {
+            self.queue.push_front(entry);
+        }
+        self.state = State::Undoing(until);
+        outputs.push(Output::Run(vec![Step::Rollback]));
+    }
+
+    /// The connection to the database is gone. The first time it is made again at once.
+    pub(super) fn lost(&mut self, now: i64, reason: String) {
+        tracing::warn!(reason, "the connection to the database is lost");
+        self.trouble = Some(reason);
+        let is_first = self.failures == 0;
+        let later = self.after_pause(now);
+        self.state = State::Closed(if is_first { now } else { later });
+    }
+}

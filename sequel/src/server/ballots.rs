@@ -1,0 +1,82 @@
+//! Keeps the ballots on failed requests in ZooKeeper: `failed/<position>` has those of one batch, by the times of their requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorumkv_zookeeper::{OperationError, Session};
+use tokio::time::{Instant, sleep};
+
+use super::servers::list;
+use crate::core::Moment;
+use crate::core::ballot::{Ballot, Count, Voter};
+
+/// After this time a majority decides. A server that has succeeded says so within a second.
+const OVERDUE: Duration = Duration::from_secs(3);
+
+/// After this time the transaction is undone, and tried again. The session of a dead server has expired by then.
+const GIVE_UP: Duration = Duration::from_secs(9);
+
+/// Votes that a request has failed here, and waits for the other servers. The inner error says for people why they do not agree.
+pub(super) async fn consult(
+    session: &Session,
+    root: &str,
+    name: &str,
+    moment: Moment,
+) -> Result<Result<(), String>, OperationError> {
+    let path = format!("{root}/failed/{}", moment.position);
+    let begun = Instant::now();
+    loop {
+        let mut servers = list(session, root).await?;
+        // What this server has published may be from before a crash of its database.
+        servers.entry(name.to_owned()).or_default().0.position = moment.position;
+        let voters: Vec<Voter<'_>> = servers
+            .iter()
+            .map(|(name, (about, runs))| Voter {
+                name,
+                position: about.position,
+                runs: *runs,
+                serves: about.serving,
+            })
+            .collect();
+        let stored = session.read(&path).await?;
+        let mut ballots: BTreeMap<i64, Ballot> =
+            stored.as_ref().and_then(|(data, _)| serde_json::from_slice(data).ok()).unwrap_or_default();
+        let ballot = ballots.entry(moment.time).or_default();
+        if ballot.agreed {
+            return Ok(Ok(()));
+        }
+        let is_new = ballot.failed.insert(name.to_owned());
+        let count = ballot.count(moment.position, &voters, begun.elapsed() >= OVERDUE);
+        ballot.agreed = count == Count::Agreed;
+        if is_new || ballot.agreed {
+            let data = serde_json::to_vec(&ballots).unwrap_or_default();
+            let is_stored = match stored {
+                Some((_, version)) => session.replace(&path, &data, version).await?,
+                None => session.create(&path, &data).await?,
+            };
+            if !is_stored {
+                continue;
+            }
+        }
+        match count {
+            Count::Agreed => return Ok(Ok(())),
+            Count::Passed(other) => {
+                return Ok(Err(format!("{other} has no such error, so install or grant here what it has")));
+            }
+            Count::Awaited(other) if begun.elapsed() >= GIVE_UP => {
+                return Ok(Err(format!("{other} has not said yet whether it has this error too")));
+            }
+            Count::Awaited(_) => sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await,
+        }
+    }
+}
+
+/// Deletes the ballots on requests before this position.
+pub(super) async fn trim(session: &Session, root: &str, end: u64) -> Result<(), OperationError> {
+    for name in session.children(&format!("{root}/failed")).await?.unwrap_or_default() {
+        if name.parse().is_ok_and(|position: u64| position < end) {
+            session.delete(&format!("{root}/failed/{name}")).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! Writes that take long, never end, or return too much.
+
+use anyhow::{Context, Result, ensure};
+
+use crate::operator::{Log, sequeld, status, text, until};
+use crate::support::{Kind, Servers};
+
+/// One server meets the endless write by itself, and the other one in a transaction with the writes around it.
+fn endless_write_is_taken_out(kind: Kind, endless: &'static str) -> Result<()> {
+    let mut servers = Servers::start(2, kind)?;
+    let log = Log::open(&servers)?;
+    servers.kill(1)?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
+    for _ in 0..20 {
+        log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
+    }
+    let client = log.client(&servers, 0)?;
+    let writing = log.runtime.spawn(async move { client.batch_execute(endless).await });
+    servers.spawn(1)?;
+    until("a server names the write", || Ok(status(&servers)?.contains("running for more than 10 s")))?;
+    let reader = log.client(&servers, 0)?;
+    let rows: i64 = log.runtime.block_on(reader.query_one("SELECT count(*) FROM t", &[]))?.get(0);
+    assert_eq!(rows, 20, "reads go on");
+    let told = log.runtime.block_on(writing)?.err().context("it has ended")?;
+    assert_eq!(told.code().map(|code| code.code()), Some("08007"), "{told:?}");
+
+    until("both name it", || Ok(status(&servers)?.matches("running for more than").count() == 2))?;
+    let shown = status(&servers)?;
+    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
+    let skipped =
+        sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.context("a position")?])?;
+    ensure!(skipped.status.success() && text(&skipped).contains(endless), "{}", text(&skipped));
+    for at in 0..2 {
+        until("it goes on", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 20)))?;
+    }
+    log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (21, 21));
+    Ok(())
+}
+
+#[test]
+fn an_endless_write_is_taken_out_of_postgresql() -> Result<()> {
+    endless_write_is_taken_out(Kind::Postgres, "INSERT INTO t SELECT 0 FROM pg_sleep(600)")
+}
+
+#[test]
+fn an_endless_write_is_taken_out_of_sqlite() -> Result<()> {
+    let endless =
+        "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) INSERT INTO t SELECT max(n) FROM r";
+    endless_write_is_taken_out(Kind::Sqlite, endless)
+}
+
+#[test]
+fn a_long_write_outlasts_time_limits_and_the_death_of_a_server() -> Result<()> {
+    let mut servers = Servers::start(2, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    log.execute(&servers, 0, "CREATE TABLE t (id serial, n int)")?;
+    let client = log.client(&servers, 0)?;
+    let slow = "SET statement_timeout = 1000; INSERT INTO t (n) SELECT 0 FROM pg_sleep(2)";
+    let writing = log.runtime.spawn(async move { client.batch_execute(slow).await });
+    let watcher = log.client(&servers, 1)?;
+    let sleeping = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    until("the other server executes it", || {
+        Ok(!log.runtime.block_on(watcher.query(sleeping, &[]))?.is_empty())
+    })?;
+    servers.kill(1)?;
+    servers.start_again(1)?;
+    log.runtime.block_on(writing)??;
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
+
+    let gigabyte =
+        "INSERT INTO t (n) SELECT generate_series(1, 1000) RETURNING repeat(repeat('x', 1000), 1000)";
+    let refused = log.refusal(&servers, 0, gigabyte)?;
+    assert_eq!(refused.code().code(), "54000");
+    assert!(refused.message().contains("was executed"), "{refused}");
+    let wide = "INSERT INTO t (n) VALUES (0) RETURNING repeat(repeat('x', 1000), 70000)";
+    assert_eq!(log.refusal(&servers, 0, wide)?.code().code(), "54000");
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_002, 1_002));
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! What servers agree on beside the log: that a request fails everywhere, and that a batch is taken out.
+
+use quorumkv_sequel::core::ballot::{Count, Voter};
+use quorumkv_sequel::core::{Hold, Input, Moment};
+
+use super::servers::Server;
+use super::world::{Event, World};
+
+/// After so many looks at a ballot it is overdue, and after so many the server gives up.
+const OVERDUE: u32 = 10;
+const GIVE_UP: u32 = 30;
+
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+impl World {
+    /// A server votes that a request has failed, and counts the votes.
+    pub(super) fn consult(&mut self, id: usize, connection: u64, moment: Moment, looks: u32) {
+        let voter = |(other, server): (usize, &Server)| Voter {
+            name: NAMES[other],
+            position: if other == id { moment.position } else { server.reached },
+            runs: server.process.is_some(),
+            serves: server.process.as_ref().is_some_and(|process| process.core.is_serving()),
+        };
+        let voters: Vec<Voter<'_>> = self.servers.iter().enumerate().map(voter).collect();
+        let ballot = self.ballots.entry((moment.position, moment.time)).or_default();
+        ballot.failed.insert(NAMES[id].to_owned());
+        match ballot.count(moment.position, &voters, looks >= OVERDUE) {
+            Count::Agreed => {
+                ballot.agreed = true;
+                self.tell_core(id, Input::Consulted(Ok(())));
+            }
+            Count::Awaited(_) if looks < GIVE_UP => {
+                self.schedule(5_000, Event::Consult { id, connection, moment, looks: looks + 1 });
+            }
+            count => self.tell_core(id, Input::Consulted(Err(format!("{count:?}")))),
+        }
+    }
+
+    /// Whether a server other than this one has said that it is past a position. Only then does a ballot promise to find an error that one
+    /// server has alone, whoever is killed meanwhile.
+    pub(super) fn another_has_passed(&self, id: usize, position: u64) -> bool {
+        self.servers.iter().enumerate().any(|(other, server)| other != id && server.reached > position)
+    }
+
+    /// An operator holds back a batch that is about to come.
+    pub(super) fn begin_hold(&mut self) {
+        if self.hold.is_none() {
+            let hold = Hold { position: self.log.end + self.rng.u64(0..3), id: self.name() };
+            self.set_hold(Some(hold));
+            let delay = self.rng.u64(0..600_000);
+            self.schedule(delay, Event::EndHold);
+        }
+    }
+
+    /// The operator takes the batch out if all servers have stopped before it, and gives up otherwise.
+    pub(super) fn end_hold(&mut self) {
+        let Some(hold) = self.hold else { return };
+        let is_held = |server: &Server| {
+            server.process.as_ref().is_some_and(|process| process.core.held() == Some(hold))
+        };
+        if self.servers.iter().all(is_held) {
+            self.note(|| format!("the batch at {} is taken out", hold.position));
+            self.log.take_out(hold.position);
+            self.history.taken_out.insert(hold.position);
+            self.summary.taken_out += 1;
+        }
+        self.set_hold(None);
+    }
+
+    fn set_hold(&mut self, hold: Option<Hold>) {
+        self.hold = hold;
+        (0..self.servers.len()).for_each(|id| self.tell_core(id, Input::Hold(hold)));
+    }
+}
