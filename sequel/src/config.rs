@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use clap::{ArgMatches, Parser};
@@ -17,6 +18,9 @@ use crate::server::{self, Place};
 
 /// The znode of the log, unless the connect string names another.
 const ROOT: &str = "/sequel";
+
+/// The shortest pause between two comparisons, unless another one is given.
+pub const COMPARE_EVERY: Duration = Duration::from_secs(60);
 
 /// Keeps several databases equal: every write gets a place in one order, and every server executes all of them on its own database.
 ///
@@ -62,6 +66,9 @@ pub struct Flags {
     /// TCP port for health and metrics over HTTP: /health/live, /health/ready, /metrics [default: none]
     #[arg(long, env = "SEQUELD_ADMIN_PORT", value_name = "PORT")]
     pub admin_port: Option<u16>,
+    /// Shortest pause between two comparisons of the databases, such as 30s or 1h; 0s for none [default: 1m]
+    #[arg(long, env = "SEQUELD_COMPARE_EVERY", value_name = "TIME")]
+    pub compare_every: Option<String>,
     /// What to log: error, warn, info, debug, trace, or a filter [default: info]
     #[arg(long, env = "SEQUELD_LOG", value_name = "FILTER")]
     pub log: Option<String>,
@@ -123,6 +130,9 @@ pub enum ConfigError {
     /// The file of `--users` is wrong.
     #[error(transparent)]
     Users(#[from] UsersError),
+    /// `--compare-every` is no time.
+    #[error("--compare-every: {0}")]
+    CompareEvery(#[from] humantime::DurationError),
     /// `--name` cannot be the name of a znode.
     #[error("--name {0:?}: use letters, digits, dots, dashes and underscores")]
     Name(String),
@@ -190,6 +200,10 @@ impl Config {
                 users: flags.users.as_deref().map(Users::read).transpose()?,
                 max_connections,
                 admin_port: flags.admin_port,
+                compare_every: flags
+                    .compare_every
+                    .as_deref()
+                    .map_or(Ok(COMPARE_EVERY), humantime::parse_duration)?,
             },
             log: flags.log.unwrap_or_else(|| "info".to_owned()),
             log_format: flags.log_format.unwrap_or_default(),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use thiserror::Error;
 
+use crate::core::verdict::Tables;
 use crate::core::{Outcome, Reply, Standing, Step};
 use crate::wire::Message;
 
@@ -30,6 +31,9 @@ pub enum DatabaseError {
 /// Has the statement fail that a connection is busy with, if there is one.
 pub type Interrupter = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
+/// Sums up the tables of a snapshot. Dropping it ends the work, and frees the snapshot.
+pub type Summing = BoxFuture<'static, Result<Tables, DatabaseError>>;
+
 /// The one connection that changes a database.
 pub trait Database: Send {
     /// Connects anew, keeps other servers out, and says which log the database belongs to.
@@ -48,6 +52,9 @@ pub trait Database: Send {
     fn lost(&mut self) -> impl Future<Output = String> + Send {
         std::future::pending()
     }
+
+    /// Takes a snapshot of what is committed, on another connection, so that writes can go on while it is read.
+    fn snapshot(&mut self) -> impl Future<Output = Result<Summing, DatabaseError>> + Send;
 
     /// What interrupts the present connection, if there is one.
     fn interrupter(&self) -> Option<Interrupter>;

@@ -15,7 +15,7 @@ pub const MAX_REQUESTS: usize = 128;
 
 /// Every batch begins with this. What does not is somebody else's.
 const MAGIC: &[u8] = b"sequel";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// Statements that leave something in their transaction which a later request would notice: a new value of an enum that cannot be used
 /// yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two equal ones once.
@@ -58,6 +58,8 @@ pub enum Work {
     Statements(Vec<Statement>),
     /// Every server publishes what its tables hold at this position.
     Compare,
+    /// The same, ordered by a server from time to time. One that replays leaves it out, since another will come.
+    Audit,
 }
 
 /// A statement as PostgreSQL's extended protocol has it.
@@ -105,7 +107,7 @@ impl Request {
         };
         let work = match &self.work {
             Work::Statements(statements) => statements.iter().map(statement).sum(),
-            Work::Nothing | Work::Compare => 0,
+            Work::Nothing | Work::Compare | Work::Audit => 0,
         };
         self.settings.iter().map(texts).sum::<usize>() + work + 32
     }
@@ -116,12 +118,21 @@ impl Request {
         matches!(self.work, Work::Nothing)
     }
 
+    /// Whether it is likely to change what tables or types there are, or to need a whole table for itself.
+    #[must_use]
+    pub fn redefines(&self) -> bool {
+        let Work::Statements(statements) = &self.work else { return false };
+        statements
+            .iter()
+            .any(|statement| begins_with(&statement.sql, &["alter", "create", "drop", "truncate"]))
+    }
+
     /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers, so none may notice the others.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         match &self.work {
             Work::Nothing => false,
-            Work::Compare => true,
+            Work::Compare | Work::Audit => true,
             Work::Statements(statements) => statements
                 .iter()
                 .any(|statement| begins_with(&statement.sql, ALONE) || statement.sql.contains("pg_notify")),
@@ -180,6 +191,6 @@ mod tests {
         assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(NoBatch::Foreign));
         assert_eq!(Batch::decode(b""), Err(NoBatch::Foreign));
         assert_eq!(Batch::decode(b"sequel"), Err(NoBatch::Foreign));
-        assert_eq!(Batch::decode(b"sequel\x02..."), Err(NoBatch::Newer(2)));
+        assert_eq!(Batch::decode(b"sequel\x03..."), Err(NoBatch::Newer(3)));
     }
 }

@@ -1,6 +1,6 @@
 //! `sequeld compare`: whether the databases of a log are equal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +11,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{CommandError, close, say, session};
 use crate::config::connect_string;
+use crate::core::verdict::differences;
 use crate::request::{Batch, Request, Work};
-use crate::server::servers::{Tables, list};
+use crate::server::log::number;
+use crate::server::servers::list;
+use crate::server::sums::{self, Summed};
 
-/// Has every server sum up its tables at the same position, and names those that differ. Writes wait meanwhile: about a second for a
-/// million rows. Ends with 1 if there is a difference.
+/// Has every server sum up its tables at the same position, and names those that differ. Reads and writes go on meanwhile.
+/// Ends with 1 if there is a difference.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld compare",
@@ -28,7 +31,7 @@ pub struct Compare {
     pub zookeeper: String,
     /// How long to wait for the servers, in seconds
     #[arg(long, default_value_t = 600)]
-    pub patience: u64,
+    pub patience: u32,
 }
 
 /// How often to look for answers.
@@ -48,105 +51,75 @@ impl Compare {
     }
 
     async fn compare(&self, session: &Session, root: &str) -> Result<ExitCode, CommandError> {
-        let running: Vec<String> = list(session, root)
-            .await?
-            .into_iter()
-            .filter(|(_, (_, runs))| *runs)
-            .map(|(name, _)| name)
-            .collect();
-        if running.is_empty() {
+        let deadline = Instant::now() + Duration::from_secs(self.patience.into());
+        let servers = list(session, root).await?;
+        if !servers.values().any(|(_, runs)| *runs) {
             return Err(CommandError::Other("no server of this log is running".to_owned()));
         }
-        let request = Request { work: Work::Compare, ..Request::default() };
-        let batch =
-            Batch { sender: rand::random(), number: 1, time: 0, seed: 0, requests: vec![Arc::new(request)] };
-        let number = session.append(&format!("{root}/requests/r-"), batch.encode()).await?;
-        say(format!("{} servers sum up their tables …", running.len()));
-        let deadline = Instant::now() + Duration::from_secs(self.patience);
-        let mut folder = None;
-        let mut found = BTreeMap::new();
-        while found.len() < running.len() && Instant::now() < deadline {
-            if folder.is_none() {
-                // A position has 64 bits, of which the number is the lower half.
-                let positions = session.children(&format!("{root}/compared")).await?.unwrap_or_default();
-                let is_ours = |text: &&String| {
-                    text.parse().is_ok_and(|position: u64| {
-                        position & u64::from(u32::MAX) == u64::from(number.cast_unsigned())
-                    })
-                };
-                folder = positions.iter().find(is_ours).map(|position| format!("{root}/compared/{position}"));
-            }
-            if let Some(folder) = &folder {
-                for name in session.children(folder).await?.unwrap_or_default() {
-                    if let Some((data, _)) = session.read(&format!("{folder}/{name}")).await? {
-                        found.insert(name, serde_json::from_slice::<Tables>(&data).unwrap_or_default());
-                    }
+        say("The servers sum up their tables …");
+        let mut answers = ask(session, root, deadline).await?;
+        while answers.values().any(|summed| *summed == Summed::Abandoned) && Instant::now() < deadline {
+            say("Tables were redefined meanwhile, so they begin again …");
+            answers = ask(session, root, deadline).await?;
+        }
+        for name in servers.keys().filter(|name| !answers.contains_key(*name)) {
+            say(format!("{name} is away, and was not compared"));
+        }
+        let (asked, mut found) = (answers.len(), BTreeMap::new());
+        for (name, summed) in answers {
+            match summed {
+                Summed::Done(tables) => drop(found.insert(name, tables)),
+                Summed::Failed(reason) => say(format!("{name} cannot sum up its tables: {reason}")),
+                Summed::Working | Summed::Abandoned => {
+                    say(format!("{name} has not answered within {} s", self.patience));
                 }
             }
-            sleep(POLL).await;
-        }
-        if let Some(folder) = folder {
-            for name in found.keys() {
-                session.delete(&format!("{folder}/{name}")).await?;
-            }
-            session.delete(&folder).await?;
-        }
-        for name in running.iter().filter(|name| !found.contains_key(*name)) {
-            say(format!("{name} has not answered within {} s", self.patience));
         }
         let differences = differences(&found);
         differences.iter().for_each(say);
-        let is_equal = differences.is_empty() && found.len() == running.len();
-        if is_equal {
-            let tables = found.values().next().map_or(0, BTreeMap::len);
-            say(format!("all databases are equal, in {tables} tables"));
+        match found.values().next() {
+            Some(tables) if differences.is_empty() && found.len() == asked => {
+                let tables = tables.keys().filter(|name| !name.starts_with("sequence ")).count();
+                let names: Vec<&str> = found.keys().map(String::as_str).collect();
+                say(format!(
+                    "{}: equal, in {tables} table{}",
+                    names.join(", "),
+                    if tables == 1 { "" } else { "s" }
+                ));
+                Ok(ExitCode::SUCCESS)
+            }
+            _ => Ok(ExitCode::FAILURE),
         }
-        Ok(if is_equal { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }
 
-/// A line for each table that is not the same everywhere, with what most servers have first.
-fn differences(found: &BTreeMap<String, Tables>) -> Vec<String> {
-    let tables: BTreeSet<&String> = found.values().flat_map(BTreeMap::keys).collect();
-    let mut lines = Vec::new();
-    for table in tables {
-        let mut groups: BTreeMap<Option<&String>, Vec<&str>> = BTreeMap::new();
-        for (server, tables) in found {
-            groups.entry(tables.get(table)).or_default().push(server);
+/// Orders a comparison, and returns what each running server has found at its position, or at that of a later one.
+async fn ask(
+    session: &Session,
+    root: &str,
+    deadline: Instant,
+) -> Result<BTreeMap<String, Summed>, CommandError> {
+    let request = Request { work: Work::Compare, ..Request::default() };
+    let batch =
+        Batch { sender: rand::random(), number: 1, time: 0, seed: 0, requests: vec![Arc::new(request)] };
+    let mut newest = session.append(&format!("{root}/requests/r-"), batch.encode()).await?;
+    loop {
+        sleep(POLL).await;
+        let mut published = Vec::new();
+        for (name, (about, _)) in list(session, root).await?.into_iter().filter(|(_, (_, runs))| *runs) {
+            let sums = sums::read(session, root, &name).await?;
+            let at = sums.as_ref().map(|sums| number(sums.position));
+            newest = at.filter(|at| at.wrapping_sub(newest) > 0).unwrap_or(newest);
+            published.push((name, about, sums));
         }
-        if groups.len() < 2 {
-            continue;
+        let mut answers = BTreeMap::new();
+        for (name, about, sums) in published {
+            let lacking = about.trouble.filter(|_| !about.serving).map_or(Summed::Working, Summed::Failed);
+            let sums = sums.filter(|sums| number(sums.position) == newest);
+            answers.insert(name, sums.map_or(lacking, |sums| sums.summed));
         }
-        let mut groups: Vec<_> = groups.into_iter().collect();
-        groups.sort_by_key(|(_, servers)| std::cmp::Reverse(servers.len()));
-        let told = groups.iter().map(|(holds, servers)| {
-            let rows = holds.and_then(|holds| holds.split(' ').next());
-            let rows = rows.map_or("no such table".to_owned(), |rows| format!("{rows} rows"));
-            format!("{rows} on {}", servers.join(", "))
-        });
-        let told = told.collect::<Vec<_>>().join("; ");
-        let rows: BTreeSet<_> =
-            groups.iter().map(|(holds, _)| holds.and_then(|holds| holds.split(' ').next())).collect();
-        let contents = if rows.len() < groups.len() { " (with other values)" } else { "" };
-        lines.push(format!("{table} differs{contents}: {told}"));
-    }
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn differences_name_table_and_servers() {
-        let tables = |text: &str| Tables::from([("public.t".to_owned(), text.to_owned())]);
-        let found = |texts: &[&str]| {
-            ["a", "b", "c"].iter().zip(texts).map(|(name, text)| ((*name).to_owned(), tables(text))).collect()
-        };
-        assert!(differences(&found(&["3 7", "3 7", "3 7"])).is_empty());
-        assert_eq!(
-            differences(&found(&["2 9", "3 7", "3 7"])),
-            ["public.t differs: 3 rows on b, c; 2 rows on a"]
-        );
+        if Instant::now() >= deadline || !answers.values().any(|summed| *summed == Summed::Working) {
+            return Ok(answers);
+        }
     }
 }

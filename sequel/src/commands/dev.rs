@@ -13,7 +13,7 @@ use quorumkv_keeper::server as keeper;
 use quorumkv_keeper::signals::StopSignals;
 
 use super::{CommandError, io, say};
-use crate::config::connect_string;
+use crate::config::{COMPARE_EVERY, connect_string};
 use crate::server::{Config, Place, Server};
 
 /// Runs a keeper and several servers with SQLite in this process, to try things out. Ctrl-C ends them.
@@ -87,6 +87,7 @@ impl Dev {
                 users: None,
                 max_connections: 100,
                 admin_port: None,
+                compare_every: COMPARE_EVERY,
             };
             servers.push(Server::start(config).await?);
         }

@@ -7,6 +7,7 @@ use clap::Parser;
 use super::{CommandError, close, say, session};
 use crate::config::connect_string;
 use crate::server::servers::list;
+use crate::server::sums;
 
 /// Takes a server off the list that will not come back, so that no more requests are kept for it.
 #[derive(Parser, Clone, Debug)]
@@ -40,7 +41,10 @@ impl Forget {
                     self.name
                 ))),
                 Some((_, true)) => Err(CommandError::Other(format!("{} runs: stop it first", self.name))),
-                Some(_) => Ok(session.delete(&format!("{root}/servers/{}", self.name)).await?),
+                Some(_) => {
+                    session.delete(&sums::path(root, &self.name)).await?;
+                    Ok(session.delete(&format!("{root}/servers/{}", self.name)).await?)
+                }
             }
         };
         let forgotten = forgotten.await;

@@ -8,7 +8,7 @@ use super::{CommandError, close, say, session};
 use crate::config::connect_string;
 use crate::server::servers::list;
 
-/// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve.
+/// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve, or their databases differ.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld status",
@@ -35,7 +35,8 @@ impl ShowStatus {
         let servers = list(&session, connect.root()).await;
         close(session).await;
         let servers = servers?;
-        let all_serve = !servers.is_empty() && servers.values().all(|(about, runs)| *runs && about.serving);
+        let all_serve = !servers.is_empty()
+            && servers.values().all(|(about, runs)| *runs && about.serving && about.difference.is_none());
         if self.json {
             let object: serde_json::Map<String, serde_json::Value> = servers
                 .iter()
@@ -58,6 +59,7 @@ impl ShowStatus {
                 let state = match (runs, about.serving) {
                     (false, _) => "away",
                     (true, true) => "serves",
+                    (true, false) if about.outvoted => "differs",
                     (true, false) if about.trouble.is_some() => "stuck",
                     (true, false) => "replays",
                 };
@@ -66,7 +68,7 @@ impl ShowStatus {
                     "{name:<24} {:<24} {state:<10} {:>12} {behind:>8}",
                     about.address, about.position
                 ));
-                if let Some(trouble) = about.trouble.as_ref().filter(|_| *runs) {
+                for trouble in about.trouble.iter().chain(&about.difference).filter(|_| *runs) {
                     say(format!("  {trouble}"));
                 }
             }

@@ -17,6 +17,7 @@ mod steps;
 mod tests;
 mod transaction;
 pub mod trim;
+pub mod verdict;
 
 use std::collections::BTreeMap;
 

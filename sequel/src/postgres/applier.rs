@@ -11,7 +11,7 @@ use super::prepared::Prepared;
 use super::session::{OWN, open};
 use super::values::{array, explain, first_value, hex, time_text};
 use crate::core::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity, Interrupter, recall, remember};
+use crate::database::{Database, DatabaseError, Identity, Interrupter, Summing, recall, remember};
 use crate::request::{Request, Work};
 use crate::wire::{Frame, error_field};
 
@@ -107,6 +107,9 @@ impl Applier {
             Step::Finish { previous, standing, named } => {
                 // The last request may have changed the role.
                 pipeline.execute("owner", &[], Kept::Nothing);
+                if self.prepared.redefined || self.durable {
+                    pipeline.execute("forget", &[], Kept::Nothing);
+                }
                 for Named { name, position, reply } in named {
                     let since = position.saturating_sub(NAMES_LAST).to_string();
                     let (position, reply) = (position.to_string(), hex(&remember(reply)));
@@ -147,8 +150,7 @@ impl Applier {
         }
         let kept = if wanted || request.name.is_some() { Kept::Rows } else { Kept::Nothing };
         match &request.work {
-            Work::Nothing => {}
-            Work::Compare => pipeline.execute("compare", &[], Kept::Rows),
+            Work::Nothing | Work::Compare | Work::Audit => {}
             Work::Statements(statements) => {
                 for statement in statements {
                     self.prepared.execute(pipeline, statement, &request.settings, kept);
@@ -321,6 +323,10 @@ impl Database for Applier {
         let reason = link.broken().await;
         self.link = None;
         reason
+    }
+
+    async fn snapshot(&mut self) -> Result<Summing, DatabaseError> {
+        super::compare::snapshot(&self.address, &self.name).await
     }
 
     fn interrupter(&self) -> Option<Interrupter> {

@@ -89,9 +89,14 @@ BEGIN
                 WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock') locked;
     END IF;
 END $$;
+
+-- A dump has the bare number of a sequence that is dropped, and in the copy that may be the number of another one.
+CREATE OR REPLACE FUNCTION sequel.forget_sequences() RETURNS void LANGUAGE sql AS $$
+    DELETE FROM sequel.sequences s WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_sequence q WHERE q.seqrelid = s.sequence);
+$$;
 CREATE OR REPLACE FUNCTION sequel.restore_sequences() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    DELETE FROM sequel.sequences s WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_sequence q WHERE q.seqrelid = s.sequence);
+    PERFORM sequel.forget_sequences();
     PERFORM setval(sequence, value, called) FROM sequel.sequences;
 END $$;
 
@@ -111,17 +116,37 @@ CREATE OR REPLACE FUNCTION sequel.name(called text, at bigint, result bytea, sin
     INSERT INTO sequel.named VALUES (called, at, result);
 $$;
 
--- What each table holds: a line with its name, the number of rows, and a sum over all of them that does not depend on their order.
-CREATE OR REPLACE FUNCTION sequel.compare() RETURNS SETOF text LANGUAGE plpgsql AS $$
+-- The tables that are compared. An extension fills its own tables, and a copy refreshes materialized views, so neither need be equal.
+CREATE OR REPLACE FUNCTION sequel.tables() RETURNS SETOF regclass LANGUAGE sql STABLE AS $$
+    SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel')
+            AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+            AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
+$$;
+CREATE OR REPLACE FUNCTION sequel.lock_tables() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    name text;
-    found text;
+    names text := (SELECT string_agg('ONLY ' || t, ', ') FROM sequel.tables() t);
 BEGIN
-    FOR name IN
-        SELECT format('%I.%I', n.nspname, c.relname) FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-            WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel') ORDER BY 1
-    LOOP
-        EXECUTE format('SELECT format(''%%s %%s'', count(*), coalesce(sum(hashtextextended(t::text, 0)), 0)) FROM ONLY %s t', name) INTO found;
-        RETURN NEXT name || ' ' || found;
+    IF names IS NOT NULL THEN EXECUTE 'LOCK ' || names || ' IN ACCESS SHARE MODE'; END IF;
+END $$;
+
+-- What each table and sequence holds. A sum does not depend on the order of the rows, and two equal rows do not cancel each other out.
+-- Columns are taken by name, since a copy may have inherited ones in another order.
+CREATE OR REPLACE FUNCTION sequel.sums() RETURNS TABLE (name text, holds text) LANGUAGE plpgsql AS $$
+DECLARE
+    relation regclass;
+    columns text;
+    types text;
+BEGIN
+    FOR relation IN SELECT sequel.tables() LOOP
+        SELECT string_agg(quote_ident(attname), ', ' ORDER BY attname), string_agg(format_type(atttypid, atttypmod), ', ' ORDER BY attname)
+            INTO columns, types FROM pg_attribute WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped;
+        EXECUTE format('SELECT count(*) || '' rows '' || coalesce(sum(hashtextextended(ROW(%s)::text, 0)), 0) + $1 FROM ONLY %s', columns, relation)
+            INTO holds USING hashtextextended(concat(columns, types), 0);
+        name := relation;
+        RETURN NEXT;
     END LOOP;
+    RETURN QUERY SELECT 'sequence ' || s.sequence, format('at %s %s', s.value, s.called)
+        FROM sequel.sequences s JOIN pg_sequence q ON q.seqrelid = s.sequence JOIN pg_class c ON c.oid = q.seqrelid
+        WHERE c.relpersistence <> 't';
 END $$;

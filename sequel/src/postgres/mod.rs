@@ -4,6 +4,7 @@
 //! connections of their own, whose transactions may only read.
 
 mod applier;
+mod compare;
 mod connect;
 mod pipeline;
 mod prepared;

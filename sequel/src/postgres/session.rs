@@ -8,6 +8,7 @@ use crate::database::DatabaseError;
 pub(super) const OWN: &[(&str, &str)] = &[
     ("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
     ("restore", "SELECT sequel.restore_sequences()"),
+    ("forget", "SELECT sequel.forget_sequences()"),
     ("savepoint", "SAVEPOINT sequel"),
     ("request", "SELECT sequel.enter($1, $2, $3, $4)"),
     ("defer", "SELECT sequel.defer()"),
@@ -21,7 +22,6 @@ pub(super) const OWN: &[(&str, &str)] = &[
     ("synced", "SET LOCAL synchronous_commit = on"),
     ("commit", "COMMIT"),
     ("rollback", "ROLLBACK"),
-    ("compare", "SELECT sequel.compare()"),
 ];
 
 /// What requests begin with, unless they bring other settings.

@@ -51,7 +51,7 @@ async fn ready(State(admin): State<Admin>) -> Response {
         return "ready\n".into_response();
     }
     let reason = status
-        .trouble
+        .hindrance()
         .unwrap_or_else(|| format!("executes what its database lacks, at position {}", status.position));
     (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")).into_response()
 }
@@ -75,13 +75,19 @@ impl Collector for Admin {
             ("serving", "1 while clients are served", u64::from(status.serving)),
             ("position", "The position of the next batch that the database lacks", status.position),
             ("durable_position", "Up to where the database has everything on disk", status.durable),
+            (
+                "differs",
+                "1 if databases have differed at the last comparison",
+                u64::from(status.finding.difference.is_some()),
+            ),
+            ("compared_position", "The position of the last comparison", status.finding.compared),
             ("connections", "Connections of clients", clients as u64),
         ];
         for (name, help, value) in gauges {
             let metric = ConstGauge::new(value);
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
         }
-        let help = "Requests of this server's clients that were executed";
+        let help = "Requests that this server has ordered and executed";
         let metric = ConstCounter::new(status.answered);
         metric.encode(encoder.encode_descriptor("requests", help, None, MetricType::Counter)?)
     }

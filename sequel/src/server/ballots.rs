@@ -27,6 +27,8 @@ pub(super) async fn consult(
     let begun = Instant::now();
     loop {
         let mut servers = list(session, root).await?;
+        // A database that is known to be wrong has no say.
+        servers.retain(|_, (about, _)| !about.outvoted);
         // What this server has published may be from before a crash of its database.
         servers.entry(name.to_owned()).or_default().0.position = moment.position;
         let voters: Vec<Voter<'_>> = servers

@@ -6,13 +6,14 @@ use quorumkv_zookeeper::{OperationError, Session};
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::{info, warn};
 
-use super::Event;
 use super::ballots::consult;
 use super::begin::{Admission, admit, connected, continues, found, trimmed};
 use super::log::hold;
 use super::owner::Run;
-use super::servers::publish_comparison;
-use crate::core::{Done, Failure, Input, Moment, Outcome, Standing, Step};
+use super::servers::list;
+use super::sums::Summer;
+use super::{Event, Finding, Status};
+use crate::core::{Failure, Input, Moment, Outcome, Standing, Step};
 use crate::database::{Database, DatabaseError, Interrupter};
 use crate::request::Work;
 
@@ -20,6 +21,8 @@ use crate::request::Work;
 pub(super) struct Surroundings {
     pub(super) runs: mpsc::Receiver<Run>,
     pub(super) interrupts: Arc<Notify>,
+    pub(super) status: watch::Receiver<Status>,
+    pub(super) summer: Summer,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
@@ -65,19 +68,40 @@ impl<D: Database> DatabaseTask<D> {
                     Err(DatabaseError::Refused(reason)) => Event::Stop(reason),
                 },
                 Run::Consult(moment) => Event::Input(self.consult(moment).await),
-                Run::Steps(steps) => {
-                    let compares = comparison(&steps);
-                    let outcome = self.execute(steps).await;
-                    if let Some(position) = compares {
-                        self.publish(position, &outcome).await;
-                    }
-                    Event::Input(Input::Ran(outcome))
-                }
+                Run::Steps(steps) => Event::Input(Input::Ran(self.execute_and_compare(steps).await)),
             };
             if self.around.events.send(event).await.is_err() {
                 return None;
             }
         }
+    }
+
+    /// A comparison has a transaction of its own, so what is committed before it is what all servers have at its position.
+    async fn execute_and_compare(&mut self, steps: Vec<Step>) -> Outcome {
+        let mut comparison = None;
+        for step in &steps {
+            let Step::Execute { request, moment, .. } = step else { continue };
+            let replays = || !self.around.status.borrow().caught_up;
+            match request.work {
+                Work::Audit if replays() => comparison = Some((moment.position, None)),
+                Work::Audit | Work::Compare => {
+                    comparison = Some((moment.position, Some(self.database.snapshot().await)));
+                }
+                _ if self.around.summer.is_working() && request.redefines() => {
+                    self.around.summer.give_way().await;
+                }
+                _ => {}
+            }
+        }
+        let outcome = self.execute(steps).await;
+        match (&outcome.failure, comparison) {
+            // Only the commit shows that the database was at that position.
+            (None, Some((position, snapshot))) => self.around.summer.begin(position, snapshot),
+            // A function may wait for a table that is being summed up.
+            (Some(Failure::Error { code, .. }), _) if code == "55P03" => self.around.summer.give_way().await,
+            _ => {}
+        }
+        outcome
     }
 
     async fn execute(&mut self, steps: Vec<Step>) -> Outcome {
@@ -140,6 +164,14 @@ impl<D: Database> DatabaseTask<D> {
                 standing.position
             )));
         }
+        // A restart does not make a database equal.
+        if !self.around.status.borrow().admitted
+            && let Some((about, _)) =
+                list(&session, &self.around.root).await.map_err(unavailable)?.remove(&self.around.name)
+        {
+            let finding = Finding { difference: about.difference, outvoted: about.outvoted, compared: 0 };
+            let _ = self.around.events.send(Event::Finding(finding)).await;
+        }
         // An earlier process of this server may have promised to stop there.
         let hold = hold(&session, &self.around.root).await.map_err(unavailable)?;
         // The owner may be gone.
@@ -147,28 +179,9 @@ impl<D: Database> DatabaseTask<D> {
         info!(position = standing.position, "the database is open");
         Ok(standing)
     }
-
-    async fn publish(&self, position: u64, outcome: &Outcome) {
-        let Some(Done::Executed(reply)) = outcome.results.last() else { return };
-        let session = self.around.session.borrow().clone();
-        if let Some(session) = session
-            && let Err(error) =
-                publish_comparison(&session, &self.around.root, position, &self.around.name, reply).await
-        {
-            warn!(%error, "what the tables hold could not be published");
-        }
-    }
 }
 
 /// The connection has broken between two steps. Clients have to wait: what the database shows next may be older than what they have seen.
 const fn lost(reason: String) -> Input {
     Input::Ran(Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason)) })
-}
-
-/// The position at which databases are compared, if these steps do so.
-fn comparison(steps: &[Step]) -> Option<u64> {
-    steps.iter().find_map(|step| match step {
-        Step::Execute { request, moment, .. } if request.work == Work::Compare => Some(moment.position),
-        _ => None,
-    })
 }

@@ -11,7 +11,7 @@
 //! | `failed/<position>` | on which servers requests of this batch have failed |
 //! | `hold` | which batch an operator is about to take out: ephemeral |
 //! | `founded` | the first database takes part |
-//! | `compared/<position>/<name>` | what a server's tables hold, while somebody compares them |
+//! | `sums/<name>` | what a server's tables have held at the last comparison |
 //! | `servers/<name>` | how far a server is |
 //! | `up/<name>` | the server runs: ephemeral |
 

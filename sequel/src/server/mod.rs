@@ -1,12 +1,14 @@
 //! A server: its database, the log, and clients.
 
 mod admin;
+mod audit;
 mod ballots;
 mod begin;
 mod database;
 pub(crate) mod log;
 mod owner;
 pub mod servers;
+pub(crate) mod sums;
 mod upkeep;
 
 use std::io;
@@ -32,9 +34,12 @@ use crate::sqlite::{self, Sessions};
 use crate::stream::keepalive;
 
 use admin::Admin;
+use audit::Auditor;
+pub use audit::Finding;
 use database::{DatabaseTask, Surroundings};
 use log::Log;
 use owner::Owner;
+use sums::Summer;
 
 /// Events that wait for the owner of the core.
 const EVENTS: usize = 4_096;
@@ -47,6 +52,8 @@ const TROUBLE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How long ZooKeeper may take to end a session.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
+
+const OUTVOTED: &str = "this database differs from those of the majority, so its server takes no clients: give it a copy (sequeld copy)";
 
 /// Settings of a server.
 #[derive(Clone, Debug)]
@@ -67,6 +74,8 @@ pub struct Config {
     pub max_connections: usize,
     /// The port for health and metrics; 0 for any free port.
     pub admin_port: Option<u16>,
+    /// The shortest pause between two comparisons of the databases; zero for none.
+    pub compare_every: Duration,
 }
 
 /// Where a database is.
@@ -99,6 +108,10 @@ pub enum ServerError {
 pub struct Status {
     /// Whether the database has been open, so that it belongs to this log and its position is known.
     pub admitted: bool,
+    /// Whether the database has all that was ordered before it was opened.
+    pub caught_up: bool,
+    /// What comparisons have shown.
+    pub finding: Finding,
     /// Whether clients are served.
     pub serving: bool,
     /// The position of the next request that the database lacks.
@@ -115,7 +128,15 @@ pub struct Status {
     pub held: Option<Hold>,
 }
 
+impl Status {
+    /// Why waiting for this server is of little use, for people.
+    fn hindrance(&self) -> Option<String> {
+        self.finding.outvoted.then(|| OUTVOTED.to_owned()).or_else(|| self.trouble.clone())
+    }
+}
+
 enum Event {
+    Finding(Finding),
     Input(Input),
     Order(Request, oneshot::Sender<Answer>),
     Stop(String),
@@ -156,12 +177,12 @@ impl Orderer {
             if matches!(waited, Ok(Ok(_))) {
                 return Ok(());
             }
-            if self.status.borrow().trouble.is_some() {
+            if self.status.borrow().hindrance().is_some() {
                 break;
             }
         }
         let status = self.status.borrow();
-        Err(status.trouble.clone().unwrap_or_else(|| {
+        Err(status.hindrance().unwrap_or_else(|| {
             format!("this server executes what its database lacks; it is at position {}", status.position)
         }))
     }
@@ -214,7 +235,19 @@ impl Server {
         });
         let (steps, runs) = mpsc::channel(4);
         let interrupts = Arc::new(Notify::new());
+        let (sums, own) = watch::channel(None);
+        let auditor = Auditor {
+            sessions: session.clone(),
+            own,
+            orderer: orderer.clone(),
+            root: root.clone(),
+            name: config.name.clone(),
+            every: config.compare_every,
+        };
+        tasks.spawn(auditor.run());
         let around = Surroundings {
+            status: orderer.status.clone(),
+            summer: Summer::new(sums),
             runs,
             interrupts: Arc::clone(&interrupts),
             events,
@@ -237,25 +270,9 @@ impl Server {
         let owner = Owner::new(received, log_commands, steps, interrupts, status_sender);
         tasks.spawn(async move { Some(owner.run().await) });
         let advertised = config.advertised.replace(":0", &format!(":{}", address.port()));
-        tasks.spawn(upkeep::run(session.clone(), orderer.clone(), root, config.name, advertised));
-        let places = Arc::new(Semaphore::new(config.max_connections));
-        let front = Arc::new(Front {
-            places: Arc::clone(&places),
-            database: match &config.database {
-                Place::Postgres(address) => address.database.clone(),
-                Place::Sqlite(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
-            },
-            backend,
-            orderer: orderer.clone(),
-            users: config.users,
-        });
+        tasks.spawn(upkeep::run(session.clone(), orderer.clone(), root, config.name.clone(), advertised));
         let admin_address = admin.as_ref().map(|(_, address)| *address);
-        if let Some((listener, _)) = admin {
-            let (status, places) = (orderer.status.clone(), Arc::clone(&places));
-            let admin = Admin { status, places, most: config.max_connections, started: SystemTime::now() };
-            tasks.spawn(admin.serve(listener));
-        }
-        tasks.spawn(accept(listener, front));
+        serve(config, backend, &orderer, listener, admin.map(|(listener, _)| listener), &mut tasks);
         Ok(Self { address, admin_address, orderer, session, tasks })
     }
 
@@ -308,6 +325,35 @@ impl Server {
             }
         }
     }
+}
+
+/// Begins the tasks that answer clients, and questions about health.
+fn serve(
+    config: Config,
+    backend: Backend,
+    orderer: &Orderer,
+    listener: TcpListener,
+    admin: Option<TcpListener>,
+    tasks: &mut JoinSet<Option<String>>,
+) {
+    let places = Arc::new(Semaphore::new(config.max_connections));
+    let front = Arc::new(Front {
+        places: Arc::clone(&places),
+        database: match &config.database {
+            Place::Postgres(address) => address.database.clone(),
+            Place::Sqlite(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+        },
+        backend,
+        orderer: orderer.clone(),
+        users: config.users,
+    });
+
+    if let Some(listener) = admin {
+        let (status, places) = (orderer.status.clone(), Arc::clone(&places));
+        let admin = Admin { status, places, most: config.max_connections, started: SystemTime::now() };
+        tasks.spawn(admin.serve(listener));
+    }
+    tasks.spawn(accept(listener, front));
 }
 
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServerError> {

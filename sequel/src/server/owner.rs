@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::log::Command;
-use super::{Event, Status};
+use super::{Event, Finding, Status};
 use crate::core::{Answer, Core, Input, Moment, Output, Step, Ticket};
 
 /// How often the core looks at the time.
@@ -36,6 +36,7 @@ pub(super) struct Owner {
     clients: HashMap<Ticket, oneshot::Sender<Answer>>,
     tickets: Ticket,
     admitted: bool,
+    finding: Finding,
     weights: Weights,
     /// So many requests of clients were executed.
     answered: u64,
@@ -58,6 +59,7 @@ impl Owner {
             interrupts,
             status,
             admitted: false,
+            finding: Finding::default(),
             clients: HashMap::new(),
             tickets: 0,
             weights: Weights::default(),
@@ -78,6 +80,10 @@ impl Owner {
                         self.tickets += 1;
                         self.clients.insert(self.tickets, reply);
                         Input::Order(self.tickets, request)
+                    }
+                    Some(Event::Finding(finding)) => {
+                        self.note(finding);
+                        Input::Tick
                     }
                     Some(Event::Stop(reason)) => return reason,
                     None => return "the server has ended".to_owned(),
@@ -126,7 +132,7 @@ impl Owner {
                 info!(
                     position = self.core.position(),
                     "{}",
-                    if serving { "serves clients" } else { "clients wait" }
+                    if serving { "has executed what was ordered before" } else { "clients wait" }
                 );
                 return None;
             }
@@ -137,6 +143,19 @@ impl Owner {
 
     async fn tell_database(&self, run: Run) -> Option<String> {
         self.database.send(run).await.is_err().then(|| "the server has ended".to_owned())
+    }
+
+    fn note(&mut self, finding: Finding) {
+        if (&finding.difference, finding.outvoted) != (&self.finding.difference, self.finding.outvoted) {
+            match (&finding.difference, finding.outvoted) {
+                (Some(difference), true) => error!(difference, "{}", super::OUTVOTED),
+                (Some(difference), false) => {
+                    error!(difference, "the databases differ; docs/sql.md#differences says what to do");
+                }
+                (None, _) => info!("the databases that run are equal"),
+            }
+        }
+        self.finding = finding;
     }
 
     fn report(&mut self) {
@@ -152,7 +171,9 @@ impl Owner {
         let status = Status {
             admitted: self.admitted,
             held: self.core.held(),
-            serving: self.core.is_serving(),
+            caught_up: self.core.is_serving(),
+            serving: self.core.is_serving() && !self.finding.outvoted,
+            finding: self.finding.clone(),
             position,
             durable: self.core.durable(),
             answered: self.answered,

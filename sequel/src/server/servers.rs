@@ -1,12 +1,11 @@
-//! What the servers of a log say of themselves in ZooKeeper, and how their databases compare.
+//! What the servers of a log say of themselves in ZooKeeper.
 
 use std::collections::BTreeMap;
 
 use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
-use crate::core::{Hold, Reply};
-use crate::wire::{Body, Frame};
+use crate::core::Hold;
 
 /// What a server says of itself.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
@@ -22,15 +21,16 @@ pub struct About {
     pub serving: bool,
     /// Why it does not get on.
     pub trouble: Option<String>,
+    /// What has differed between the databases at the last comparison.
+    pub difference: Option<String>,
+    /// Whether a majority has other contents, so that it takes no clients.
+    pub outvoted: bool,
     /// The hold at which it stands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Hold>,
     /// Its version.
     pub version: String,
 }
-
-/// What each table holds: the number of its rows, and a sum over them.
-pub type Tables = BTreeMap<String, String>;
 
 /// All servers that the log knows, each with whether it runs.
 ///
@@ -47,34 +47,4 @@ pub async fn list(session: &Session, root: &str) -> Result<BTreeMap<String, (Abo
         }
     }
     Ok(servers)
-}
-
-/// Says what the tables of a database hold at a position.
-pub(super) async fn publish_comparison(
-    session: &Session,
-    root: &str,
-    position: u64,
-    name: &str,
-    reply: &Reply,
-) -> Result<(), OperationError> {
-    let mut tables = Tables::new();
-    for bytes in &reply.frames {
-        let mut frames = bytes::BytesMut::from(&bytes[..]);
-        while let Ok(Some(frame)) = Frame::take(&mut frames) {
-            let mut body = Body(frame.body());
-            if frame.tag() == b'D'
-                && body.i16().is_ok()
-                && let Ok(Some(line)) = body.value()
-            {
-                // A name may have spaces, and what it holds has one.
-                let line = String::from_utf8_lossy(line);
-                let mut parts = line.rsplitn(3, ' ');
-                if let (Some(sum), Some(rows), Some(table)) = (parts.next(), parts.next(), parts.next()) {
-                    tables.insert(table.to_owned(), format!("{rows} {sum}"));
-                }
-            }
-        }
-    }
-    let text = serde_json::to_vec(&tables).unwrap_or_default();
-    session.write(&format!("{root}/compared/{position}/{name}"), &text).await
 }

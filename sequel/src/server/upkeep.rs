@@ -45,6 +45,8 @@ pub(super) async fn run(
             serving: now.serving,
             trouble: now.trouble.clone(),
             held: now.held,
+            difference: now.finding.difference.clone(),
+            outvoted: now.finding.outvoted,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let done = async {

@@ -15,7 +15,7 @@ use super::guard::{Guard, Purpose};
 use super::lock::Lock;
 use super::writer::Writer;
 use crate::core::{Failure, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity, Interrupter};
+use crate::database::{Database, DatabaseError, Identity, Interrupter, Summing};
 
 /// The tables of this program. Any copy of the database holds them, and so is a start for another server.
 const TABLES: &str = "
@@ -114,6 +114,10 @@ impl Database for Applier {
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
         explained(&self.path, self.ask(Command::Standing).await)
+    }
+
+    async fn snapshot(&mut self) -> Result<Summing, DatabaseError> {
+        super::compare::snapshot(self.path.clone()).await
     }
 
     fn interrupter(&self) -> Option<Interrupter> {

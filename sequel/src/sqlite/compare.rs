@@ -1,43 +1,65 @@
 //! What the tables hold, in few words that servers can compare.
 
-use bytes::{Bytes, BytesMut};
-use rusqlite::Connection;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
 use rusqlite::types::ValueRef;
-use xxhash_rust::xxh3::Xxh3;
+use rusqlite::{Connection, OpenFlags, ffi};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::functions::{self, Present};
 use super::guard::OWN;
-use crate::wire::{command_complete, frame};
-use bytes::BufMut as _;
+use crate::core::verdict::Tables;
+use crate::database::{DatabaseError, Summing};
 
-/// Frames with a row for each table: its name, how many rows it has, and a sum of their hashes. A sum does not depend on their order, and two
-/// equal rows do not cancel each other out.
-pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Bytes> {
+pub(super) async fn snapshot(path: PathBuf) -> Result<Summing, DatabaseError> {
+    let connection = blocking(move || {
+        let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+        // Generated columns may call them.
+        functions::add(&connection, &Present::default())?;
+        connection.execute_batch("BEGIN")?;
+        // The first read decides what the transaction sees.
+        connection.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))?;
+        Ok(connection)
+    })
+    .await?;
+    Ok(Box::pin(async move {
+        let waiting = Arc::new(());
+        let wanted = Arc::downgrade(&waiting);
+        blocking(move || tables(&connection, &wanted)).await
+    }))
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> rusqlite::Result<T> + Send + 'static,
+) -> Result<T, DatabaseError> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string());
+    done.and_then(|done| done.map_err(|error| error.to_string())).map_err(DatabaseError::Unavailable)
+}
+
+/// How many rows each table has, and a sum of their hashes. A sum does not depend on their order, and two equal rows do not cancel each
+/// other out. The work ends when it is no longer `wanted`.
+fn tables(connection: &Connection, wanted: &Weak<()>) -> rusqlite::Result<Tables> {
     let mut tables = connection.prepare(
         "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name",
     )?;
     let names: Vec<String> = tables.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<_>>()?;
-    let mut out = BytesMut::new();
-    let mut count = 0;
-    for name in names.iter().filter(|name| !name.starts_with(OWN)) {
-        let (rows, sum) = table(connection, name)?;
-        let text = format!("{name} {rows} {sum}");
-        frame(&mut out, b'D', |out| {
-            out.put_i16(1);
-            out.put_i32(i32::try_from(text.len()).unwrap_or(i32::MAX));
-            out.put_slice(text.as_bytes());
-        });
-        count += 1;
-    }
-    command_complete(&mut out, &format!("SELECT {count}"));
-    Ok(out.freeze())
+    let sum = |name: String| {
+        table(connection, &name, wanted).map(|(rows, sum)| (name, format!("{rows} rows {sum}")))
+    };
+    names.into_iter().filter(|name| !name.starts_with(OWN)).map(sum).collect()
 }
 
-fn table(connection: &Connection, name: &str) -> rusqlite::Result<(u64, u64)> {
+fn table(connection: &Connection, name: &str, wanted: &Weak<()>) -> rusqlite::Result<(u64, u64)> {
     let mut statement = connection.prepare(&format!("SELECT * FROM \"{}\"", name.replace('"', "\"\"")))?;
     let columns = statement.column_count();
-    let (mut count, mut sum) = (0, 0_u64);
+    let (mut count, mut sum) =
+        (0, xxh3_64(statement.column_names().collect::<Vec<_>>().join(",").as_bytes()));
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {
+        if wanted.strong_count() == 0 {
+            return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_INTERRUPT), None));
+        }
         let mut hash = Xxh3::new();
         for column in 0..columns {
             add(&mut hash, row.get_ref(column)?);

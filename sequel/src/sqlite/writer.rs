@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use rusqlite::{Connection, OptionalExtension as _, Params, Statement, params};
 
+use super::casts;
 use super::deferred::{self, Brake};
 use super::functions::Present;
 use super::guard::Guard;
 use super::parameters::Parameters;
 use super::rows::{Columns, Known, values};
 use super::tags::Tag;
-use super::{casts, compare};
 use crate::core::{ANYWHERE, Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
 use crate::database::{recall, remember};
 use crate::request::{self, Request, Work};
@@ -206,8 +206,7 @@ impl<'c> Writer<'c> {
         self.forget_changes().map_err(explain)?;
         self.present.begin(moment);
         let frames = match &request.work {
-            Work::Nothing => Vec::new(),
-            Work::Compare => vec![compare::tables(self.connection).map_err(explain)?],
+            Work::Nothing | Work::Compare | Work::Audit => Vec::new(),
             Work::Statements(statements) => {
                 let before = self.connection.total_changes();
                 let mut frames = Vec::with_capacity(statements.len());

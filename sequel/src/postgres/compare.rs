@@ -1,0 +1,26 @@
+//! What the tables hold, in few words that servers can compare.
+
+use super::connect::Address;
+use super::session::open;
+use crate::database::{DatabaseError, Summing};
+
+/// The applier waits for these, so they do not wait long for a lock. `TRUNCATE` would empty a table for older snapshots too, so all tables
+/// are locked against it at once.
+const BEGIN: &[&str] = &[
+    "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
+    "SET LOCAL lock_timeout = '100ms'",
+    "SET LOCAL lc_monetary = 'C'",
+    "SET LOCAL search_path = pg_catalog",
+    "SELECT sequel.lock_tables()",
+];
+
+pub(super) async fn snapshot(address: &Address, name: &str) -> Result<Summing, DatabaseError> {
+    let mut link = open(address, &format!("{name} compares")).await?;
+    link.ask(BEGIN).await?;
+    Ok(Box::pin(async move {
+        let sums = "SELECT coalesce(json_object_agg(name, holds), '{}') FROM sequel.sums()";
+        let text = link.ask(&[sums, "COMMIT"]).await?.into_iter().flatten().flatten().next();
+        serde_json::from_str(&text.unwrap_or_default())
+            .map_err(|error| DatabaseError::Refused(error.to_string()))
+    }))
+}

@@ -1,0 +1,160 @@
+//! Compares this server's database with the others, from time to time and whenever an operator asks.
+//!
+//! Statements can come out differently for reasons that nobody sees in them, and people write past the log. A server whose tables differ
+//! from those of a majority takes no clients. It goes on executing and comparing, so it serves again once it is equal.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorumkv_zookeeper::{OperationError, Session};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tracing::debug;
+
+use super::servers::list;
+use super::sums::{self, Summed, Sums};
+use super::{Event, Orderer};
+use crate::core::verdict::{differences, is_outvoted};
+use crate::request::{Request, Work};
+
+/// How often the sums of the others are looked for.
+const POLL: Duration = Duration::from_millis(500);
+
+/// The pause after a comparison is at least so many times as long as it took, so large databases spend 2 % of one core on it.
+const REST: u32 = 50;
+
+/// So many tables that differ are named. `sequeld compare` names all.
+const SHOWN: usize = 3;
+
+/// What comparisons have shown.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Finding {
+    /// What differs between the databases, for people.
+    pub difference: Option<String>,
+    /// Whether a majority has other contents than this server.
+    pub outvoted: bool,
+    /// The position of the last comparison with all servers that run.
+    pub compared: u64,
+}
+
+pub(super) struct Auditor {
+    pub(super) sessions: watch::Receiver<Option<Session>>,
+    pub(super) own: watch::Receiver<Option<Sums>>,
+    pub(super) orderer: Orderer,
+    pub(super) root: String,
+    pub(super) name: String,
+    /// The shortest pause between two comparisons; zero for none but those that are asked for.
+    pub(super) every: Duration,
+}
+
+/// How far the last comparison is.
+struct Round {
+    own: Option<Sums>,
+    since: Instant,
+    is_published: bool,
+    /// Whether all running servers have answered.
+    is_complete: bool,
+    /// Whether one of them is still summing.
+    is_under_way: bool,
+    longest: Duration,
+}
+
+impl Round {
+    fn new(own: Option<Sums>) -> Self {
+        Self {
+            own,
+            since: Instant::now(),
+            is_published: false,
+            is_complete: false,
+            is_under_way: false,
+            longest: Duration::ZERO,
+        }
+    }
+}
+
+impl Auditor {
+    pub(super) async fn run(mut self) -> Option<String> {
+        let outvoted = self.orderer.status.wait_for(|status| status.admitted).await.ok()?.finding.outvoted;
+        if outvoted {
+            // Somebody may have mended the database before this start.
+            self.orderer.order(Request { work: Work::Compare, ..Request::default() }).await;
+        }
+        let mut round = Round::new(None);
+        loop {
+            if let Ok(changed) = timeout(POLL, self.own.changed()).await {
+                changed.ok()?;
+                round = Round::new(self.own.borrow_and_update().clone());
+            }
+            let session = self.sessions.borrow().clone();
+            let Some(session) = session else { continue };
+            let done = async {
+                self.judge(&session, &mut round).await?;
+                self.order_next(&session, &mut round).await
+            };
+            if let Err(error) = done.await {
+                debug!(%error, "the comparison has to wait");
+            }
+        }
+    }
+
+    /// Publishes this server's sums, and holds them against those that the others have so far.
+    async fn judge(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
+        let Some(own) = round.own.as_ref().filter(|_| !round.is_complete) else { return Ok(()) };
+        if !round.is_published {
+            session
+                .write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default())
+                .await?;
+            round.is_published = true;
+        }
+        let servers = list(session, &self.root).await?;
+        let (mut found, mut is_complete, mut is_under_way) = (BTreeMap::new(), true, false);
+        for (name, (_, runs)) in &servers {
+            match sums::read(session, &self.root, name).await?.filter(|sums| sums.position == own.position) {
+                Some(Sums { summed: Summed::Working, .. }) => is_under_way |= runs,
+                Some(Sums { summed, took, .. }) => {
+                    round.longest = round.longest.max(took);
+                    if let Summed::Done(tables) = summed {
+                        found.insert(name.clone(), tables);
+                    }
+                }
+                None => is_complete &= !runs,
+            }
+        }
+        (round.is_complete, round.is_under_way) = (is_complete && !is_under_way, is_under_way);
+        let Some(tables) = found.get(&self.name) else { return Ok(()) };
+        let mut finding = self.orderer.status.borrow().finding.clone();
+        finding.outvoted = is_outvoted(tables, &found, servers.len()).unwrap_or(finding.outvoted);
+        let lines = differences(&found);
+        let has_all = servers.iter().all(|(name, (_, runs))| !runs || found.contains_key(name));
+        if has_all {
+            finding.compared = own.position;
+        }
+        if !lines.is_empty() {
+            let more = if lines.len() > SHOWN { ". So do more tables" } else { "" };
+            finding.difference = Some(format!("{}{more}", lines[..lines.len().min(SHOWN)].join(". ")));
+        } else if has_all && !finding.outvoted {
+            finding.difference = None;
+        }
+        // The owner may be gone.
+        let _ = self.orderer.events.send(Event::Finding(finding)).await;
+        Ok(())
+    }
+
+    /// Orders a comparison if it is time, and this is the first server that serves.
+    async fn order_next(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
+        if self.every.is_zero()
+            || round.is_under_way
+            || round.since.elapsed() < self.every.max(round.longest * REST)
+        {
+            return Ok(());
+        }
+        let mut servers = list(session, &self.root).await?;
+        servers.retain(|_, (_, runs)| *runs);
+        let first = servers.iter().find(|(_, (about, _))| about.serving);
+        if servers.len() > 1 && first.is_some_and(|(name, _)| *name == self.name) {
+            self.orderer.order(Request { work: Work::Audit, ..Request::default() }).await;
+        }
+        round.since = Instant::now();
+        Ok(())
+    }
+}

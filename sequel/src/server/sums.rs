@@ -1,0 +1,127 @@
+//! Sums up the tables of this server's database, while the database goes on executing requests.
+
+use std::time::Duration;
+
+use quorumkv_zookeeper::{OperationError, Session};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::core::verdict::Tables;
+use crate::database::{DatabaseError, Summing};
+
+/// So many tables are published by name, and the others as one: a znode has 1 MiB.
+const MOST_NAMED: usize = 4_000;
+
+/// How long a change of definitions waits for sums that are under way.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// What a server says of the last comparison.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Sums {
+    pub(crate) position: u64,
+    pub(crate) took: Duration,
+    pub(crate) summed: Summed,
+}
+
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Summed {
+    Working,
+    Done(Tables),
+    /// The server had something more urgent to do. The next comparison may succeed.
+    Abandoned,
+    Failed(String),
+}
+
+pub(crate) fn path(root: &str, name: &str) -> String {
+    format!("{root}/sums/{name}")
+}
+
+/// What a server has published.
+pub(crate) async fn read(session: &Session, root: &str, name: &str) -> Result<Option<Sums>, OperationError> {
+    Ok(session.read(&path(root, name)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
+}
+
+/// Has one snapshot summed up at a time.
+pub(super) struct Summer {
+    latest: watch::Sender<Option<Sums>>,
+    working: Option<AbortOnDropHandle<()>>,
+}
+
+impl Summer {
+    pub(super) const fn new(latest: watch::Sender<Option<Sums>>) -> Self {
+        Self { latest, working: None }
+    }
+
+    /// Begins with the snapshot of this position. `None` leaves this comparison out.
+    pub(super) fn begin(&mut self, position: u64, snapshot: Option<Result<Summing, DatabaseError>>) {
+        self.latest.send_replace(Some(Sums { position, took: Duration::ZERO, summed: Summed::Working }));
+        let (latest, begun) = (self.latest.clone(), Instant::now());
+        self.working = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let summed = match snapshot {
+                None => Summed::Abandoned,
+                Some(snapshot) => match async { snapshot?.await }.await {
+                    Ok(tables) => Summed::Done(shortened(tables)),
+                    Err(error) => {
+                        tracing::warn!(%error, "the tables cannot be summed up, so this database is not compared");
+                        Summed::Failed(error.to_string())
+                    }
+                },
+            };
+            end(&latest, Sums { position, took: begun.elapsed(), summed });
+        })));
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        self.working.as_ref().is_some_and(|working| !working.is_finished())
+    }
+
+    /// Ends the work, unless it is nearly done. It holds locks on tables, and would read values with the new names of their types.
+    pub(super) async fn give_way(&mut self) {
+        if let Some(working) = self.working.take()
+            && timeout(GRACE, working).await.is_err()
+        {
+            let position = self.latest.borrow().as_ref().map_or(0, |sums| sums.position);
+            end(&self.latest, Sums { position, took: GRACE, summed: Summed::Abandoned });
+        }
+    }
+}
+
+/// Notes how a comparison has ended, unless it has ended otherwise or another one has begun.
+fn end(latest: &watch::Sender<Option<Sums>>, ended: Sums) {
+    latest.send_modify(|latest| {
+        if latest
+            .as_ref()
+            .is_some_and(|sums| sums.position == ended.position && sums.summed == Summed::Working)
+        {
+            *latest = Some(ended);
+        }
+    });
+}
+
+fn shortened(mut tables: Tables) -> Tables {
+    if let Some(first) = tables.keys().nth(MOST_NAMED).cloned() {
+        let rest = tables.split_off(&first);
+        let sum = xxh3_64(&serde_json::to_vec(&rest).unwrap_or_default());
+        tables.insert(format!("one of those from {first} on"), format!("{} tables {sum}", rest.len()));
+    }
+    tables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn very_many_tables_fit_a_znode_and_all_of_them_count() {
+        let tables = |last: &str| {
+            let many =
+                (0..20_000).map(|number| (format!("{number:0127}"), format!("{0} rows {0}", u64::MAX)));
+            shortened(many.chain([("z".to_owned(), last.to_owned())]).collect())
+        };
+        assert!(serde_json::to_vec(&tables("1 rows 1")).unwrap().len() < crate::request::MAX_BATCH);
+        assert_ne!(tables("1 rows 1"), tables("1 rows 2"));
+    }
+}
