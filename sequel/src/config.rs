@@ -69,6 +69,18 @@ pub struct Flags {
     /// Shortest pause between two comparisons of the databases, such as 30s or 1h; 0s for none [default: 1m]
     #[arg(long, env = "SEQUELD_COMPARE_EVERY", value_name = "TIME")]
     pub compare_every: Option<String>,
+    /// Refuse writes that may come out differently on each server, instead of warning of them
+    #[arg(
+        long,
+        env = "SEQUELD_STRICT",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new()
+    )]
+    pub strict: Option<bool>,
+    /// Refuse a write whose cost, as PostgreSQL's EXPLAIN gives it, is above this [default: no limit]
+    #[arg(long, env = "SEQUELD_MAX_COST", value_name = "N")]
+    pub max_cost: Option<u64>,
     /// What to log: error, warn, info, debug, trace, or a filter [default: info]
     #[arg(long, env = "SEQUELD_LOG", value_name = "FILTER")]
     pub log: Option<String>,
@@ -133,6 +145,9 @@ pub enum ConfigError {
     /// `--compare-every` is no time.
     #[error("--compare-every: {0}")]
     CompareEvery(#[from] humantime::DurationError),
+    /// `--max-cost` is given with SQLite.
+    #[error("--max-cost needs PostgreSQL, since SQLite gives no estimates: leave it out")]
+    NoEstimates,
     /// `--name` cannot be the name of a znode.
     #[error("--name {0:?}: use letters, digits, dots, dashes and underscores")]
     Name(String),
@@ -178,6 +193,9 @@ impl Config {
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
         let flags = settings::layered(matches, |flags: &Flags| flags.config.clone())?;
         let database = place(&flags.database.ok_or(ConfigError::NoDatabase)?)?;
+        if flags.max_cost.is_some() && matches!(database, Place::Sqlite(_)) {
+            return Err(ConfigError::NoEstimates);
+        }
         let zookeeper = connect_string(&flags.zookeeper.ok_or(ConfigError::NoZooKeeper)?)?;
         let host = host(flags.host, flags.insecure, INSECURE_REASON)?;
         let port = flags.port.unwrap_or(6_432);
@@ -200,6 +218,8 @@ impl Config {
                 users: flags.users.as_deref().map(Users::read).transpose()?,
                 max_connections,
                 admin_port: flags.admin_port,
+                strict: flags.strict.unwrap_or(false),
+                max_cost: flags.max_cost,
                 compare_every: flags
                     .compare_every
                     .as_deref()

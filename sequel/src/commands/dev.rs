@@ -87,6 +87,8 @@ impl Dev {
                 users: None,
                 max_connections: 100,
                 admin_port: None,
+                strict: false,
+                max_cost: None,
                 compare_every: COMPARE_EVERY,
             };
             servers.push(Server::start(config).await?);

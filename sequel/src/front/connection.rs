@@ -14,7 +14,9 @@ use tracing::debug;
 use super::login::Users;
 use super::session::Session;
 use super::startup::{self, Startup, StartupError};
-use crate::postgres::{self, Address, Connected};
+use crate::core::{Answer, Reply};
+use crate::postgres::{self, Address, Budget, Connected};
+use crate::request::Request;
 use crate::server::Orderer;
 use crate::sql::Dialect;
 use crate::sqlite::Sessions;
@@ -52,6 +54,10 @@ pub struct Front {
     pub database: String,
     /// A place for each client.
     pub places: Arc<Semaphore>,
+    /// Whether writes are refused that would be warned of, unless a session says otherwise.
+    pub strict: bool,
+    /// Refuses writes that would take long.
+    pub budget: Option<Budget>,
 }
 
 impl Backend {
@@ -190,6 +196,7 @@ impl Front {
             return Err(StartupError::Refused(message.message));
         }
         let mut session = Session::new(self.backend.dialect());
+        session.settings.strict_by_default = self.strict;
         session.begun(&settings);
         settings.retain(|(name, _)| !matches!(name.as_str(), "user" | "database" | "replication"));
         settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
@@ -200,6 +207,15 @@ impl Front {
                 Err(StartupError::Refused(message.message))
             }
         }
+    }
+
+    async fn order(&self, request: Request) -> Answer {
+        if let Some(budget) = &self.budget
+            && let Err(error) = budget.check(&request).await
+        {
+            return Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] });
+        }
+        self.orderer.order(request).await
     }
 
     /// Passes messages on until one side closes its connection.
@@ -236,7 +252,7 @@ impl Front {
                 session.on_client(message);
             }
             if let Some(request) = session.take_order() {
-                ordered = Some(self.orderer.order(request));
+                ordered = Some(self.order(request));
             }
             if session.to_client.has_remaining() {
                 client.write_all(&session.to_client).await?;

@@ -1,5 +1,6 @@
 //! Serves clients of PostgreSQL.
 
+mod answers;
 mod connection;
 #[cfg(test)]
 mod driver_tests;

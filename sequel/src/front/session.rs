@@ -5,6 +5,7 @@
 
 use bytes::{BufMut, BytesMut};
 
+use super::answers::{is_notices, misunderstood, put_result, refusal};
 use super::group::{End, Group, Item, query};
 use super::relay::Relay;
 use super::settings::{Reads, Settings};
@@ -277,6 +278,9 @@ impl Session {
         for bound in &group.executed {
             let (statement, warning) = bound.order(self.dialect)?;
             if let Some(message) = warning {
+                if self.settings.is_strict() {
+                    return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
+                }
                 let code = "01000".to_owned();
                 Message { severity: "WARNING", code, message, ..Message::default() }.put(&mut self.to_client);
             }
@@ -286,11 +290,14 @@ impl Session {
         if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
         }
-        let request = Request {
+        let mut request = Request {
             name,
             settings: self.settings.unusual.clone().unwrap_or_default(),
             work: Work::Statements(statements),
         };
+        if self.settings.is_strict() && request.redefines() {
+            request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
+        }
         if request.size() > MAX_BATCH {
             let message = format!("a write of {} bytes: the most are {MAX_BATCH}", request.size());
             return Err(Message::error("54000", message).hint("Send it in parts."));
@@ -337,6 +344,8 @@ impl Session {
                 },
             }
         }
+        // Warnings about the whole request come after its statements.
+        results.filter(|frames| is_notices(frames)).for_each(|frames| self.to_client.put_slice(frames));
         if let Some(error) = error {
             put_result(error, group.simple, &mut notices, &mut self.to_client);
         }
@@ -367,44 +376,5 @@ impl Session {
             ready(&mut self.to_client, self.transaction);
         }
         self.statements.end_portals();
-    }
-}
-
-/// What a client is told whose message cannot be read.
-fn misunderstood(error: WireError) -> Message {
-    match error {
-        WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
-            .hint("SET client_encoding = 'UTF8', and send them so."),
-        WireError::Length(_) => Message::error("54000", error.to_string()).hint("Send it in parts."),
-        WireError::Short => Message::error("08P01", error.to_string()),
-    }
-}
-
-/// Passes on what a statement has returned, without the notices that the client has got already. In the simple protocol, nothing is said of
-/// a statement that returns no rows.
-fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: &mut BytesMut) {
-    let mut frames = BytesMut::from(frames);
-    while let Ok(Some(frame)) = Frame::take(&mut frames) {
-        match frame.tag() {
-            b'n' if simple => {}
-            b'N' if *notices > 0 => *notices -= 1,
-            _ => out.put_slice(frame.bytes()),
-        }
-    }
-    *notices = 0;
-}
-
-/// What a client is told when its request has no result.
-fn refusal(answer: Answer) -> Message {
-    match answer {
-        Answer::Unknown(reason) => {
-            Message::error("08007", format!("it is not known yet whether this was executed: {reason}"))
-                .hint("SET sequel.request = '<a name>' before a write makes it harmless to send it again.")
-        }
-        Answer::NotOrdered(reason) => Message::error("57P03", format!("nothing was executed: {reason}")),
-        Answer::ResultLost | Answer::Reply(_) => Message::error(
-            "08007",
-            "this was executed, and its result is lost, because the database has restarted",
-        ),
     }
 }

@@ -25,6 +25,9 @@ pub(super) struct Settings {
     pub(super) request: Option<String>,
     /// Whether transactions may only read, unless they say otherwise.
     pub(super) only_reads: bool,
+    /// Whether a write is refused that would be warned of, if the client has said so, and if it has not.
+    strict: Option<bool>,
+    pub(super) strict_by_default: bool,
     /// Names with a dot, which PostgreSQL lists nowhere.
     custom: Vec<String>,
     /// Those that a write has to bring along, if they were looked up since the last change.
@@ -52,6 +55,7 @@ impl Settings {
         match words.text(0).to_ascii_lowercase().as_str() {
             "reset" | "discard" if words.is(1, "all") => {
                 (self.reads, self.request, self.only_reads) = (Reads::Local, None, false);
+                self.strict = None;
             }
             "set" | "reset" => {
                 let first = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -75,12 +79,21 @@ impl Settings {
                 let is_local = value.is_empty() || value.eq_ignore_ascii_case("local");
                 self.reads = if is_local { Reads::Local } else { Reads::Synced };
             }
+            "sequel.strict" => {
+                // A misspelt value must not switch it off.
+                let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
+                self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
+            }
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
             "default_transaction_read_only" => self.only_reads = is_on(&value),
             _ if name.starts_with("sequel.") => {}
             _ if name.contains('.') && !self.custom.contains(&name) => self.custom.push(name),
             _ => {}
         }
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.strict.unwrap_or(self.strict_by_default)
     }
 
     /// The question that finds out what a write has to bring along.

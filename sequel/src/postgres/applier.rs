@@ -152,8 +152,15 @@ impl Applier {
         match &request.work {
             Work::Nothing | Work::Compare | Work::Audit => {}
             Work::Statements(statements) => {
+                let redefines = request.redefines();
+                if redefines {
+                    pipeline.execute("note", &[], Kept::Nothing);
+                }
                 for statement in statements {
                     self.prepared.execute(pipeline, statement, &request.settings, kept);
+                }
+                if redefines {
+                    pipeline.execute("warn", &[], Kept::Notices);
                 }
             }
         }

@@ -110,6 +110,19 @@ BEGIN
         ON CONFLICT ON CONSTRAINT senders_pkey DO UPDATE SET number = excluded.number;
 END $$;
 
+-- Tells the client of a definition which triggers have begun to draw numbers (numbering.sql).
+CREATE OR REPLACE FUNCTION sequel.warn(triggers text[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    found text;
+    hint text := 'Give what it writes a key that comes from the changed row, or change one row at a time.';
+BEGIN
+    FOR found IN SELECT unnest(triggers) EXCEPT SELECT unnest(sequel.current_setting('sequel.numbering', true)::text[]) ORDER BY 1 LOOP
+        found := format('the trigger %s draws numbers or random values, which may differ on every server if one statement changes several rows', found);
+        IF sequel.current_setting('sequel.strict') = 'on' THEN RAISE feature_not_supported USING MESSAGE = found, HINT = hint; END IF;
+        RAISE WARNING USING MESSAGE = found, HINT = hint;
+    END LOOP;
+END $$;
+
 -- The newest results are kept.
 CREATE OR REPLACE FUNCTION sequel.name(called text, at bigint, result bytea, since bigint) RETURNS void LANGUAGE sql AS $$
     DELETE FROM sequel.named WHERE position < since;

@@ -4,13 +4,16 @@
 //! connections of their own, whose transactions may only read.
 
 mod applier;
+mod budget;
 mod compare;
 mod connect;
+pub(crate) mod hazards;
 mod pipeline;
 mod prepared;
 mod session;
 mod values;
 
 pub use applier::Applier;
+pub use budget::Budget;
 pub use connect::{Address, ConnectError, Connected, cancel, connect};
 pub(crate) use session::{USUAL, search_path};

@@ -31,6 +31,8 @@ pub(super) struct Pipeline {
 pub(super) enum Kept {
     /// Nothing.
     Nothing,
+    /// Warnings and other notices.
+    Notices,
     /// Everything.
     Rows,
 }
@@ -297,7 +299,7 @@ impl Reading {
             }
             b'D' if kept != Kept::Rows || self.too_many => {}
             b'C' | b'I' => {
-                if kept != Kept::Nothing {
+                if kept == Kept::Rows {
                     self.current.put_slice(frame.bytes());
                 }
                 if std::mem::take(&mut self.too_many) {
@@ -307,6 +309,7 @@ impl Reading {
                 }
                 self.done.push(self.current.split().freeze());
             }
+            b'N' if self.current.len() > MAX_ROWS => {}
             b'T' | b'n' | b'D' | b'N' if kept != Kept::Nothing => self.current.put_slice(frame.bytes()),
             _ => {}
         }

@@ -11,6 +11,15 @@ pub(super) const OWN: &[(&str, &str)] = &[
     ("forget", "SELECT sequel.forget_sequences()"),
     ("savepoint", "SAVEPOINT sequel"),
     ("request", "SELECT sequel.enter($1, $2, $3, $4)"),
+    (
+        "note",
+        concat!(
+            "SELECT set_config('sequel.numbering', ARRAY(",
+            include_str!("numbering.sql"),
+            ")::text, true)"
+        ),
+    ),
+    ("warn", concat!("SELECT sequel.warn(ARRAY(", include_str!("numbering.sql"), "))")),
     ("defer", "SELECT sequel.defer()"),
     ("immediate", "SET CONSTRAINTS ALL IMMEDIATE"),
     ("release", "RELEASE SAVEPOINT sequel"),

@@ -28,7 +28,7 @@ use tracing::warn;
 
 use crate::core::{Answer, Hold, Input};
 use crate::front::{Backend, Front, Users};
-use crate::postgres::{self, Address};
+use crate::postgres::{self, Address, Budget, hazards};
 use crate::request::Request;
 use crate::sqlite::{self, Sessions};
 use crate::stream::keepalive;
@@ -76,6 +76,10 @@ pub struct Config {
     pub admin_port: Option<u16>,
     /// The shortest pause between two comparisons of the databases; zero for none.
     pub compare_every: Duration,
+    /// Whether writes are refused that would be warned of.
+    pub strict: bool,
+    /// The most that PostgreSQL's planner may expect a write to cost.
+    pub max_cost: Option<u64>,
 }
 
 /// Where a database is.
@@ -336,6 +340,16 @@ fn serve(
     admin: Option<TcpListener>,
     tasks: &mut JoinSet<Option<String>>,
 ) {
+    let mut budget = None;
+    if let Place::Postgres(address) = config.database.clone() {
+        budget = config.max_cost.map(|most| Budget::new(address.clone(), most));
+        let mut status = orderer.status.clone();
+        tasks.spawn(async move {
+            status.wait_for(|status| status.caught_up).await.ok()?;
+            hazards::warn_of(&address).await;
+            None
+        });
+    }
     let places = Arc::new(Semaphore::new(config.max_connections));
     let front = Arc::new(Front {
         places: Arc::clone(&places),
@@ -346,6 +360,8 @@ fn serve(
         backend,
         orderer: orderer.clone(),
         users: config.users,
+        strict: config.strict,
+        budget,
     });
 
     if let Some(listener) = admin {

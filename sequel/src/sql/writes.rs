@@ -34,10 +34,15 @@ const DIFFERENT: &[&str] = &[
     "pg_current_wal_insert_lsn",
     "pg_current_wal_lsn",
     "pg_current_xact_id",
+    "pg_database_size",
     "pg_postmaster_start_time",
     "pg_read_binary_file",
     "pg_read_file",
+    "pg_relation_size",
     "pg_stat_file",
+    "pg_total_relation_size",
+    "pgp_pub_encrypt",
+    "pgp_sym_encrypt",
     "txid_current",
     "uuid_generate_v1",
     "uuid_generate_v1mc",
@@ -60,16 +65,54 @@ const OF_REQUEST: &[&str] = &[
     "transaction_timestamp",
 ];
 
+/// Bodies within bodies are followed so far, since each takes room on the stack.
+const DEEPEST: usize = 8;
+
 /// Checks a statement, and has it take the time from the request.
 ///
 /// # Errors
 /// It can have another result on every server.
 pub fn write(dialect: Dialect, sql: &str) -> Result<Write, Message> {
-    let words = Words::of(sql);
-    let warning = warning(dialect, &words);
     if dialect == Dialect::Sqlite {
-        return Ok(Write { sql: sql.to_owned(), warning });
+        // Its tables stand in the order of their keys, and its own functions are replaced.
+        return Ok(Write { sql: sql.to_owned(), warning: None });
     }
+    let words = Words::of(sql);
+    check(&words)?;
+    let mut found = warning(&words);
+    for (_, body) in (0..words.len()).filter_map(|at| body(&words, at)) {
+        let inner = Words::of(body);
+        match check(&inner) {
+            Err(error) if words.is(0, "do") => return Err(error),
+            // A function may be meant for reads.
+            Err(error) => {
+                return Ok(Write {
+                    sql: with_time_of_request(sql, &words, 0),
+                    warning: Some(format!("{}: call this function in reads only", error.message)),
+                });
+            }
+            Ok(()) => found = found.or_else(|| warning(&inner)),
+        }
+    }
+    Ok(Write { sql: with_time_of_request(sql, &words, 0), warning: found.map(ToOwned::to_owned) })
+}
+
+/// The quote and the text of the body of a function or a `DO`, if this word is one.
+fn body<'a>(words: &Words<'a>, at: usize) -> Option<(&'a str, &'a str)> {
+    let is_quoted =
+        words.kind(at) == TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } };
+    let is_function =
+        || words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));
+    if !is_quoted || !(words.is(0, "do") || is_function()) {
+        return None;
+    }
+    let text = words.text(at);
+    let quote = text[1..].find('$')? + 2;
+    Some((&text[..quote], text.get(quote..text.len() - quote)?))
+}
+
+/// Refuses what is never the same on two servers.
+fn check(words: &Words<'_>) -> Result<(), Message> {
     if words.is(0, "declare") && (1..words.len()).any(|at| words.is(at - 1, "with") && words.is(at, "hold")) {
         return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
             .hint("Declare it in a message of its own."));
@@ -92,13 +135,12 @@ pub fn write(dialect: Dialect, sql: &str) -> Result<Write, Message> {
                 .hint("It holds the position of this database in the log."));
         }
     }
-    Ok(Write { sql: with_time_of_request(sql, &words), warning })
+    Ok(())
 }
 
 /// The statement with the time and the identifiers of the request. PostgreSQL has words for the time that are no functions. Functions are
 /// named with their schema, because a later `search_path` may not have it.
-fn with_time_of_request(sql: &str, words: &Words<'_>) -> String {
-    let is_function = words.is_one_of(0, &["create", "do"]) && words.have(&["function", "procedure", "do"]);
+fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
     let mut changed = String::with_capacity(sql.len());
     let mut copied = 0;
     for at in 0..words.len() {
@@ -114,17 +156,10 @@ fn with_time_of_request(sql: &str, words: &Words<'_>) -> String {
                 Some("sequel".to_owned())
             }
             TokenKind::Ident => time(words.text(at)),
-            TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } }
-                if is_function =>
-            {
-                let body = words.text(at);
-                let quote = body[1..].find('$').map_or(0, |end| end + 2);
-                let (start, end) = (quote, body.len() - quote);
-                let inner = &body[start..end];
-                let inner = with_time_of_request(inner, &Words::of(inner));
-                Some(format!("{}{inner}{}", &body[..start], &body[end..]))
-            }
-            _ => None,
+            _ if depth == DEEPEST => None,
+            _ => body(words, at).map(|(quote, inner)| {
+                format!("{quote}{}{quote}", with_time_of_request(inner, &Words::of(inner), depth + 1))
+            }),
         };
         if let Some(new) = new {
             changed.push_str(&sql[copied..range.start]);
@@ -196,6 +231,7 @@ mod tests {
         for (text, name) in [
             ("INSERT INTO t VALUES (pg_backend_pid())", "pg_backend_pid"),
             ("DELETE FROM t WHERE ctid = '(0,1)'", "ctid"),
+            ("DO $$BEGIN INSERT INTO t VALUES (txid_current()); END$$", "txid_current"),
             ("UPDATE sequel.applied SET position = 0", "sequel"),
             ("INSERT INTO t VALUES (VERSION())", "VERSION"),
         ] {

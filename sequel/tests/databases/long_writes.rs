@@ -78,3 +78,19 @@ fn a_long_write_outlasts_time_limits_and_the_death_of_a_server() -> Result<()> {
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_002, 1_002));
     Ok(())
 }
+
+#[test]
+fn a_write_that_costs_too_much_is_refused_before_it_is_ordered() -> Result<()> {
+    let servers = Servers::start_with(1, Kind::Postgres, &["--max-cost", "100000"])?;
+    let log = Log::open(&servers)?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (0)")?;
+    let client = log.client(&servers, 0)?;
+    let insert = "INSERT INTO t SELECT n FROM generate_series(1, $1::int) n";
+    assert_eq!(log.runtime.block_on(client.execute(insert, &[&9]))?, 9);
+    let refused =
+        log.runtime.block_on(client.execute(insert, &[&2_000_000_000])).err().context("it was executed")?;
+    assert_eq!(refused.code().map(|code| code.code()), Some("54001"), "{refused:?}");
+    assert_eq!(log.refusal(&servers, 0, "INSERT INTO missing VALUES (1)")?.code().code(), "42P01");
+    assert_eq!(log.rows(&servers, 0)?, 10);
+    Ok(())
+}

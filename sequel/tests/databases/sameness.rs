@@ -1,8 +1,10 @@
 //! A write has the same result everywhere, or its client hears that it may not.
 
-use anyhow::Result;
+use std::process::Command;
 
-use crate::operator::{Log, directly, status, until};
+use anyhow::{Result, ensure};
+
+use crate::operator::{Log, directly, sequeld, status, text, until};
 use crate::support::{Kind, Servers};
 
 /// A server that replays has many requests in one transaction, where the others had one for each.
@@ -54,5 +56,48 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
     servers.start_again(2)?;
     assert_eq!((log.rows(&servers, 1)?, log.rows(&servers, 2)?), (2, 2));
+    Ok(())
+}
+
+/// What psql prints for these messages.
+fn psql(servers: &Servers, messages: &[&str]) -> Result<String> {
+    let messages = messages.iter().flat_map(|message| ["-c", message]);
+    Ok(text(&Command::new("psql").args(["-X", "-d", &servers.url(0)]).args(messages).output()?))
+}
+
+#[test]
+fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwise() -> Result<()> {
+    let servers = Servers::start_with(1, Kind::Postgres, &["--strict"])?;
+    let log = Log::open(&servers)?;
+    let tables = "CREATE TABLE t (n int); CREATE TABLE audit (id bigserial, n int); \
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO audit (n) VALUES (OLD.n); RETURN NULL; END$$";
+    log.execute(&servers, 0, tables)?;
+    for (sql, name) in [
+        (
+            "CREATE TRIGGER noted AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()",
+            "the trigger noted on public.t",
+        ),
+        ("DELETE FROM t WHERE n = (SELECT n FROM t LIMIT 1)", "LIMIT"),
+        ("DO $$BEGIN INSERT INTO audit (n) SELECT n FROM t; END$$", "INSERT … SELECT"),
+        ("CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$", "pg_backend_pid"),
+    ] {
+        let refused = log.refusal(&servers, 0, sql)?;
+        ensure!(refused.code().code() == "0A000" && refused.message().contains(name), "{refused}");
+        let said = psql(&servers, &["SET sequel.strict = off", sql])?;
+        ensure!(said.contains(&format!("WARNING:  {name}")) && !said.contains("ERROR"), "{said}");
+    }
+    assert_eq!(psql(&servers, &["CREATE TABLE other (n int)"])?, "CREATE TABLE\n", "a trigger is named once");
+
+    // What was defined past the log is found by a check, which says how to mend it.
+    let old = "CREATE TABLE old (a timestamptz DEFAULT CURRENT_TIMESTAMP(3), b timestamp DEFAULT LOCALTIMESTAMP, c uuid DEFAULT gen_random_uuid())";
+    directly(&servers, 0, old)?;
+    let check = || sequeld(&["check", "--database", &servers.database(0)]).map(|output| text(&output));
+    let found = check()?;
+    ensure!(found.contains("noted on public.t") && found.contains("without a key"), "{found}");
+    let mends: Vec<&str> = found.lines().filter(|line| line.starts_with("  ALTER TABLE")).collect();
+    assert_eq!(psql(&servers, &mends)?, "ALTER TABLE\n".repeat(3));
+    log.execute(&servers, 0, "ALTER TABLE audit DROP id")?;
+    let found = check()?;
+    ensure!(!found.contains("ALTER TABLE") && !found.contains("noted"), "{found}");
     Ok(())
 }

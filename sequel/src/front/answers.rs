@@ -1,0 +1,51 @@
+//! What a client is told when its own database does not answer it.
+
+use bytes::{BufMut, BytesMut};
+
+use crate::core::Answer;
+use crate::wire::{Frame, Message, WireError};
+
+/// What a client is told whose message cannot be read.
+pub(super) fn misunderstood(error: WireError) -> Message {
+    match error {
+        WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
+            .hint("SET client_encoding = 'UTF8', and send them so."),
+        WireError::Length(_) => Message::error("54000", error.to_string()).hint("Send it in parts."),
+        WireError::Short => Message::error("08P01", error.to_string()),
+    }
+}
+
+/// Passes on what a statement has returned, without the notices that the client has got already. In the simple protocol, nothing is said of
+/// a statement that returns no rows.
+pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: &mut BytesMut) {
+    let mut frames = BytesMut::from(frames);
+    while let Ok(Some(frame)) = Frame::take(&mut frames) {
+        match frame.tag() {
+            b'n' if simple => {}
+            b'N' if *notices > 0 => *notices -= 1,
+            _ => out.put_slice(frame.bytes()),
+        }
+    }
+    *notices = 0;
+}
+
+/// What a client is told when its request has no result.
+pub(super) fn refusal(answer: Answer) -> Message {
+    match answer {
+        Answer::Unknown(reason) => {
+            Message::error("08007", format!("it is not known yet whether this was executed: {reason}"))
+                .hint("SET sequel.request = '<a name>' before a write makes it harmless to send it again.")
+        }
+        Answer::NotOrdered(reason) => Message::error("57P03", format!("nothing was executed: {reason}")),
+        Answer::ResultLost | Answer::Reply(_) => Message::error(
+            "08007",
+            "this was executed, and its result is lost, because the database has restarted",
+        ),
+    }
+}
+
+/// Whether these frames are notices and nothing else.
+pub(super) fn is_notices(frames: &[u8]) -> bool {
+    let mut frames = BytesMut::from(frames);
+    std::iter::from_fn(|| Frame::take(&mut frames).ok().flatten()).all(|frame| frame.tag() == b'N')
+}

@@ -1,0 +1,79 @@
+//! Refuses a write that PostgreSQL's planner expects to take long, before it is ordered: all other writes would wait for it, everywhere.
+
+use tokio::sync::Mutex;
+
+use super::connect::Address;
+use super::pipeline::{Kept, Link, Pipeline, PipelineError, Source};
+use super::session::open;
+use super::values::first_value;
+use crate::request::{Request, Statement, Work};
+use crate::sql::begins_with;
+use crate::wire::Message;
+
+/// The most that a statement may cost, and a connection that asks for estimates.
+#[derive(Debug)]
+pub struct Budget {
+    address: Address,
+    most: u64,
+    link: Mutex<Option<Link>>,
+}
+
+impl Budget {
+    /// `most` is in the units of `EXPLAIN`. Nothing is connected yet.
+    #[must_use]
+    pub fn new(address: Address, most: u64) -> Self {
+        Self { address, most, link: Mutex::default() }
+    }
+
+    /// Asks for an estimate of each statement. One that has no plan passes, such as a definition, or an insert into a table that its own
+    /// request creates.
+    ///
+    /// # Errors
+    /// A statement costs too much, or the database does not answer.
+    pub async fn check(&self, request: &Request) -> Result<(), Message> {
+        let Work::Statements(statements) = &request.work else { return Ok(()) };
+        let planned = ["delete", "insert", "merge", "select", "update", "with"];
+        for statement in statements.iter().filter(|statement| begins_with(&statement.sql, &planned)) {
+            let mut cost = self.cost(request, statement).await;
+            if cost.is_err() {
+                // The connection may be from before a restart of the database.
+                cost = self.cost(request, statement).await;
+            }
+            let cost =
+                cost.map_err(|reason| Message::error("57P03", format!("nothing was executed: {reason}")))?;
+            if let Some(cost) = cost.filter(|cost| *cost > self.most as f64) {
+                let message =
+                    format!("this write has an estimated cost of {cost:.0}, and --max-cost is {}", self.most);
+                return Err(Message::error("54001", message)
+                    .hint("All other writes would wait for it. Send it in parts, or add an index."));
+            }
+        }
+        Ok(())
+    }
+
+    async fn cost(&self, request: &Request, statement: &Statement) -> Result<Option<f64>, String> {
+        // A pipeline is one transaction, so these settings end with it.
+        let mut pipeline = Pipeline::default();
+        pipeline.prepare("", "SELECT pg_catalog.set_config($1, $2, true)");
+        let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        for (name, value) in settings.chain([("transaction_read_only", "on")]) {
+            pipeline.execute("", &[Some(name), Some(value)], Kept::Nothing);
+        }
+        let sql = format!("EXPLAIN (FORMAT JSON) {}", statement.sql);
+        let explain = Statement { sql, results: Vec::new(), describe: false, ..statement.clone() };
+        pipeline.execute_for_client(Source::New(""), &explain, Kept::Rows);
+        let mut kept = self.link.lock().await;
+        let mut link = match kept.take() {
+            Some(link) => link,
+            None => open(&self.address, "sequeld estimates").await.map_err(|error| error.to_string())?,
+        };
+        let answers = link.exchange(pipeline).await;
+        if let Some(PipelineError::Lost(reason)) = answers.failure {
+            return Err(reason);
+        }
+        *kept = Some(link);
+        let plan = answers.done.last().and_then(first_value);
+        let plan: Option<serde_json::Value> = plan.and_then(|text| serde_json::from_slice(&text).ok());
+        Ok(plan.and_then(|plan| plan[0]["Plan"]["Total Cost"].as_f64()))
+    }
+}

@@ -1,0 +1,98 @@
+//! What in the definitions of a database could come out differently on each server.
+
+use super::connect::Address;
+use super::session::open;
+use crate::database::DatabaseError;
+
+/// Functions whose result is another one on every server, and what takes their place.
+const FUNCTIONS: &str =
+    "(now|clock_timestamp|statement_timestamp|transaction_timestamp|timeofday|gen_random_uuid)\\(\\)";
+
+/// A heading, and a query for lines below it.
+const QUESTIONS: &[(&str, &str)] = &[
+    (
+        "Defaults that take the time or chance of each server. These statements mend them, sent through sequeld once it runs:",
+        "SELECT format('ALTER TABLE %s ALTER %I SET DEFAULT %s;', d.adrelid::regclass, a.attname, \
+            replace(replace(replace(regexp_replace(replace(pg_get_expr(d.adbin, d.adrelid), 'CURRENT_TIMESTAMP', 'now()::timestamptz'), \
+                '\\m' || $1, 'sequel.\\1()', 'g'), \
+                'CURRENT_DATE', 'sequel.now()::date'), 'LOCALTIME', 'sequel.now()::TIME'), 'CURRENT_TIME', 'sequel.now()::timetz')) \
+         FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class c ON c.oid = d.adrelid \
+         JOIN pg_namespace n ON n.oid = c.relnamespace \
+         WHERE pg_get_expr(d.adbin, d.adrelid) ~ ('(^|[^.])\\m' || $1 || '|CURRENT_(TIMESTAMP|DATE|TIME)|LOCALTIME') \
+            AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'sequel') ORDER BY 1",
+    ),
+    (
+        "Defaults and views that ask their own server. Create views again through sequeld, and take gen_random_uuid() for identifiers:",
+        "SELECT format('%s: %s', adrelid::regclass, pg_get_expr(adbin, adrelid)) FROM pg_attrdef \
+            WHERE pg_get_expr(adbin, adrelid) ~ 'uuid_generate_v[14]|uuidv[47]|gen_random_bytes|gen_salt|txid_current|pg_current_|pg_backend_pid|inet_(client|server)' \
+         UNION ALL SELECT format('view %I.%I', schemaname, viewname) FROM pg_views WHERE schemaname NOT IN ('pg_catalog', 'information_schema') \
+            AND definition ~ ('(^|[^.])\\m' || $1 || '|CURRENT_(DATE|TIME)|LOCALTIME') ORDER BY 1",
+    ),
+    (
+        "Functions and procedures that may ask their own server. Their text is executed with the time and chance of the request, unless it names pg_catalog or CURRENT_…, \
+         or the function has a search_path of its own. Create them again through sequeld:",
+        "SELECT p.oid::regprocedure::text FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
+         WHERE n.nspname NOT IN ('pg_catalog', 'information_schema', 'sequel') AND p.prolang IN (SELECT oid FROM pg_language WHERE lanname IN ('sql', 'plpgsql')) \
+            AND (p.prosrc ~* ('pg_catalog\\.' || $1) OR p.proconfig::text ~ 'search_path' AND p.prosrc ~* ('(^|[^.])\\m' || $1) OR p.prosrc ~* '\\m(current_(timestamp|date|time)|localtime(stamp)?|pg_backend_pid|txid_current|ctid)\\M') \
+         ORDER BY 1",
+    ),
+    (
+        "Functions in other languages, which can ask anything:",
+        "SELECT p.oid::regprocedure::text || ' in ' || l.lanname FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace \
+         WHERE l.lanname NOT IN ('internal', 'c', 'sql', 'plpgsql') AND n.nspname <> 'pg_catalog' ORDER BY 1",
+    ),
+    (
+        "Triggers that draw numbers or random values. If one statement changes many rows, they run in the order in which those stand on each disk, and what they number \
+         may differ. Give such rows a key that comes from the changed row:",
+        include_str!("numbering.sql"),
+    ),
+    (
+        "Unlogged tables, which a crash empties on one server only (ALTER TABLE … SET LOGGED):",
+        "SELECT oid::regclass::text FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1",
+    ),
+    (
+        "Tables without a key, of which a LIMIT could take other rows on each server:",
+        "SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition \
+            AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel') \
+            AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique) ORDER BY 1",
+    ),
+];
+
+/// What has to be the same on all servers.
+const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version') UNION ALL \
+     SELECT 'collation ' || datcollate || coalesce(' ' || datcollversion, '') FROM pg_database WHERE datname = current_database() UNION ALL \
+     SELECT 'extension ' || extname || ' ' || extversion FROM pg_extension";
+
+pub(crate) struct Report {
+    /// Headings, each with what was found.
+    pub(crate) hazards: Vec<(&'static str, Vec<String>)>,
+    pub(crate) versions: Vec<String>,
+}
+
+/// Looks at a database, which need not take part in a log.
+pub(crate) async fn report(address: &Address) -> Result<Report, DatabaseError> {
+    let mut link = open(address, "sequeld check").await?;
+    // With this path, PostgreSQL writes its own functions without their schema, and all others with it.
+    link.ask(&["SET search_path = pg_catalog"]).await?;
+    let lines = |answers: Vec<Vec<Option<String>>>| -> Vec<String> {
+        answers.into_iter().flatten().flatten().collect()
+    };
+    let mut hazards = Vec::new();
+    for (heading, query) in QUESTIONS {
+        hazards.push((*heading, lines(link.ask(&[&query.replace("$1", &format!("'{FUNCTIONS}'"))]).await?)));
+    }
+    hazards.retain(|(_, lines)| !lines.is_empty());
+    Ok(Report { hazards, versions: lines(link.ask(&[VERSIONS]).await?) })
+}
+
+/// Writes into a server's log what `sequeld check` would say, since nobody is warned otherwise of definitions that were there before.
+pub(crate) async fn warn_of(address: &Address) {
+    match report(address).await {
+        Ok(Report { hazards, .. }) => {
+            for (heading, lines) in hazards {
+                tracing::warn!(count = lines.len(), first = ?&lines[..lines.len().min(5)], "`sequeld check` finds: {heading}");
+            }
+        }
+        Err(error) => tracing::warn!(%error, "the definitions were not checked: run `sequeld check`"),
+    }
+}
