@@ -164,6 +164,10 @@ impl Postgres {
         let deadline = Instant::now() + PATIENCE;
         let port = self.port.port().to_string();
         while self.run("pg_isready", &["-q", "-h", "127.0.0.1", "-p", &port]).is_err() {
+            // It ends at once while a killed process still has its shared memory.
+            if self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(Some(_)))) {
+                self.process = Some(command.spawn().map_err(io("start PostgreSQL"))?);
+            }
             if Instant::now() > deadline {
                 let log = fs::read_to_string(&log_path).unwrap_or_default();
                 return Err(PostgresError::Failed { what: "PostgreSQL does not serve".to_owned(), log });
@@ -177,6 +181,11 @@ impl Postgres {
     pub fn kill(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         let id = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
+        // Each of its children has a process group of its own. None is born while it is stopped.
+        let _ = id.map(|id| kill_process_group(id, Signal::STOP));
+        for child in children(process.id()) {
+            let _ = rustix::process::kill_process(child, Signal::KILL);
+        }
         // Some of its processes are gone, if not all.
         let _ = id.map(|id| kill_process_group(id, Signal::KILL));
         let _ = process.wait();
@@ -187,6 +196,14 @@ impl Drop for Postgres {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+fn children(parent: u32) -> impl Iterator<Item = Pid> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(move |entry| {
+        let id = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(id)
+    })
 }
 
 /// Where Debian puts PostgreSQL's programs, or where the search path has them.

@@ -25,7 +25,8 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(15);
 const LOCK: &str = "SELECT pg_try_advisory_lock(1936028021)";
 
 const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.application_name, a.pid, coalesce(host(a.client_addr), 'this machine')) \
-     FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted LIMIT 1), 'somebody')";
+     FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted \
+     AND a.datname = current_database() LIMIT 1), 'somebody')";
 
 /// Executes requests on a PostgreSQL server.
 #[derive(Debug)]
@@ -71,13 +72,17 @@ impl Applier {
 
     async fn lock(&mut self) -> Result<(), DatabaseError> {
         let deadline = Instant::now() + LOCK_PATIENCE;
+        let mut told = false;
         loop {
             let answers = self.ask(&[LOCK, HOLDER]).await?;
             if answers[0] == [Some("t".to_owned())] {
                 return Ok(());
             }
+            let holder = answers[1].first().cloned().flatten().unwrap_or_default();
+            if !std::mem::replace(&mut told, true) {
+                tracing::info!(holder, "the database is taken; waiting up to {LOCK_PATIENCE:?} for it");
+            }
             if Instant::now() >= deadline {
-                let holder = answers[1].first().cloned().flatten().unwrap_or_default();
                 return Err(DatabaseError::Refused(format!(
                     "another sequeld serves this database already: {holder}. Each needs a database of its own"
                 )));

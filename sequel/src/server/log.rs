@@ -17,14 +17,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorumkv_zookeeper::{Config, OperationError, Pace, Session, SessionInfo, establish, number_text};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Event;
 use crate::core::{Hold, Input};
+use crate::request::Batch;
 
 /// The folder of requests, and how their names begin.
 const REQUESTS: &str = "requests";
@@ -47,6 +48,15 @@ pub(super) struct Log {
     pub(super) session: watch::Sender<Option<Session>>,
     /// What the znode `log` holds, once the database takes part.
     pub(super) about: Arc<OnceLock<Vec<u8>>>,
+    /// The last znode that this server has seen.
+    pub(super) newest: Option<Seen>,
+}
+
+/// A znode of the log. An older state of ZooKeeper lacks it, or has another batch in its place.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Seen {
+    number: i32,
+    hash: u64,
 }
 
 /// The number of the znode at a position, which is its lower half.
@@ -86,7 +96,7 @@ impl Log {
             match self.is_the_same(&session).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    let reason = "ZooKeeper has lost the log, or has another one in its place; docs/sql.md#a-lost-log says what to do";
+                    let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sql.md#a-lost-log says what to do";
                     // The owner may be gone.
                     let _ = self.events.send(Event::Stop(reason.to_owned())).await;
                     return;
@@ -117,24 +127,35 @@ impl Log {
     /// Whether the log is that in which the database takes part.
     async fn is_the_same(&self, session: &Session) -> Result<bool, OperationError> {
         let Some(about) = self.about.get() else { return Ok(true) };
-        let found = session.read(&format!("{}/log", self.config.connect.root())).await?;
-        Ok(found.is_some_and(|(data, _)| data == *about))
+        let root = self.config.connect.root();
+        // A new session may be with a server of ZooKeeper that is behind.
+        session.sync("/").await?;
+        if session.read(&format!("{root}/log")).await?.is_none_or(|(data, _)| data != *about) {
+            return Ok(false);
+        }
+        let Some(seen) = self.newest else { return Ok(true) };
+        Ok(match session.read(&request_path(root, seen.number)).await? {
+            // An operator may have taken it out.
+            Some((data, _)) => xxh3_64(&data) == seen.hash || Batch::decode(&data).is_err(),
+            None => seen.number.wrapping_sub(number(super::begin::trimmed(session, root).await?)) < 0,
+        })
     }
 
     /// Carries out commands until the connection breaks.
     async fn serve(&mut self, session: &Session) {
         let root = Arc::<str>::from(self.config.connect.root());
-        let mut under_way: FuturesUnordered<BoxFuture<'static, Result<Input, OperationError>>> =
-            FuturesUnordered::new();
+        let mut under_way = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = session.broken() => return,
                 command = self.commands.recv() => match command {
-                    Some(command) => under_way.push(Box::pin(carry_out(session.clone(), Arc::clone(&root), command))),
+                    Some(command) => under_way.push(carry_out(session.clone(), Arc::clone(&root), command)),
                     None => return,
                 },
                 Some(done) = under_way.next() => match done {
-                    Ok(input) => {
+                    Ok((input, seen)) => {
+                        let is_newer = |seen: &Seen| self.newest.is_none_or(|newest| seen.number.wrapping_sub(newest.number) > 0);
+                        self.newest = seen.filter(is_newer).or(self.newest);
                         if self.events.send(Event::Input(input)).await.is_err() {
                             return;
                         }
@@ -149,20 +170,30 @@ impl Log {
     }
 }
 
-async fn carry_out(session: Session, root: Arc<str>, command: Command) -> Result<Input, OperationError> {
-    match command {
+async fn carry_out(
+    session: Session,
+    root: Arc<str>,
+    command: Command,
+) -> Result<(Input, Option<Seen>), OperationError> {
+    let input = match command {
         Command::Append { batch, data } => {
+            let hash = xxh3_64(&data);
             match session.append(&format!("{root}/{REQUESTS}/{PREFIX}"), data).await {
-                Ok(number) => Ok(Input::Appended { batch, number }),
+                Ok(number) => return Ok((Input::Appended { batch, number }, Some(Seen { number, hash }))),
                 Err(OperationError::Refused { source, .. }) => {
-                    Ok(Input::AppendRefused { batch, reason: source.to_string() })
+                    Input::AppendRefused { batch, reason: source.to_string() }
                 }
-                Err(error) => Err(error),
+                Err(error) => return Err(error),
             }
         }
-        Command::Read(number) => read(&session, &root, number).await,
-        Command::Explain(number) => explain(&session, &root, number).await,
-    }
+        Command::Read(number) => read(&session, &root, number).await?,
+        Command::Explain(number) => explain(&session, &root, number).await?,
+    };
+    let seen = match &input {
+        Input::Found { number, data } => Some(Seen { number: *number, hash: xxh3_64(data) }),
+        _ => None,
+    };
+    Ok((input, seen))
 }
 
 /// Waits for a request.

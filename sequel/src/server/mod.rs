@@ -232,6 +232,7 @@ impl Server {
             events: events.clone(),
             session: session_sender,
             about: Arc::clone(&about),
+            newest: None,
         };
         tasks.spawn(async move {
             log.run().await;

@@ -69,11 +69,13 @@ async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
         // Some fail everywhere, after they have used up a number of the sequence.
         let fails = rng.u32(0..20) == 0;
         let sign = if fails { "-" } else { "" };
-        let sql = format!("INSERT INTO events (client, number) VALUES ({name}, {sign}{number})");
+        // A few have an error about which the servers ask each other.
+        let table = if rng.u32(0..500) == 0 { "missing" } else { "events" };
+        let sql = format!("INSERT INTO {table} (client, number) VALUES ({name}, {sign}{number})");
         let fate = match timeout(PATIENCE, connected.simple_query(&sql)).await {
             Ok(Ok(_)) => Fate::Done,
             Ok(Err(error)) => match error.code().map(|code| code.code()) {
-                Some("57P03" | "23514") => Fate::Refused,
+                Some("57P03" | "23514" | "42P01") => Fate::Refused,
                 _ => Fate::Unknown,
             },
             Err(_) => Fate::Unknown,
@@ -103,31 +105,40 @@ async fn rows(port: u16) -> Result<Vec<Vec<String>>> {
 }
 
 /// Kills something, and starts it again after a while.
-fn fault(servers: &mut Servers, rng: &mut Rng) -> Result<()> {
+fn fault(servers: &mut Servers, zookeeper: Option<&ZooKeeper>, rng: &mut Rng) -> Result<()> {
     let at = rng.usize(0..servers.servers.len());
     let pause = Duration::from_millis(rng.u64(0..800));
-    match rng.u32(0..5) {
-        0 | 1 => {
-            servers.kill(at)?;
+    match (rng.u32(0..5), zookeeper, &mut servers.servers[at].postgres) {
+        (0, Some(zookeeper), _) => {
+            zookeeper.kill_all()?;
             thread::sleep(pause);
-            servers.spawn(at)
+            Ok(zookeeper.start_all()?)
         }
-        2 | 3 if servers.servers[at].postgres.is_some() => {
-            let postgres = servers.servers[at].postgres.as_mut().context("it was just there")?;
+        (0, None, _) => {
+            servers.keeper.kill()?;
+            thread::sleep(pause);
+            Ok(servers.keeper.start_again()?)
+        }
+        (1 | 2, _, Some(postgres)) => {
             postgres.kill();
             thread::sleep(pause);
             Ok(postgres.start_again()?)
         }
         _ => {
-            servers.keeper.kill()?;
+            servers.kill(at)?;
             thread::sleep(pause);
-            Ok(servers.keeper.start_again()?)
+            servers.spawn(at)
         }
     }
 }
 
-fn chaos(kind: Kind, duration: Duration) -> Result<()> {
-    let mut servers = Servers::start(3, kind)?;
+/// Without a `zookeeper`, a keeper has the log. The servers compare their databases all the while, and must never find a difference.
+fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
+    let arguments = ["--compare-every", "1s"];
+    let mut servers = match zookeeper {
+        Some(zookeeper) => Servers::start_at(3, kind, &arguments, zookeeper.connect_string())?,
+        None => Servers::start_with(3, kind, &arguments)?,
+    };
     let ports: Vec<u16> = (0..3).map(|at| servers.port(at)).collect();
     let runtime = tokio::runtime::Runtime::new()?;
     let (_, table) = TABLE.iter().find(|(known, _)| *known == kind).context("a table")?;
@@ -148,9 +159,13 @@ fn chaos(kind: Kind, duration: Duration) -> Result<()> {
     println!("seed {}", rng.get_seed());
     let begun = Instant::now();
     let mut faults = 0;
-    while begun.elapsed() < duration {
+    while begun.elapsed() < duration() {
         thread::sleep(Duration::from_millis(rng.u64(100..1_500)));
-        fault(&mut servers, &mut rng)?;
+        for at in 0..3 {
+            servers.expect_to_run(at)?;
+            ensure!(!servers.log(at).contains(" differ"), "server {at} has found a difference");
+        }
+        fault(&mut servers, zookeeper, &mut rng)?;
         faults += 1;
     }
     for at in 0..3 {
@@ -198,50 +213,18 @@ fn check(fates: &Fates, found: &[Vec<Vec<String>>]) -> Result<()> {
     Ok(())
 }
 
-fn seconds(usual: u64) -> Duration {
+fn duration() -> Duration {
     let asked = std::env::var("SEQUEL_CHAOS_SECONDS").ok().and_then(|text| text.parse().ok());
-    Duration::from_secs(asked.unwrap_or(usual))
+    Duration::from_secs(asked.unwrap_or(60))
 }
 
 #[test]
 fn postgresql_servers_stay_equal_whatever_is_killed() -> Result<()> {
-    chaos(Kind::Postgres, seconds(60))
-}
-
-#[test]
-fn sqlite_files_stay_equal_whatever_is_killed() -> Result<()> {
-    chaos(Kind::Sqlite, seconds(20))
+    chaos(Kind::Postgres, None)
 }
 
 /// The order is kept by Apache ZooKeeper, or by whatever the environment chooses for tests (`KV_TEST_ZOOKEEPER`).
 #[test]
-fn zookeeper_keeps_the_order_while_it_is_restarted() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let servers = Servers::start_at(2, Kind::Sqlite, zookeeper.connect_string())?;
-    let ports: Vec<u16> = (0..2).map(|at| servers.port(at)).collect();
-    let runtime = tokio::runtime::Runtime::new()?;
-    let (_, table) = TABLE.iter().find(|(kind, _)| *kind == Kind::Sqlite).context("a table")?;
-    runtime.block_on(async {
-        connect(ports[0])
-            .await
-            .context("no connection")?
-            .batch_execute(table)
-            .await
-            .map_err(anyhow::Error::from)
-    })?;
-    let ended = Arc::new(AtomicBool::new(false));
-    let mut clients = JoinSet::new();
-    for name in 0..CLIENTS {
-        clients.spawn_on(write(name, ports.clone(), Arc::clone(&ended)), runtime.handle());
-    }
-    for _ in 0..2 {
-        thread::sleep(Duration::from_secs(1));
-        zookeeper.kill_all()?;
-        zookeeper.start_all()?;
-    }
-    thread::sleep(Duration::from_secs(2));
-    ended.store(true, Ordering::Relaxed);
-    let fates: Fates = runtime.block_on(async { clients.join_all().await.into_iter().flatten().collect() });
-    let found = ports.iter().map(|port| runtime.block_on(rows(*port))).collect::<Result<Vec<_>>>()?;
-    check(&fates, &found)
+fn sqlite_files_stay_equal_whatever_is_killed() -> Result<()> {
+    chaos(Kind::Sqlite, Some(&ZooKeeper::start(1)?))
 }

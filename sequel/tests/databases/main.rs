@@ -7,6 +7,7 @@ mod clients_sqlx;
 mod clients_together;
 mod differences;
 mod edges;
+mod log;
 mod long_writes;
 mod operator;
 mod sameness;

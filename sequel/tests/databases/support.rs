@@ -76,8 +76,8 @@ impl Servers {
     }
 
     /// The same with a log in this ZooKeeper, which has taken the test's slot.
-    pub(crate) fn start_at(count: usize, kind: Kind, zookeeper: String) -> Result<Self> {
-        Self::begin(count, kind, &[], Some(zookeeper), None)
+    pub(crate) fn start_at(count: usize, kind: Kind, arguments: &[&str], zookeeper: String) -> Result<Self> {
+        Self::begin(count, kind, arguments, Some(zookeeper), None)
     }
 
     fn begin(
@@ -155,14 +155,20 @@ impl Servers {
     pub(crate) fn wait_until_it_serves(&mut self, at: usize) -> Result<()> {
         let deadline = Instant::now() + PATIENCE;
         while !self.log(at).contains(SERVES) {
-            let process = self.servers[at].process.as_mut().context("the server does not run")?;
-            if let Some(status) = process.try_wait()? {
-                bail!("server {at} has ended ({status}):\n{}", self.log(at));
-            }
+            self.expect_to_run(at)?;
             if Instant::now() > deadline {
                 bail!("server {at} does not serve:\n{}", self.log(at));
             }
             thread::sleep(POLL);
+        }
+        Ok(())
+    }
+
+    /// Fails if a server has ended by itself.
+    pub(crate) fn expect_to_run(&mut self, at: usize) -> Result<()> {
+        let process = self.servers[at].process.as_mut().context("the server does not run")?;
+        if let Some(status) = process.try_wait()? {
+            bail!("server {at} has ended ({status}):\n{}", self.log(at));
         }
         Ok(())
     }
