@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use quorumkv_keeper::process::{
-    USAGE, arguments, fail, log_to_stderr, raise_file_limit, runtime, warn_of_variables,
+    USAGE, arguments, fail, frugal_runtime, log_to_stderr, raise_file_limit, runtime, warn_of_variables,
 };
 use quorumkv_keeper::signals::StopSignals;
 use quorumkv_sequel::commands::{Check, Compare, Copy, Dev, Forget, NewLog, ShowStatus, Skip};
@@ -60,7 +60,7 @@ fn start() -> Result<ExitCode, ExitCode> {
         .map_err(|error| usage(&error))?;
     warn_of_variables("SEQUELD_", &Flags::command());
     raise_file_limit();
-    runtime(NAME)?.block_on(run(config)).map_err(|error| fail(NAME, &error, 1))?;
+    frugal_runtime(NAME)?.block_on(run(config)).map_err(|error| fail(NAME, &error, 1))?;
     Ok(ExitCode::SUCCESS)
 }
 

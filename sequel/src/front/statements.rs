@@ -1,13 +1,13 @@
 //! What a client has prepared, and what it executes.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, BytesMut};
 use squawk_lexer::TokenKind;
 
 use crate::request::Statement;
-use crate::sql::{Dialect, Kind, Template, Words, kind, name, split, warning_of_value, write};
+use crate::sql::{Dialect, Kind, Template, Words, Write, kind, name, split, warning_of_value, write};
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
 
 use super::permission::{Wish, without_writing};
@@ -24,6 +24,8 @@ pub(super) struct Prepared {
     pub(super) may_set: bool,
     /// What the log gets in its place: an `EXECUTE` names what only this session knows.
     filled: Option<String>,
+    /// What the log has got for it, since a prepared statement comes again and again.
+    written: OnceLock<Result<Write, Message>>,
     /// The message that prepares it in the database.
     parse: Frame,
 }
@@ -70,8 +72,7 @@ impl Prepared {
         });
         let parse =
             Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"));
-        let may_set = calls_unknown(&Words::of(&sql));
-        Self { sql, types, kind, wish: None, may_set, filled: None, parse }
+        Self { sql, types, kind, wish: None, may_set: false, filled: None, written: OnceLock::new(), parse }
     }
 
     /// Whether it changes a setting for a transaction only.
@@ -161,7 +162,7 @@ impl Bound {
     /// The statement for the log.
     pub(super) fn order(&self, dialect: Dialect) -> Result<(Statement, Option<String>), Message> {
         let sql = self.statement.filled.as_ref().unwrap_or(&self.statement.sql);
-        let mut write = write(dialect, sql)?;
+        let mut write = self.statement.written.get_or_init(|| write(dialect, sql)).clone()?;
         if self.statement.kind == Kind::Setting {
             write.sql = with_own_functions(&write.sql);
         }
@@ -222,7 +223,8 @@ impl Statements {
         let wish = Wish::of(&its_kind, &words);
         let changed = without_writing(&its_kind, sql, &words, self.only_reads);
         let text = changed.unwrap_or_else(|| sql.to_owned());
-        let mut prepared = Prepared { wish, ..Prepared::new(its_kind, called, text, types) };
+        let mut prepared =
+            Prepared { wish, may_set: calls_unknown(&words), ..Prepared::new(its_kind, called, text, types) };
         if let Some((name, template)) = Template::of(sql, &words) {
             self.templates.insert(name, template);
         } else if words.is(0, "execute")

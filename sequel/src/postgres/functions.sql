@@ -43,7 +43,7 @@ BEGIN
     DISCARD TEMP;
     DISCARD SEQUENCES;
     RESET ALL;
-    PERFORM setseed(seed);
+    ignored := setseed(seed);
     ignored := set_config('sequel.time', at, true);
     ignored := set_config('application_name', '', true);
     IF names <> '{}' THEN
