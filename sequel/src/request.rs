@@ -122,9 +122,9 @@ impl Request {
     #[must_use]
     pub fn redefines(&self) -> bool {
         let Work::Statements(statements) = &self.work else { return false };
-        statements
-            .iter()
-            .any(|statement| begins_with(&statement.sql, &["alter", "create", "drop", "truncate"]))
+        statements.iter().any(|statement| {
+            begins_with(&statement.sql, &["alter", "create", "do", "drop", "lock", "truncate"])
+        })
     }
 
     /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers, so none may notice the others.

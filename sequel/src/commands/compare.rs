@@ -59,7 +59,7 @@ impl Compare {
         say("The servers sum up their tables …");
         let mut answers = ask(session, root, deadline).await?;
         while answers.values().any(|summed| *summed == Summed::Abandoned) && Instant::now() < deadline {
-            say("Tables were redefined meanwhile, so they begin again …");
+            say("A write or a restart has come between, so they begin again …");
             answers = ask(session, root, deadline).await?;
         }
         for name in servers.keys().filter(|name| !answers.contains_key(*name)) {

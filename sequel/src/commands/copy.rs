@@ -5,6 +5,7 @@ use std::process::{ExitCode, Stdio};
 
 use clap::Parser;
 use futures::StreamExt;
+use quorumkv_zookeeper::Session;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -48,12 +49,21 @@ impl Copy {
     /// What has failed.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let target = place(&self.database)?;
-        self.keep_requests().await?;
+        let about = self.keep_requests().await?;
         let source =
             if self.from.contains("://") { self.from.clone() } else { format!("postgres://{}", self.from) };
         match &target {
             Place::Sqlite(path) => copy_file(&source, path).await?,
             Place::Postgres(target) => dump(&Address::parse(&source)?, target).await?,
+        }
+        if about.outvoted || about.difference.is_some() {
+            let connect = connect_string(&self.zookeeper)?;
+            let session = session(&connect).await?;
+            let published = self
+                .publish(&session, connect.root(), &About { outvoted: false, difference: None, ..about })
+                .await;
+            close(session).await;
+            published?;
         }
         say(
             "The copy is complete. Start the server: it executes what has come since then, and takes clients.",
@@ -61,8 +71,13 @@ impl Copy {
         Ok(ExitCode::SUCCESS)
     }
 
+    async fn publish(&self, session: &Session, root: &str, about: &About) -> Result<(), CommandError> {
+        let text = serde_json::to_vec(about).unwrap_or_default();
+        Ok(session.write(&format!("{root}/servers/{}", self.name), &text).await?)
+    }
+
     /// Has the log keep what comes from now on, as for a server that is away.
-    async fn keep_requests(&self) -> Result<(), CommandError> {
+    async fn keep_requests(&self) -> Result<About, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
         let root = connect.root();
@@ -75,9 +90,10 @@ impl Copy {
             let Some(durable) = positions.min() else {
                 return Err(CommandError::Other(format!("no server of the log at {connect} is running")));
             };
-            let about = About { position: durable, durable, ..About::default() };
-            let text = serde_json::to_vec(&about).unwrap_or_default();
-            Ok(session.write(&format!("{root}/servers/{}", self.name), &text).await?)
+            // A database that differs does so until the copy is complete.
+            let known = servers.get(&self.name).map(|(about, _)| about.clone()).unwrap_or_default();
+            let about = About { position: durable, durable, serving: false, ..known };
+            self.publish(&session, root, &about).await.map(|()| about)
         };
         let kept = kept.await;
         close(session).await;

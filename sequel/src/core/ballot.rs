@@ -8,6 +8,17 @@ use std::collections::BTreeSet;
 use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
+/// The request that a ballot is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Question {
+    /// The position of its batch.
+    pub position: u64,
+    /// Its time, which no other request has.
+    pub time: i64,
+    /// The process that has ordered it.
+    pub sender: u64,
+}
+
 /// The servers on which one request has failed.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ballot {
@@ -28,6 +39,8 @@ pub struct Voter<'a> {
     pub runs: bool,
     /// Whether it serves clients, if it runs.
     pub serves: bool,
+    /// Whether the request is of one of its clients, who will be told what comes of it there.
+    pub is_sender: bool,
 }
 
 /// What a ballot says.
@@ -43,7 +56,8 @@ pub enum Count<'a> {
 
 impl Ballot {
     /// Counts the votes for a request at this position. Nobody waits for a server that is away or replays, since a misspelt statement would
-    /// stop all others until it is back. A server that is only slow is waited for until the ballot `is_overdue`: then a majority decides.
+    /// stop all others until it is back. One that is slow or stuck is waited for until the ballot `is_overdue`. After that only those count
+    /// that serve, and of them only the sender, if a majority has voted.
     #[must_use]
     pub fn count<'a>(&self, position: u64, voters: &[Voter<'a>], is_overdue: bool) -> Count<'a> {
         if mutant!(AgreementForgotten => false, else self.agreed) {
@@ -53,11 +67,15 @@ impl Ballot {
             return Count::Passed(voter.name);
         }
         let votes = voters.iter().filter(|voter| self.failed.contains(voter.name)).count();
-        let is_near = |voter: &&Voter<'_>| voter.runs && (voter.serves || voter.position == position);
-        match voters.iter().filter(is_near).find(|voter| !self.failed.contains(voter.name)) {
-            Some(voter) if !is_overdue || votes <= voters.len() / 2 => Count::Awaited(voter.name),
-            _ => Count::Agreed,
-        }
+        let is_awaited = |voter: &&Voter<'_>| {
+            if is_overdue {
+                voter.serves && (voter.is_sender || votes <= voters.len() / 2)
+            } else {
+                voter.serves || voter.position == position
+            }
+        };
+        let mut silent = voters.iter().filter(|voter| voter.runs && !self.failed.contains(voter.name));
+        silent.find(is_awaited).map_or(Count::Agreed, |voter| Count::Awaited(voter.name))
     }
 }
 
@@ -71,7 +89,7 @@ mod tests {
             failed: names.iter().map(ToString::to_string).collect(),
             agreed: false,
         };
-        let at = |name, position| Voter { name, position, runs: true, serves: true };
+        let at = |name, position| Voter { name, position, runs: true, serves: true, is_sender: false };
         let with = |third| [at("a", 7), at("b", 7), third];
         let two = ballot(&["a", "b"]);
         assert_eq!(ballot(&["a", "b", "c"]).count(7, &with(at("c", 5)), false), Count::Agreed);
@@ -81,6 +99,9 @@ mod tests {
         assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 7) }), false), Count::Agreed);
         assert_eq!(two.count(7, &with(Voter { serves: false, ..at("c", 5) }), false), Count::Agreed);
         assert_eq!(two.count(7, &with(Voter { serves: false, ..at("c", 7) }), false), Count::Awaited("c"));
+        let stuck = [at("a", 7), Voter { serves: false, ..at("b", 7) }];
+        assert_eq!(ballot(&["a"]).count(7, &stuck, true), Count::Agreed);
+        assert_eq!(two.count(7, &with(Voter { is_sender: true, ..at("c", 7) }), true), Count::Awaited("c"));
         // A client of this server may have been told that the request is done, so no majority can overrule it.
         assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 8) }), true), Count::Passed("c"));
         assert_eq!(Ballot { agreed: true, ..two }.count(7, &with(at("c", 8)), false), Count::Agreed);

@@ -111,8 +111,8 @@ pub enum Output {
     Run(Vec<Step>),
     /// Have the step fail that the database is busy with.
     Interrupt,
-    /// Find out whether the request of this moment fails on the other servers too.
-    Consult(Moment),
+    /// Find out whether this request fails on the other servers too.
+    Consult(ballot::Question),
     /// Answer a client.
     Answer(Ticket, Answer),
     /// Clients are served from now on, or have to wait.
@@ -195,6 +195,12 @@ impl Core {
             serving: false,
             catching_up: false,
         }
+    }
+
+    /// The number of this process in its batches.
+    #[must_use]
+    pub const fn sender(&self) -> u64 {
+        self.sequencer.sender()
     }
 
     /// The position of the next request that the database lacks.

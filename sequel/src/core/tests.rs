@@ -255,3 +255,30 @@ fn nobody_waits_for_ever() {
     }
     assert_eq!(told, [(1, Answer::NotOrdered("this server does not get on".to_owned()))]);
 }
+
+#[test]
+fn an_overdue_transaction_is_split_to_name_the_batch_that_takes_long() {
+    let mut core = serving();
+    core.handle(0, Input::Found { number: 2, data: batch(9, 2, vec![write("endless")]) });
+    let outputs = core.handle(0, Input::Found { number: 1, data: batch(9, 1, vec![write("a")]) });
+    assert_eq!(steps(&outputs), "begin, a, endless, finish 1-3 with 0 names, commit");
+    let wait = |core: &mut Core, seconds: i64| -> Vec<Output> {
+        (1..=seconds).flat_map(|second| core.handle(second * 1_000_000, Input::Tick)).collect()
+    };
+    let interrupts = |outputs: Vec<Output>| outputs.iter().any(|output| matches!(output, Output::Interrupt));
+    assert!(interrupts(wait(&mut core, 10)));
+    assert_eq!(steps(&fails(&mut core, 2, error("57014"))), "rollback");
+    done(&mut core, Vec::new());
+    assert_eq!(steps(&wait(&mut core, 1)), "begin, a, finish 1-2 with 0 names, commit");
+    done(&mut core, vec![Done::Executed(reply("1 row"))]);
+    assert!(!interrupts(wait(&mut core, 600)), "a write may take as long as it likes");
+    assert!(
+        core.trouble().is_some_and(|text| text.starts_with("stuck at position 2: a write has been running"))
+    );
+    let hold = Hold { position: 2, id: 1 };
+    assert!(interrupts(core.handle(0, Input::Hold(Some(hold)))));
+    assert_eq!(core.held(), None, "it may still commit");
+    fails(&mut core, 1, error("57014"));
+    done(&mut core, Vec::new());
+    assert_eq!((steps(&wait(&mut core, 9)), core.held()), (String::new(), Some(hold)));
+}

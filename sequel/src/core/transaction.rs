@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
+use super::ballot::Question;
 use super::reader::Entry;
 use super::{Done, Moment, NAMES_LAST, Named, Reply, Standing, Step};
 use crate::request::Request;
@@ -183,9 +184,12 @@ impl Transaction {
         }
     }
 
-    /// The moment of the first request that has no result yet.
-    pub(super) fn next_moment(&self) -> Option<Moment> {
-        self.jobs.iter().skip(self.done).find(|job| job.reply.is_none()).map(|job| job.moment)
+    /// Names the first request that has no result yet.
+    pub(super) fn question(&self) -> Option<Question> {
+        let Moment { position, time, .. } =
+            self.jobs.iter().skip(self.done).find(|job| job.reply.is_none())?.moment;
+        let (entry, _) = self.entries.iter().find(|(entry, _)| entry.position == position)?;
+        Some(Question { position, time, sender: entry.batch.as_ref()?.sender })
     }
 
     /// A request has failed by itself: that is its result.

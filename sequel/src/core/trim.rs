@@ -35,5 +35,18 @@ mod tests {
             "a server that is away for long needs a copy"
         );
         assert_eq!(deletable(7, 900, &[]), 7);
+        let wrap = 1 << 32;
+        assert_eq!(
+            deletable(0, wrap + 200, &[200]),
+            wrap + 200 - MOST,
+            "the same number is another position"
+        );
+    }
+
+    #[test]
+    fn the_list_of_all_requests_fits_one_answer_of_zookeeper() {
+        let end = 1 << 40;
+        let name = format!("r-{}", quorumkv_zookeeper::number_text(i32::MIN));
+        assert!((end - deletable(0, end, &[0])) * (4 + name.len() as u64) < 1 << 20);
     }
 }

@@ -12,7 +12,7 @@ use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
 use crate::core::{Answer, Reply};
 use crate::request::{MAX_BATCH, Request, Work};
-use crate::sql::{Dialect, Kind};
+use crate::sql::{Dialect, Kind, warning_of_parameters};
 use crate::wire::{Bind, Frame, MAX_FRAME, Message, WireError, empty, ready};
 
 /// The longest name of a request.
@@ -277,8 +277,12 @@ impl Session {
         let mut statements = Vec::with_capacity(group.executed.len());
         for bound in &group.executed {
             let (statement, warning) = bound.order(self.dialect)?;
-            if let Some(message) = warning {
-                if self.settings.is_strict() {
+            let is_refused = warning.is_some() && self.settings.is_strict();
+            // A value is never refused, since it may be any text that somebody has typed.
+            let of_value = warning_of_parameters(&statement.types, &statement.values)
+                .filter(|_| self.dialect == Dialect::Postgres);
+            if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
+                if is_refused {
                     return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
                 }
                 let code = "01000".to_owned();

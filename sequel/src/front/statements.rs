@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use squawk_lexer::TokenKind;
 
 use crate::request::Statement;
-use crate::sql::{Dialect, Kind, Template, Words, Write, kind, name, split, warning_of_value, write};
+use crate::sql::{Dialect, Kind, Template, Words, Write, kind, name, split, write};
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
 
 use super::permission::{Wish, without_writing};
@@ -174,15 +174,6 @@ impl Bound {
         };
         if let Some(bind) = &self.bind {
             let bind = Bind::read(bind.body()).map_err(|error| Message::error("08P01", error.to_string()))?;
-            if dialect == Dialect::Postgres && write.warning.is_none() {
-                // A parameter whose type the client has not named may become a time.
-                let may_be_time = |at: usize| {
-                    matches!(statement.types.get(at), None | Some(0 | 1082 | 1083 | 1114 | 1184 | 1266))
-                };
-                let mut values = bind.values.iter().enumerate().filter(|(at, _)| may_be_time(*at));
-                write.warning =
-                    values.find_map(|(_, value)| warning_of_value((*value)?)).map(ToOwned::to_owned);
-            }
             statement.formats = bind.formats;
             statement.values = bind.values.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect();
             statement.results = bind.results;

@@ -54,6 +54,8 @@ impl Budget {
     async fn cost(&self, request: &Request, statement: &Statement) -> Result<Option<f64>, String> {
         // A pipeline is one transaction, so these settings end with it.
         let mut pipeline = Pipeline::default();
+        pipeline.prepare("", "SELECT 1 FROM sequel.named WHERE name = $1");
+        pipeline.execute("", &[request.name.as_deref()], Kept::Rows);
         pipeline.prepare("", "SELECT pg_catalog.set_config($1, $2, true)");
         let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         for (name, value) in settings.chain([("transaction_read_only", "on")]) {
@@ -72,6 +74,10 @@ impl Budget {
             return Err(reason);
         }
         *kept = Some(link);
+        if answers.done.first().and_then(first_value).is_some() {
+            // The request was executed before, and only its result is looked up.
+            return Ok(None);
+        }
         let plan = answers.done.last().and_then(first_value);
         let plan: Option<serde_json::Value> = plan.and_then(|text| serde_json::from_slice(&text).ok());
         Ok(plan.and_then(|plan| plan[0]["Plan"]["Total Cost"].as_f64()))

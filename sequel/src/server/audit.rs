@@ -88,6 +88,10 @@ impl Auditor {
             let session = self.sessions.borrow().clone();
             let Some(session) = session else { continue };
             let done = async {
+                if round.own.is_none() && !round.is_published {
+                    self.withdraw(&session).await?;
+                    round.is_published = true;
+                }
                 self.judge(&session, &mut round).await?;
                 self.order_next(&session, &mut round).await
             };
@@ -97,13 +101,25 @@ impl Auditor {
         }
     }
 
+    /// An earlier process of this server may have died while it was summing, and the others would wait for it.
+    async fn withdraw(&self, session: &Session) -> Result<(), OperationError> {
+        match sums::read(session, &self.root, &self.name).await? {
+            Some(left) if left.summed == Summed::Working => {
+                self.publish(session, &Sums { summed: Summed::Abandoned, ..left }).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn publish(&self, session: &Session, own: &Sums) -> Result<(), OperationError> {
+        session.write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default()).await
+    }
+
     /// Publishes this server's sums, and holds them against those that the others have so far.
     async fn judge(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         let Some(own) = round.own.as_ref().filter(|_| !round.is_complete) else { return Ok(()) };
         if !round.is_published {
-            session
-                .write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default())
-                .await?;
+            self.publish(session, own).await?;
             round.is_published = true;
         }
         let servers = list(session, &self.root).await?;

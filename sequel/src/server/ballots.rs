@@ -7,8 +7,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 use tokio::time::{Instant, sleep};
 
 use super::servers::list;
-use crate::core::Moment;
-use crate::core::ballot::{Ballot, Count, Voter};
+use crate::core::ballot::{Ballot, Count, Question, Voter};
 
 /// After this time a majority decides. A server that has succeeded says so within a second.
 const OVERDUE: Duration = Duration::from_secs(3);
@@ -21,16 +20,16 @@ pub(super) async fn consult(
     session: &Session,
     root: &str,
     name: &str,
-    moment: Moment,
+    question: Question,
 ) -> Result<Result<(), String>, OperationError> {
-    let path = format!("{root}/failed/{}", moment.position);
+    let path = format!("{root}/failed/{}", question.position);
     let begun = Instant::now();
     loop {
         let mut servers = list(session, root).await?;
         // A database that is known to be wrong has no say.
         servers.retain(|_, (about, _)| !about.outvoted);
         // What this server has published may be from before a crash of its database.
-        servers.entry(name.to_owned()).or_default().0.position = moment.position;
+        servers.entry(name.to_owned()).or_default().0.position = question.position;
         let voters: Vec<Voter<'_>> = servers
             .iter()
             .map(|(name, (about, runs))| Voter {
@@ -38,17 +37,18 @@ pub(super) async fn consult(
                 position: about.position,
                 runs: *runs,
                 serves: about.serving,
+                is_sender: about.sender == question.sender,
             })
             .collect();
         let stored = session.read(&path).await?;
         let mut ballots: BTreeMap<i64, Ballot> =
             stored.as_ref().and_then(|(data, _)| serde_json::from_slice(data).ok()).unwrap_or_default();
-        let ballot = ballots.entry(moment.time).or_default();
+        let ballot = ballots.entry(question.time).or_default();
         if ballot.agreed {
             return Ok(Ok(()));
         }
         let is_new = ballot.failed.insert(name.to_owned());
-        let count = ballot.count(moment.position, &voters, begun.elapsed() >= OVERDUE);
+        let count = ballot.count(question.position, &voters, begun.elapsed() >= OVERDUE);
         ballot.agreed = count == Count::Agreed;
         if is_new || ballot.agreed {
             let data = serde_json::to_vec(&ballots).unwrap_or_default();

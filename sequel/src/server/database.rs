@@ -1,9 +1,11 @@
 //! The task that has the database do what the core wants.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use quorumkv_zookeeper::{OperationError, Session};
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::ballots::consult;
@@ -13,9 +15,13 @@ use super::owner::Run;
 use super::servers::list;
 use super::sums::Summer;
 use super::{Event, Finding, Status};
-use crate::core::{Failure, Input, Moment, Outcome, Standing, Step};
+use crate::core::ballot::Question;
+use crate::core::{Failure, Input, Outcome, Standing, Step};
 use crate::database::{Database, DatabaseError, Interrupter};
 use crate::request::Work;
+
+/// Steps that take so long may wait, within a function, for a table that is being summed up.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(2);
 
 /// What a database task needs of the rest of the server.
 pub(super) struct Surroundings {
@@ -67,7 +73,7 @@ impl<D: Database> DatabaseTask<D> {
                     }
                     Err(DatabaseError::Refused(reason)) => Event::Stop(reason),
                 },
-                Run::Consult(moment) => Event::Input(self.consult(moment).await),
+                Run::Consult(question) => Event::Input(self.consult(question).await),
                 Run::Steps(steps) => Event::Input(Input::Ran(self.execute_and_compare(steps).await)),
             };
             if self.around.events.send(event).await.is_err() {
@@ -94,12 +100,9 @@ impl<D: Database> DatabaseTask<D> {
             }
         }
         let outcome = self.execute(steps).await;
-        match (&outcome.failure, comparison) {
-            // Only the commit shows that the database was at that position.
-            (None, Some((position, snapshot))) => self.around.summer.begin(position, snapshot),
-            // A function may wait for a table that is being summed up.
-            (Some(Failure::Error { code, .. }), _) if code == "55P03" => self.around.summer.give_way().await,
-            _ => {}
+        // Only the commit shows that the database was at that position.
+        if let (None, Some((position, snapshot))) = (&outcome.failure, comparison) {
+            self.around.summer.begin(position, snapshot);
         }
         outcome
     }
@@ -109,6 +112,7 @@ impl<D: Database> DatabaseTask<D> {
         loop {
             tokio::select! {
                 outcome = &mut running => return outcome,
+                () = sleep(GIVE_WAY_AFTER), if self.around.summer.is_working() => self.around.summer.give_way().await,
                 () = self.around.interrupts.notified() => {
                     if let Some(interrupt) = &self.interrupter {
                         interrupt().await;
@@ -118,11 +122,11 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
-    async fn consult(&mut self, moment: Moment) -> Input {
+    async fn consult(&mut self, question: Question) -> Input {
         let Surroundings { session, root, name, .. } = &mut self.around;
         let shared = async {
             let session = connected(session).await.map_err(|error| error.to_string())?;
-            consult(&session, root, name, moment).await.map_err(|error| error.to_string())?
+            consult(&session, root, name, question).await.map_err(|error| error.to_string())?
         };
         tokio::select! {
             shared = shared => Input::Consulted(shared),

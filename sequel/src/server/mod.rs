@@ -128,6 +128,8 @@ pub struct Status {
     pub heavy: u64,
     /// Why the server does not get on.
     pub trouble: Option<String>,
+    /// The number of its process in its batches.
+    pub sender: u64,
     /// The hold at which it stands.
     pub held: Option<Hold>,
 }

@@ -10,7 +10,8 @@ use tracing::{error, info, warn};
 
 use super::log::Command;
 use super::{Event, Finding, Status};
-use crate::core::{Answer, Core, Input, Moment, Output, Step, Ticket};
+use crate::core::ballot::Question;
+use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 
 /// How often the core looks at the time.
 const TICK: Duration = Duration::from_millis(100);
@@ -23,7 +24,7 @@ const MOST_BYTES: usize = 256 << 20;
 pub(super) enum Run {
     Open,
     Steps(Vec<Step>),
-    Consult(Moment),
+    Consult(Question),
 }
 
 pub(super) struct Owner {
@@ -115,7 +116,7 @@ impl Owner {
             Output::Explain(number) => Command::Explain(number),
             Output::Open => return self.tell_database(Run::Open).await,
             Output::Run(steps) => return self.tell_database(Run::Steps(steps)).await,
-            Output::Consult(moment) => return self.tell_database(Run::Consult(moment)).await,
+            Output::Consult(question) => return self.tell_database(Run::Consult(question)).await,
             Output::Interrupt => {
                 self.interrupts.notify_waiters();
                 return None;
@@ -170,6 +171,7 @@ impl Owner {
         let position = self.core.position();
         let status = Status {
             admitted: self.admitted,
+            sender: self.core.sender(),
             held: self.core.held(),
             caught_up: self.core.is_serving(),
             serving: self.core.is_serving() && !self.finding.outvoted,

@@ -25,6 +25,8 @@ pub struct About {
     pub difference: Option<String>,
     /// Whether a majority has other contents, so that it takes no clients.
     pub outvoted: bool,
+    /// The number of its process in its batches.
+    pub sender: u64,
     /// The hold at which it stands.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Hold>,

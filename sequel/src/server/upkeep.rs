@@ -44,6 +44,7 @@ pub(super) async fn run(
             durable: now.durable,
             serving: now.serving,
             trouble: now.trouble.clone(),
+            sender: now.sender,
             held: now.held,
             difference: now.finding.difference.clone(),
             outvoted: now.finding.outvoted,

@@ -15,7 +15,7 @@ use squawk_lexer::TokenKind;
 
 pub use kind::{Kind, kind};
 pub use template::{Template, name};
-pub use warnings::warning_of_value;
+pub use warnings::warning_of_parameters;
 pub use words::{Words, begins_with};
 pub use writes::{Write, write};
 

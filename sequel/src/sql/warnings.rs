@@ -33,12 +33,24 @@ const SERIES: &[&str] = &[
 /// Texts that PostgreSQL takes for a moment of its own clock, if a time is wanted.
 const MOMENTS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
 
+/// The types `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
+const TIMES: &[u32] = &[1082, 1083, 1114, 1184, 1266];
+
 const MOMENT: &str =
     "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
 
-/// What a client is warned of in the value of a parameter.
+/// What a client is warned of in the values of parameters. One whose type is not named may become a time.
 #[must_use]
-pub fn warning_of_value(value: &[u8]) -> Option<&'static str> {
+pub fn warning_of_parameters(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
+    let may_be_time = |at: usize| types.get(at).is_none_or(|kind| *kind == 0 || TIMES.contains(kind));
+    values
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| may_be_time(*at))
+        .find_map(|(_, value)| warning_of_value(value.as_ref()?))
+}
+
+fn warning_of_value(value: &[u8]) -> Option<&'static str> {
     MOMENTS.iter().any(|moment| value.trim_ascii().eq_ignore_ascii_case(moment.as_bytes())).then_some(MOMENT)
 }
 
@@ -60,6 +72,9 @@ pub(super) fn warning(words: &Words<'_>) -> Option<&'static str> {
             }
             TokenKind::Semi | TokenKind::Eof => std::mem::take(&mut level).warning(),
             TokenKind::Literal { .. } => warning_of_value(words.text(at).trim_matches('\'').as_bytes()),
+            TokenKind::Ident if words.is(at, "query_canceled") => Some(
+                "query_canceled happens on one server only, which would go on without the statement: do not catch it",
+            ),
             TokenKind::Ident if words.is(at, "tablesample") => {
                 Some("TABLESAMPLE chooses other rows on every server: choose them by their keys")
             }
@@ -172,6 +187,7 @@ impl Level {
         } else if self.order == Order::Partial && is_key(words.text(at)) {
             self.order = Order::ByKey;
         } else if words.is(at, "where") {
+            let at = if words.text(at + 2) == "." && !self.joins { at + 2 } else { at };
             let is_value =
                 matches!(words.kind(at + 3), TokenKind::Literal { .. } | TokenKind::PositionalParam { .. });
             self.has_one_row = is_value && words.text(at + 2) == "=" && name(words.text(at + 1)) == "id";
@@ -188,6 +204,7 @@ impl Level {
         self.chooses |= words.is_one_of(at, &["fetch", "limit", "offset"])
             || words.is(at, "on") && follows(&["distinct"]);
         self.draws |= words.is_one_of(at, VALUES)
+            && !follows(&["add", "alter", "column", "drop", "exists", "table", "to"])
             && (self.verb == Some("alter") || words.kind(at + 1) == TokenKind::OpenParen);
     }
 
@@ -259,6 +276,14 @@ mod tests {
     }
 
     #[test]
+    fn a_parameter_may_be_a_moment_unless_it_is_a_text() {
+        let now = [None, Some(b"Now".to_vec())];
+        assert_eq!(warning_of_parameters(&[], &now), Some(MOMENT));
+        assert_eq!(warning_of_parameters(&[25, 1184], &now), Some(MOMENT));
+        assert_eq!(warning_of_parameters(&[1184, 25], &now), None);
+    }
+
+    #[test]
     fn what_is_the_same_everywhere_is_not() {
         for sql in [
             "UPDATE t SET a = 1 WHERE id = (SELECT id FROM t ORDER BY rank, id LIMIT 1)",
@@ -274,6 +299,8 @@ mod tests {
             "CREATE TABLE t (id serial, u int REFERENCES u ON UPDATE CASCADE, r uuid DEFAULT gen_random_uuid())",
             "ALTER TABLE t ALTER id SET DEFAULT nextval('s')",
             "ALTER TABLE t ALTER id ADD GENERATED ALWAYS AS IDENTITY",
+            "UPDATE t SET token = gen_random_uuid() WHERE \"t\".\"id\" = $1",
+            "ALTER TABLE t ADD COLUMN serial text",
             "REVOKE INSERT, UPDATE ON t FROM clerk",
             ") (",
         ] {

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
+use crate::operator::{sequeld, text};
 use crate::support::{Kind, Servers};
 
 const CLIENTS: u32 = 8;
@@ -183,7 +184,10 @@ fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
         count(Fate::Unknown),
         found[0].len()
     );
-    check(&fates, &found)
+    check(&fates, &found)?;
+    let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
+    ensure!(compared.status.success(), "{}", text(&compared));
+    Ok(())
 }
 
 /// Compares the rows of all servers with each other, and with what clients know.

@@ -47,7 +47,12 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
     }
     one.batch_execute("NOTIFY a, '1'").await?;
     one.execute("SELECT pg_notify('a', $1)", &[&"2"]).await?;
-    for expected in ["1", "2"] {
+    // PostgreSQL would make one of these, if they shared a transaction.
+    let many =
+        futures::future::try_join_all((0..8).map(|_| async { connect(&servers.url(0)).await })).await?;
+    futures::future::try_join_all(many.iter().map(|(client, _)| client.batch_execute("NOTIFY a, '3'")))
+        .await?;
+    for expected in ["1", "2"].into_iter().chain(["3"; 8]) {
         let message = timeout(PATIENCE, heard.next()).await?.context("the connection has ended")?;
         ensure!(
             matches!(&message, AsyncMessage::Notification(one) if one.payload() == expected),

@@ -18,6 +18,20 @@ fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
     until("it has said that it is outvoted", || Ok(status(&servers)?.matches("serves").count() == 2))?;
 
     servers.kill(2)?;
+    until("it is away", || Ok(status(&servers)?.contains("away")))?;
+    let (from, database) = (servers.url(0), servers.database(2));
+    let copied = sequeld(&[
+        "copy",
+        "--from",
+        &from,
+        "--database",
+        &database,
+        "--zookeeper",
+        &servers.zookeeper,
+        "--name",
+        "server2",
+    ])?;
+    ensure!(!copied.status.success(), "a database was overwritten");
     servers.spawn(2)?;
     until("it is back", || Ok(servers.log(2).contains("has executed what was ordered before")))?;
     let refused = log.refusal(&servers, 2, "SELECT 1")?;
@@ -58,4 +72,19 @@ fn of_two_servers_that_differ_both_serve_and_say_so() -> Result<()> {
     ensure!(!sequeld(&["status", "--zookeeper", &servers.zookeeper])?.status.success());
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (2, 2));
     Ok(())
+}
+
+#[test]
+fn nobody_waits_for_the_sums_of_a_process_that_has_died() -> Result<()> {
+    let mut servers = Servers::start(1, Kind::Sqlite)?;
+    let log = Log::open(&servers)?;
+    servers.kill(0)?;
+    let (path, left) =
+        ("/sequel/sums/server0", r#"{"position":0,"took":{"secs":0,"nanos":0},"summed":"Working"}"#);
+    log.runtime.block_on(log.session.write(path, left.as_bytes()))?;
+    servers.start_again(0)?;
+    until("the server withdraws them", || {
+        let found = log.runtime.block_on(log.session.read(path))?;
+        Ok(found.is_some_and(|(data, _)| data == left.replace("Working", "Abandoned").as_bytes()))
+    })
 }

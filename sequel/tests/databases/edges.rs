@@ -242,7 +242,9 @@ fn a_write_that_no_server_can_execute_is_taken_out() -> Result<()> {
     let keeper = servers.keeper.address();
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
     let client = log.client(&servers, 0)?;
-    let poison = "DO $$BEGIN INSERT INTO t VALUES (1); PERFORM pg_ls_dir('missing'); END$$";
+    // The process of PostgreSQL that executes this ends.
+    let poison =
+        "DO $$BEGIN INSERT INTO t VALUES (1); EXECUTE 'SELECT pg_terminate_backend(pg_backend_pid())'; END$$";
     let poisoned = log.runtime.spawn(async move { client.batch_execute(poison).await });
     let mut position = String::new();
     until("both servers are stuck at one position", || {

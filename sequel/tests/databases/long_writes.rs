@@ -5,19 +5,19 @@ use anyhow::{Context, Result, ensure};
 use crate::operator::{Log, sequeld, status, text, until};
 use crate::support::{Kind, Servers};
 
-/// One server meets the endless write by itself, and the other one in a transaction with the writes around it.
+/// One server is killed in the middle of the write, and meets it again when it replays.
 fn endless_write_is_taken_out(kind: Kind, endless: &'static str) -> Result<()> {
     let mut servers = Servers::start(2, kind)?;
     let log = Log::open(&servers)?;
-    servers.kill(1)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
     for _ in 0..20 {
         log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
     }
     let client = log.client(&servers, 0)?;
     let writing = log.runtime.spawn(async move { client.batch_execute(endless).await });
-    servers.spawn(1)?;
     until("a server names the write", || Ok(status(&servers)?.contains("running for more than 10 s")))?;
+    servers.kill(1)?;
+    servers.spawn(1)?;
     let reader = log.client(&servers, 0)?;
     let rows: i64 = log.runtime.block_on(reader.query_one("SELECT count(*) FROM t", &[]))?.get(0);
     assert_eq!(rows, 20, "reads go on");
@@ -51,21 +51,11 @@ fn an_endless_write_is_taken_out_of_sqlite() -> Result<()> {
 }
 
 #[test]
-fn a_long_write_outlasts_time_limits_and_the_death_of_a_server() -> Result<()> {
-    let mut servers = Servers::start(2, Kind::Postgres)?;
+fn a_write_is_done_whatever_its_time_limit_and_the_size_of_its_result() -> Result<()> {
+    let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (id serial, n int)")?;
-    let client = log.client(&servers, 0)?;
-    let slow = "SET statement_timeout = 1000; INSERT INTO t (n) SELECT 0 FROM pg_sleep(2)";
-    let writing = log.runtime.spawn(async move { client.batch_execute(slow).await });
-    let watcher = log.client(&servers, 1)?;
-    let sleeping = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    until("the other server executes it", || {
-        Ok(!log.runtime.block_on(watcher.query(sleeping, &[]))?.is_empty())
-    })?;
-    servers.kill(1)?;
-    servers.start_again(1)?;
-    log.runtime.block_on(writing)??;
+    log.execute(&servers, 0, "SET statement_timeout = 1000; INSERT INTO t (n) SELECT 0 FROM pg_sleep(2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
 
     let gigabyte =

@@ -44,6 +44,11 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     log.execute(&servers, 0, "GRANT SELECT ON t TO clerk; INSERT INTO t VALUES (1)")?;
     let reason = "role \"clerk\" does not exist (42704); server0 has no such error";
     until("the others say what they lack", || Ok(status(&servers)?.matches(reason).count() == 2))?;
+    let shown = status(&servers)?;
+    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
+    let skipped =
+        sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.unwrap_or_default()])?;
+    ensure!(text(&skipped).contains("server0 has executed it"), "{}", text(&skipped));
     for at in 1..3 {
         directly(&servers, at, "CREATE ROLE clerk")?;
         until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 1)))?;
@@ -99,5 +104,38 @@ fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwis
     log.execute(&servers, 0, "ALTER TABLE audit DROP id")?;
     let found = check()?;
     ensure!(!found.contains("ALTER TABLE") && !found.contains("noted"), "{found}");
+    Ok(())
+}
+
+#[test]
+fn unusual_statements_get_a_clear_answer_and_leave_equal_databases() -> Result<()> {
+    let servers = Servers::start(2, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    for sql in [
+        "CREATE TABLE t (id serial PRIMARY KEY, n int UNIQUE)",
+        "INSERT INTO t (n) VALUES (1), (1), (2) ON CONFLICT DO NOTHING",
+        "DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)",
+        "BEGIN; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; UPDATE t SET n = 7; COMMIT",
+        "SELECT * FROM t FOR UPDATE NOWAIT",
+        "VACUUM ANALYZE t",
+        "REINDEX TABLE t",
+    ] {
+        log.execute(&servers, 0, sql)?;
+    }
+    for (sql, code) in [
+        ("INSERT INTO", "42601"),
+        ("DO $$BEGIN DELETE FROM t; COMMIT; END$$", "2D000"),
+        ("BEGIN; DELETE FROM t; PREPARE TRANSACTION 'a'", "0A000"),
+        ("CREATE INDEX CONCURRENTLY ON t (n)", "0A000"),
+        ("CREATE DATABASE other", "0A000"),
+        ("ALTER SYSTEM SET work_mem = '8MB'", "0A000"),
+        ("CREATE TEMP TABLE u (n int)", "0A000"),
+        ("CREATE UNLOGGED TABLE u (n int)", "0A000"),
+    ] {
+        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), code, "{sql}");
+    }
+    ensure!(psql(&servers, &["TABLE t"])?.contains("3 | 7\n(1 row)"));
+    let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
+    ensure!(compared.status.success(), "{}", text(&compared));
     Ok(())
 }

@@ -34,9 +34,9 @@ impl Applier {
                 let reason = format!("{message} ({code})");
                 let is_result = transaction.was_executing(steps)
                     && mutant!(ServerErrorIsResult => true, else is_result(&code));
-                match transaction.next_moment().filter(|_| is_result) {
-                    Some(moment) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
-                        outputs.push(Output::Consult(moment));
+                match transaction.question().filter(|_| is_result) {
+                    Some(question) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
+                        outputs.push(Output::Consult(question));
                         self.state = State::Consulting { transaction, reason, reply };
                     }
                     Some(_) => self.take_as_result(now, transaction, reply, outputs),

@@ -1,7 +1,7 @@
 //! What servers agree on beside the log: that a request fails everywhere, and that a batch is taken out.
 
-use quorumkv_sequel::core::ballot::{Count, Voter};
-use quorumkv_sequel::core::{Hold, Input, Moment};
+use quorumkv_sequel::core::ballot::{Count, Question, Voter};
+use quorumkv_sequel::core::{Hold, Input};
 
 use super::servers::Server;
 use super::world::{Event, World};
@@ -14,23 +14,27 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 impl World {
     /// A server votes that a request has failed, and counts the votes.
-    pub(super) fn consult(&mut self, id: usize, connection: u64, moment: Moment, looks: u32) {
+    pub(super) fn consult(&mut self, id: usize, connection: u64, question: Question, looks: u32) {
         let voter = |(other, server): (usize, &Server)| Voter {
             name: NAMES[other],
-            position: if other == id { moment.position } else { server.reached },
+            position: if other == id { question.position } else { server.reached },
+            is_sender: server
+                .process
+                .as_ref()
+                .is_some_and(|process| process.core.sender() == question.sender),
             runs: server.process.is_some(),
             serves: server.process.as_ref().is_some_and(|process| process.core.is_serving()),
         };
         let voters: Vec<Voter<'_>> = self.servers.iter().enumerate().map(voter).collect();
-        let ballot = self.ballots.entry((moment.position, moment.time)).or_default();
+        let ballot = self.ballots.entry((question.position, question.time)).or_default();
         ballot.failed.insert(NAMES[id].to_owned());
-        match ballot.count(moment.position, &voters, looks >= OVERDUE) {
+        match ballot.count(question.position, &voters, looks >= OVERDUE) {
             Count::Agreed => {
                 ballot.agreed = true;
                 self.tell_core(id, Input::Consulted(Ok(())));
             }
             Count::Awaited(_) if looks < GIVE_UP => {
-                self.schedule(5_000, Event::Consult { id, connection, moment, looks: looks + 1 });
+                self.schedule(5_000, Event::Consult { id, connection, question, looks: looks + 1 });
             }
             count => self.tell_core(id, Input::Consulted(Err(format!("{count:?}")))),
         }

@@ -251,9 +251,9 @@ impl World {
                 }
             }
             Output::Answer(ticket, answer) => self.answer(id, ticket, &answer),
-            Output::Consult(moment) => {
+            Output::Consult(question) => {
                 if let Some(connection) = process.connection {
-                    self.schedule(delay, Event::Consult { id, connection, moment, looks: 0 });
+                    self.schedule(delay, Event::Consult { id, connection, question, looks: 0 });
                 }
             }
             // Steps take no time here, so an interruption always comes too late.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use fastrand::Rng;
-use quorumkv_sequel::core::ballot::Ballot;
-use quorumkv_sequel::core::{Hold, Input, Moment, Step};
+use quorumkv_sequel::core::ballot::{Ballot, Question};
+use quorumkv_sequel::core::{Hold, Input, Step};
 
 use super::Summary;
 use super::clients::{Call, Client};
@@ -40,7 +40,7 @@ pub(super) enum Event {
     Open(usize, u64),
     Run(usize, u64, Vec<Step>),
     Tell(usize, Scope, Box<Input>),
-    Consult { id: usize, connection: u64, moment: Moment, looks: u32 },
+    Consult { id: usize, connection: u64, question: Question, looks: u32 },
     EndHold,
     DatabaseUp(usize),
     EndOrphan(usize),
@@ -167,9 +167,9 @@ impl World {
                     self.tell_core(id, *input);
                 }
             }
-            Event::Consult { id, connection, moment, looks } => {
+            Event::Consult { id, connection, question, looks } => {
                 if self.servers[id].has(Scope::Connection(connection)) {
-                    self.consult(id, connection, moment, looks);
+                    self.consult(id, connection, question, looks);
                 }
             }
             Event::EndHold => self.end_hold(),
