@@ -79,7 +79,12 @@ impl Compare {
         differences.iter().for_each(say);
         match found.values().next() {
             Some(tables) if differences.is_empty() && found.len() == asked => {
-                let tables = tables.keys().filter(|name| !name.starts_with("sequence ")).count();
+                let (unreadable, read): (Vec<_>, Vec<_>) =
+                    tables.iter().partition(|(_, holds)| holds.starts_with("unreadable"));
+                for (name, _) in unreadable {
+                    say(format!("{name} was not compared: the role of the servers may not read all of it"));
+                }
+                let tables = read.iter().filter(|(name, _)| !name.starts_with("sequence ")).count();
                 let names: Vec<&str> = found.keys().map(String::as_str).collect();
                 say(format!(
                     "{}: equal, in {tables} table{}",

@@ -13,7 +13,7 @@ use tokio_postgres::NoTls;
 
 use super::{CommandError, close, io, say, session};
 use crate::config::{connect_string, place};
-use crate::postgres::Address;
+use crate::postgres::{Address, column};
 use crate::server::Place;
 use crate::server::servers::{About, list};
 
@@ -49,13 +49,17 @@ impl Copy {
     /// What has failed.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let target = place(&self.database)?;
-        let about = self.keep_requests().await?;
+        let about = self.keep_requests(&target).await?;
         let source =
             if self.from.contains("://") { self.from.clone() } else { format!("postgres://{}", self.from) };
-        match &target {
-            Place::Sqlite(path) => copy_file(&source, path).await?,
-            Place::Postgres(target) => dump(&Address::parse(&source)?, target).await?,
-        }
+        let copied = async {
+            match &target {
+                Place::Sqlite(path) => copy_file(&source, path).await,
+                Place::Postgres(target) => dump(&Address::parse(&source)?, target).await,
+            }
+        };
+        copied.await.map_err(|error| CommandError::Other(format!(
+"{error}\nA login goes into --from postgres://USER:PASSWORD@HOST:PORT/NAME. Requests are kept for {}: if you give up, run `sequeld forget`", self.name)))?;
         if about.outvoted || about.difference.is_some() {
             let connect = connect_string(&self.zookeeper)?;
             let session = session(&connect).await?;
@@ -77,7 +81,7 @@ impl Copy {
     }
 
     /// Has the log keep what comes from now on, as for a server that is away.
-    async fn keep_requests(&self) -> Result<About, CommandError> {
+    async fn keep_requests(&self, target: &Place) -> Result<About, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
         let root = connect.root();
@@ -86,6 +90,7 @@ impl Copy {
             if servers.get(&self.name).is_some_and(|(_, runs)| *runs) {
                 return Err(CommandError::Other(format!("the server {} runs: stop it first", self.name)));
             }
+            expect_empty(target).await?;
             let positions = servers.values().filter(|(_, runs)| *runs).map(|(about, _)| about.durable);
             let Some(durable) = positions.min() else {
                 return Err(CommandError::Other(format!("no server of the log at {connect} is running")));
@@ -101,18 +106,52 @@ impl Copy {
     }
 }
 
-/// Gets the file of a SQLite database. It has its name only when it is whole.
-async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
-    for end in ["", "-wal", "-shm"] {
-        // SQLite would add what is left of an older database to the copy.
-        let existing = PathBuf::from(format!("{}{end}", path.display()));
-        if existing.exists() {
-            return Err(CommandError::Other(format!(
-                "{} exists already: move it away first",
-                existing.display()
-            )));
+async fn ask(address: &Address, sql: &str) -> Result<Vec<String>, CommandError> {
+    column(address, sql).await.map_err(|error| CommandError::Other(error.to_string()))
+}
+
+async fn expect_empty(target: &Place) -> Result<(), CommandError> {
+    match target {
+        Place::Sqlite(path) => {
+            for end in ["", "-wal", "-shm"] {
+                // SQLite would add what is left of an older database to the copy.
+                let existing = PathBuf::from(format!("{}{end}", path.display()));
+                if existing.exists() {
+                    return Err(CommandError::Other(format!(
+                        "{} exists already: move it away first",
+                        existing.display()
+                    )));
+                }
+            }
+        }
+        Place::Postgres(address) => {
+            if !ask(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty() {
+                return Err(CommandError::Other(format!(
+                    "the database {} is not empty: stop its server, rename or drop it, and create it again",
+                    address.database
+                )));
+            }
         }
     }
+    Ok(())
+}
+
+/// Arguments that have `pg_dump` leave out the extensions which a superuser has installed in the target: an ordinary role may not even
+/// comment on them.
+async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, CommandError> {
+    let all = "SELECT quote_ident(extname) FROM pg_extension";
+    let foreign =
+        ask(target, &format!("{all} WHERE extname <> 'plpgsql' AND NOT pg_has_role(extowner, 'USAGE')"))
+            .await?;
+    if foreign.is_empty() {
+        return Ok(Vec::new());
+    }
+    let wanted = ask(source, all).await?.into_iter().filter(|name| !foreign.contains(name));
+    Ok(wanted.map(|name| format!("--extension={name}")).collect())
+}
+
+/// Gets the file of a SQLite database. It has its name only when it is whole.
+async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
     let (client, connection) = tokio_postgres::connect(source, NoTls).await?;
     let connection = tokio::spawn(connection);
     let partial = path.with_extension("partial");
@@ -137,7 +176,8 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
 async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     say("pg_dump and pg_restore copy the database …");
     let mut dump = Command::new("pg_dump")
-        .args(["--format=custom", "--no-owner", "--compress=0"])
+        .args(["--format=custom", "--no-owner", "--compress=0", "--no-password"])
+        .args(extensions(source, target).await?)
         .args(source.arguments())
         .envs(source.environment())
         .stdout(Stdio::piped())

@@ -129,16 +129,17 @@ CREATE OR REPLACE FUNCTION sequel.name(called text, at bigint, result bytea, sin
     INSERT INTO sequel.named VALUES (called, at, result);
 $$;
 
--- The tables that are compared. An extension fills its own tables, and a copy refreshes materialized views, so neither need be equal.
-CREATE OR REPLACE FUNCTION sequel.tables() RETURNS SETOF regclass LANGUAGE sql STABLE AS $$
+-- The tables that this role can read whole, or the others.
+-- An extension fills its own tables, and a copy refreshes materialized views, so neither need be equal.
+CREATE OR REPLACE FUNCTION sequel.tables(readable boolean) RETURNS SETOF regclass LANGUAGE sql STABLE AS $$
     SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel')
-            AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid)
+            AND readable = (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
             AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
 $$;
 CREATE OR REPLACE FUNCTION sequel.lock_tables() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    names text := (SELECT string_agg('ONLY ' || t, ', ') FROM sequel.tables() t);
+    names text := (SELECT string_agg('ONLY ' || t, ', ') FROM sequel.tables(true) t);
 BEGIN
     IF names IS NOT NULL THEN EXECUTE 'LOCK ' || names || ' IN ACCESS SHARE MODE'; END IF;
 END $$;
@@ -151,7 +152,7 @@ DECLARE
     columns text;
     types text;
 BEGIN
-    FOR relation IN SELECT sequel.tables() LOOP
+    FOR relation IN SELECT sequel.tables(true) LOOP
         SELECT string_agg(quote_ident(attname), ', ' ORDER BY attname), string_agg(format_type(atttypid, atttypmod), ', ' ORDER BY attname)
             INTO columns, types FROM pg_attribute WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped;
         EXECUTE format('SELECT count(*) || '' rows '' || coalesce(sum(hashtextextended(ROW(%s)::text, 0)), 0) + $1 FROM ONLY %s', columns, relation)
@@ -159,6 +160,7 @@ BEGIN
         name := relation;
         RETURN NEXT;
     END LOOP;
+    RETURN QUERY SELECT t::text, 'unreadable -' FROM sequel.tables(false) t;
     RETURN QUERY SELECT 'sequence ' || s.sequence, format('at %s %s', s.value, s.called)
         FROM sequel.sequences s JOIN pg_sequence q ON q.seqrelid = s.sequence JOIN pg_class c ON c.oid = q.seqrelid
         WHERE c.relpersistence <> 't';

@@ -16,4 +16,4 @@ mod values;
 pub use applier::Applier;
 pub use budget::Budget;
 pub use connect::{Address, ConnectError, Connected, cancel, connect};
-pub(crate) use session::{USUAL, search_path};
+pub(crate) use session::{USUAL, column, search_path};

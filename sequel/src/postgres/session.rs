@@ -96,3 +96,9 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
     })?;
     Ok(Link::new(connected))
 }
+
+/// The first column of a query, from a session of its own that has no settings.
+pub(crate) async fn column(address: &Address, sql: &str) -> Result<Vec<String>, DatabaseError> {
+    let connected = connect(address, &[]).await.map_err(|error| DatabaseError::Refused(error.to_string()))?;
+    Ok(Link::new(connected).ask(&[sql]).await?.into_iter().flatten().flatten().collect())
+}

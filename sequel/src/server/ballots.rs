@@ -63,7 +63,9 @@ pub(super) async fn consult(
         match count {
             Count::Agreed => return Ok(Ok(())),
             Count::Passed(other) => {
-                return Ok(Err(format!("{other} has no such error, so install or grant here what it has")));
+                return Ok(Err(format!(
+                    "{other} has no such error, so give this database the packages, roles and rights that it had before this write"
+                )));
             }
             Count::Awaited(other) if begun.elapsed() >= GIVE_UP => {
                 return Ok(Err(format!("{other} has not said yet whether it has this error too")));

@@ -163,7 +163,13 @@ impl Orderer {
         if self.events.send(Event::Order(request, reply)).await.is_err() {
             return stopping();
         }
-        answer.await.unwrap_or_else(|_| stopping())
+        let mut answer = answer.await.unwrap_or_else(|_| stopping());
+        if let Answer::Unknown(reason) | Answer::NotOrdered(reason) = &mut answer
+            && let Some(trouble) = &self.status.borrow().trouble
+        {
+            *reason = format!("{reason} ({trouble})");
+        }
+        answer
     }
 
     /// Whether the database has all that was ordered before the server began.

@@ -13,7 +13,7 @@ const VALUES: &[&str] =
 
 /// Aggregates whose result has the order of their rows.
 const AGGREGATES: &[&str] =
-    &["array_agg", "json_agg", "json_object_agg", "jsonb_agg", "string_agg", "xmlagg"];
+    &["array_agg", "json_agg", "json_object_agg", "jsonb_agg", "jsonb_object_agg", "string_agg", "xmlagg"];
 
 /// Window functions whose result depends on the place of a row.
 const PLACES: &[&str] = &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
@@ -126,6 +126,8 @@ struct Level {
     /// `insert`, `update`, `merge` or `alter`.
     verb: Option<&'static str>,
     order: Order,
+    /// The first table that it reads.
+    table: String,
     selects: bool,
     /// Whether its rows come from a table.
     scans: bool,
@@ -180,11 +182,13 @@ impl Level {
         let is_source =
             words.is_one_of(at, &["from", "join"]) || self.verb == Some("merge") && words.is(at, "using");
         if is_source && !follows(&["distinct"]) && self.owner != Owner::Arguments {
-            self.joins = true;
+            if !std::mem::replace(&mut self.joins, true) {
+                self.table = name(words.text(if words.text(at + 2) == "." { at + 3 } else { at + 1 }));
+            }
             self.scans |= words.kind(at + 1) != TokenKind::OpenParen && !words.is_one_of(at + 1, SERIES);
         } else if words.is(at, "by") && follows(&["order"]) {
             self.order = Order::Partial;
-        } else if self.order == Order::Partial && is_key(words.text(at)) {
+        } else if self.order == Order::Partial && is_key(words.text(at), &self.table) {
             self.order = Order::ByKey;
         } else if words.is(at, "where") {
             let at = if words.text(at + 2) == "." && !self.joins { at + 2 } else { at };
@@ -200,6 +204,7 @@ impl Level {
             // The rows that are there stay as they are.
             self.verb = None;
         }
+        self.draws |= self.verb == Some("update") && words.is(at, "default") && !words.is(0, "alter");
         self.selects |= words.is(at, "select");
         self.chooses |= words.is_one_of(at, &["fetch", "limit", "offset"])
             || words.is(at, "on") && follows(&["distinct"]);
@@ -209,7 +214,7 @@ impl Level {
     }
 
     fn is_unordered(&self) -> bool {
-        self.scans && self.order == Order::None && !self.has_one_row
+        self.scans && self.order != Order::ByKey && !self.has_one_row
     }
 
     fn warning(&self) -> Option<&'static str> {
@@ -224,9 +229,9 @@ impl Level {
         {
             "array_agg(), string_agg() and the like may have another order on every server: write array_agg(x ORDER BY id)"
         } else if matches!(self.verb, Some("insert" | "merge")) && self.is_unordered() {
-            "INSERT … SELECT and MERGE without ORDER BY may give rows other numbers on every server, if the table has a sequence or a random default"
+            "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: ORDER BY …, id"
         } else if self.draws && (changes_many || self.is_unordered()) {
-            "several rows get numbers or random values in an order that may be another one on every server: fill them one by one"
+            "if several rows get numbers or random values, also as a DEFAULT, their order may be another one on every server: fill them one by one"
         } else if self.verb == Some("update") && self.joins && self.scans {
             "UPDATE … FROM may take another match on every server, if a row has several: write SET x = (SELECT …)"
         } else {
@@ -235,9 +240,11 @@ impl Level {
     }
 }
 
-fn is_key(word: &str) -> bool {
+/// Whether a column has the name of a key. `order_id` is one in `orders`, and in other tables it refers to one.
+fn is_key(word: &str, table: &str) -> bool {
     let name = name(word);
-    name == "id" || name == "uuid" || name.ends_with("_id") || name.ends_with("Id")
+    let plural = name.strip_suffix("_id").and_then(|stem| table.strip_prefix(stem));
+    matches!(name.as_str(), "id" | "uuid") || matches!(plural, Some("" | "s" | "es"))
 }
 
 #[cfg(test)]
@@ -258,6 +265,10 @@ mod tests {
             ("INSERT INTO t (a) SELECT a FROM (SELECT a FROM u) v", "INSERT"),
             ("WITH gone AS (DELETE FROM u RETURNING a) INSERT INTO t (a) SELECT a FROM gone", "INSERT"),
             ("MERGE INTO t USING u ON t.a = u.a WHEN NOT MATCHED THEN INSERT (a) VALUES (u.a)", "MERGE"),
+            ("INSERT INTO t (a) SELECT a FROM u ORDER BY created", "INSERT"),
+            ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY customer_id LIMIT 5)", "LIMIT"),
+            ("UPDATE t SET token = DEFAULT", "DEFAULT"),
+            ("UPDATE t SET a = (SELECT jsonb_object_agg(a, b) FROM u)", "string_agg"),
             ("ALTER TABLE t ADD COLUMN number bigserial", "numbers"),
             ("UPDATE t SET v = floor(random() * 6) WHERE a < 9", "random"),
             ("UPDATE t SET v = random() WHERE id = 9 OR a = 1", "random"),
@@ -287,7 +298,8 @@ mod tests {
     fn what_is_the_same_everywhere_is_not() {
         for sql in [
             "UPDATE t SET a = 1 WHERE id = (SELECT id FROM t ORDER BY rank, id LIMIT 1)",
-            "INSERT INTO t (a) SELECT a FROM u ORDER BY a",
+            "INSERT INTO t (a) SELECT a FROM shop.orders ORDER BY a, order_id",
+            "ALTER TABLE t ADD FOREIGN KEY (u) REFERENCES u ON UPDATE SET DEFAULT",
             "INSERT INTO t (a) VALUES (random()), ((SELECT max(a) FROM u))",
             "INSERT INTO t (a) SELECT random() FROM generate_series(1, 9)",
             "INSERT INTO t (a) SELECT 1 WHERE NOT EXISTS (SELECT FROM t LIMIT 1)",

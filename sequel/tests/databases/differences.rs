@@ -19,7 +19,9 @@ fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
 
     servers.kill(2)?;
     until("it is away", || Ok(status(&servers)?.contains("away")))?;
-    let (from, database) = (servers.url(0), servers.database(2));
+    let postgres = servers.servers[2].postgres.as_ref();
+    let database = postgres.map_or_else(|| servers.database(2) + "2", |postgres| postgres.url("postgres"));
+    let from = servers.url(0) + "_misspelt";
     let copied = sequeld(&[
         "copy",
         "--from",
@@ -31,7 +33,7 @@ fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
         "--name",
         "server2",
     ])?;
-    ensure!(!copied.status.success(), "a database was overwritten");
+    ensure!(text(&copied).contains("if you give up"), "{}", text(&copied));
     servers.spawn(2)?;
     until("it is back", || Ok(servers.log(2).contains("has executed what was ordered before")))?;
     let refused = log.refusal(&servers, 2, "SELECT 1")?;

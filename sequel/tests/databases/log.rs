@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::request::{Batch, Request, Statement, Work};
 
-use crate::operator::{Log, sequeld, status, text, until};
+use crate::operator::{Log, directly, sequeld, status, text, until};
 use crate::support::{Kind, Servers};
 
 #[test]
@@ -129,5 +129,37 @@ fn a_second_server_on_a_postgresql_database_names_the_first() -> Result<()> {
         &servers.zookeeper,
     ])?;
     ensure!(text(&second).contains("serves this database already: sequeld server0"), "{}", text(&second));
+    Ok(())
+}
+
+#[test]
+fn an_ordinary_role_takes_a_copy_beside_the_extensions_of_a_superuser() -> Result<()> {
+    let servers = Servers::start(1, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    log.execute(
+        &servers,
+        0,
+        "CREATE EXTENSION pg_buffercache; CREATE EXTENSION hstore; CREATE TABLE t AS SELECT 'a=>b'::hstore",
+    )?;
+    directly(&servers, 0, "CREATE ROLE app LOGIN")?;
+    directly(&servers, 0, "CREATE DATABASE second OWNER app")?;
+    let postgres = servers.servers[0].postgres.as_ref().context("a PostgreSQL server")?;
+    postgres.run("psql", &["-d", &postgres.url("second"), "-c", "CREATE EXTENSION pg_buffercache"])?;
+    let (from, target) = (servers.url(0), postgres.url("second").replace("postgres@", "app@"));
+    let copy = [
+        "copy",
+        "--from",
+        &from,
+        "--database",
+        &target,
+        "--zookeeper",
+        &servers.zookeeper,
+        "--name",
+        "second",
+    ];
+    let copied = sequeld(&copy)?;
+    ensure!(copied.status.success(), "{}", text(&copied));
+    assert_eq!(postgres.run("psql", &["-Atd", &target, "-c", "SELECT hstore -> 'a' FROM t"])?, "b\n");
+    ensure!(text(&sequeld(&copy)?).contains("second is not empty"));
     Ok(())
 }

@@ -96,9 +96,11 @@ fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwis
     // What was defined past the log is found by a check, which says how to mend it.
     let old = "CREATE TABLE old (a timestamptz DEFAULT CURRENT_TIMESTAMP(3), b timestamp DEFAULT LOCALTIMESTAMP, c uuid DEFAULT gen_random_uuid())";
     directly(&servers, 0, old)?;
+    directly(&servers, 0, "CREATE MATERIALIZED VIEW stale AS SELECT now()")?;
     let check = || sequeld(&["check", "--database", &servers.database(0)]).map(|output| text(&output));
     let found = check()?;
     ensure!(found.contains("noted on public.t") && found.contains("without a key"), "{found}");
+    ensure!(found.contains("view public.stale"), "{found}");
     let mends: Vec<&str> = found.lines().filter(|line| line.starts_with("  ALTER TABLE")).collect();
     assert_eq!(psql(&servers, &mends)?, "ALTER TABLE\n".repeat(3));
     log.execute(&servers, 0, "ALTER TABLE audit DROP id")?;

@@ -46,6 +46,10 @@ impl Applier {
         let ended = std::mem::replace(&mut self.hold, hold).filter(|before| Some(*before) != hold)?;
         let is_lacking = ended.position >= self.standing.position;
         self.is_stale |= mutant!(HeldBatchNotReadAgain => false, else is_lacking);
+        if ended.position == self.standing.position {
+            // The batch is gone, or will show its trouble again.
+            (self.failures, self.trouble) = (0, None);
+        }
         is_lacking.then_some(ended.position)
     }
 
