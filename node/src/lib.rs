@@ -8,9 +8,11 @@ pub mod links;
 pub mod log;
 pub mod member;
 pub mod routes;
+pub mod tasks;
 
 pub use address_book::AddressBook;
 pub use links::{Links, PeerEvent, Peers};
 pub use log::LogWriter;
 pub use member::Member;
 pub use routes::Routes;
+pub use tasks::Tasks;

@@ -15,11 +15,11 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::AddressBook;
 use crate::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
 use crate::routes::{Inbound, OutgoingFrame, Routes};
+use crate::tasks::Tasks;
 
 /// The shortest and the longest pause between attempts to connect. The pause doubles each time.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
@@ -57,7 +57,7 @@ pub struct Peers<E, P = EvaluatedWrite> {
     /// The queue of the owner.
     pub events: Sender<E>,
     /// The tasks of the links run here.
-    pub tasks: TaskTracker,
+    pub tasks: Tasks,
 }
 
 impl<E, P> Clone for Peers<E, P> {
@@ -101,7 +101,7 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
             self.open.entry(member.node).or_insert_with(|| {
                 let until = self.closing.child_token();
                 let run = run(self.peers.clone(), cluster, member.clone());
-                self.peers.tasks.spawn(until.clone().run_until_cancelled_owned(run));
+                self.peers.tasks.spawn_until(until.clone(), run);
                 until
             });
         }

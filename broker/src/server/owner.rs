@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorumkv_node::log::LogOptions;
 use quorumkv_node::member::CHANGE;
-use quorumkv_node::{AddressBook, LogWriter, Member, PeerEvent, Peers, Routes};
+use quorumkv_node::{AddressBook, LogWriter, Member, PeerEvent, Peers, Routes, Tasks};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, EntryId};
@@ -18,7 +18,6 @@ use quorumkv_wal as wal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::StartError;
 use super::others::Others;
@@ -139,7 +138,7 @@ impl Owner {
             routes,
             address_book: Arc::new(AddressBook::new()),
             events: to_owner,
-            tasks: TaskTracker::new(),
+            tasks: Tasks::default(),
         };
         let cluster = ClusterId::new(home.identity.first.as_ref().map_or(0, |first| first.cluster));
         let brokers = others.map(|Others { brokers, listener, stopping }| {

@@ -28,10 +28,10 @@ mod task;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_node::Tasks;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::task::TaskTracker;
 
 pub use epochs::AllocateEpochError;
 pub use quorumkv_zookeeper::{
@@ -194,7 +194,7 @@ impl Coordinator {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn start(config: Config, tasks: &TaskTracker) -> (Self, mpsc::Receiver<Event>) {
+    pub fn start(config: Config, tasks: &Tasks) -> (Self, mpsc::Receiver<Event>) {
         let (events_in, events) = mpsc::channel(QUEUED_EVENTS);
         let (requests, requests_out) = mpsc::channel(QUEUED_REQUESTS);
         let (policy, policy_out) =

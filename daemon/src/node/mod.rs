@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use quorumkv_node::{AddressBook, Peers};
+use quorumkv_node::{AddressBook, Peers, Tasks};
 use quorumkv_protocol::client::{DamagedPart, NodeRole, Takeover};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId, Version};
@@ -52,7 +52,7 @@ pub(crate) struct Node {
     pub(crate) routes: Arc<Routes>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) load: Arc<Load>,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     /// The writes that this node has to forward to the leader.
     pub(crate) forwarded: TaskTracker,
     /// Cancelled when the node is told to stop.
@@ -165,7 +165,7 @@ pub(crate) struct Parts {
     pub(crate) peers: mpsc::Sender<Event>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) tasks: TaskTracker,
+    pub(crate) tasks: Tasks,
     pub(crate) stopping: CancellationToken,
 }
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_node::Tasks;
 use quorumkv_node::links;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::NodeId;
@@ -15,7 +16,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::Clients;
 use crate::files;
@@ -40,7 +40,7 @@ pub(crate) struct Server {
     forwarders: Arc<Semaphore>,
     /// The free places for connections of any kind.
     sockets: Arc<Semaphore>,
-    tasks: TaskTracker,
+    tasks: Tasks,
     stop: CancellationToken,
 }
 
@@ -48,7 +48,7 @@ impl Server {
     pub(crate) fn new(
         clients: Clients,
         max_connections: usize,
-        tasks: TaskTracker,
+        tasks: Tasks,
         stop: CancellationToken,
     ) -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));

@@ -1,10 +1,10 @@
 use clap::CommandFactory;
+use quorumkv_node::Tasks;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::Membership;
 use tempfile::TempDir;
 use tokio::sync::mpsc::{UnboundedReceiver, channel, unbounded_channel};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::*;
 use crate::config::Config;
@@ -28,7 +28,7 @@ fn seat() -> Seat {
     let matches = CommandLine::command().try_get_matches_from(flags).expect("flags");
     let config = Config::from_matches(&matches).expect("settings");
     let state = State::open(&directory.path().join("state"), Options::with_cache(1 << 20)).expect("a state");
-    let tasks = TaskTracker::new();
+    let tasks = Tasks::default();
     let of_coordination = coordination::Config::new(config.zookeeper.clone(), config.advertise.clone());
     let (coordinator, _) = Coordinator::start(of_coordination, &tasks);
     let node = Node::new(Parts {

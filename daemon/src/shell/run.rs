@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_keeper::signals::StopSignals;
-use quorumkv_node::Links;
+use quorumkv_node::{Links, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::{ClusterId, NodeId};
@@ -16,7 +16,6 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::address;
 use super::election::Election;
@@ -155,7 +154,7 @@ async fn run_once(config: Config, doubt: Doubt) -> Result<End, RunError> {
         peers: peers_in,
         routes,
         metrics,
-        tasks: TaskTracker::new(),
+        tasks: Tasks::default(),
         stopping: CancellationToken::new(),
     }));
     tracing::info!(
@@ -246,10 +245,7 @@ impl Start {
     }
 
     fn until_closing(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let closing = self.closing.clone();
-        self.node.tasks.spawn(async move {
-            closing.run_until_cancelled_owned(task).await;
-        });
+        self.node.tasks.spawn_until(self.closing.clone(), task);
     }
 
     async fn run(
@@ -433,7 +429,6 @@ impl Start {
             tracing::debug!("{} stays until the next start: {error}", self.config.data_dir.display());
         }
         self.closing.cancel();
-        self.node.tasks.close();
         if timeout(SHUTDOWN_GRACE, self.node.tasks.wait()).await.is_err() {
             tracing::debug!("some connections did not end in time");
         }

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kvd::coordination::{Config, Coordinator, Event, HostPort, SessionState};
+use quorumkv_node::Tasks;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_util::task::TaskTracker;
 use zookeeper_client::Client;
 
 use crate::proxy::Proxy;
@@ -48,7 +48,7 @@ pub(crate) struct Node {
     pub(crate) proxy: Proxy,
     pub(crate) address: HostPort,
     events: mpsc::Receiver<Event>,
-    tasks: TaskTracker,
+    tasks: Tasks,
 }
 
 impl Node {
@@ -71,7 +71,7 @@ impl Node {
             audit_interval: place.audit_interval,
             ..Config::new(connect, address.clone())
         };
-        let tasks = TaskTracker::new();
+        let tasks = Tasks::default();
         let (coordinator, events) = Coordinator::start(config, &tasks);
         Self { coordinator, proxy, address, events, tasks }
     }
@@ -110,7 +110,6 @@ impl Node {
     pub(crate) async fn withdraw(mut self) {
         self.coordinator.withdraw(PATIENCE).await.expect("close the session");
         while self.events.recv().await.is_some() {}
-        self.tasks.close();
         self.tasks.wait().await;
     }
 }

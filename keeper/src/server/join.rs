@@ -2,12 +2,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorumkv_node::{AddressBook, Member, Peers, Routes};
+use quorumkv_node::{AddressBook, Member, Peers, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::PersistId;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::PeerEvent;
 use super::owner::Event;
@@ -30,7 +29,7 @@ pub(super) struct Joined {
 pub(super) async fn join(
     config: &Config,
     (events, peer_events): (mpsc::Sender<Event>, mpsc::Sender<PeerEvent>),
-    tasks: TaskTracker,
+    tasks: Tasks,
     (stopping, closing): (&CancellationToken, &CancellationToken),
     to_failure: &Arc<watch::Sender<Option<String>>>,
 ) -> Result<Joined, StartError> {

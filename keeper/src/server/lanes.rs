@@ -67,7 +67,7 @@ impl Lane {
     ) -> Self {
         let end = CancellationToken::new();
         let run = run(peers.clone(), cluster, leader.clone(), number, events);
-        peers.tasks.spawn(end.clone().run_until_cancelled_owned(run));
+        peers.tasks.spawn_until(end.clone(), run);
         Self { leader, number, asks: None, _end: end.drop_guard() }
     }
 

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorumkv_node::Tasks;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::connection::{ConnectionError, Context, Peer, serve};
 use super::subject::subject;
@@ -88,7 +88,7 @@ pub(super) struct Listener {
     pub(super) slots: Arc<Slots>,
     /// The number of the next connection.
     pub(super) next: Arc<AtomicU64>,
-    pub(super) tasks: TaskTracker,
+    pub(super) tasks: Tasks,
     /// Cancelled when no more connections are accepted.
     pub(super) stopping: CancellationToken,
     /// Cancelled when all connections have to end at once.

@@ -37,13 +37,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
+use quorumkv_node::Tasks;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::TaskTracker;
 
 use self::connection::Context;
 use self::four_letter::Facts;
@@ -275,7 +275,7 @@ impl Server {
         let to_failure = Arc::new(to_failure);
         let (events_in, events) = mpsc::channel(QUEUED_EVENTS);
         let (stopping, closing) = (CancellationToken::new(), CancellationToken::new());
-        let tasks = TaskTracker::new();
+        let tasks = Tasks::default();
         let (peers_in, peers_out) = mpsc::channel(QUEUED_MESSAGES);
         let linked = CancellationToken::new();
         let joined =
@@ -388,7 +388,7 @@ impl Server {
 /// The parts that have to end with the server.
 struct Ends {
     to_failure: Arc<watch::Sender<Option<String>>>,
-    tasks: TaskTracker,
+    tasks: Tasks,
     stopping: CancellationToken,
     closing: CancellationToken,
     /// Ends the links to other servers.
@@ -415,7 +415,6 @@ impl Ends {
             }
             Err(error) => self.fail(&format!("the server's main task has failed: {error}")),
         }
-        self.tasks.close();
         if timeout(SHUTDOWN_GRACE, self.tasks.wait()).await.is_err() {
             tracing::debug!("some connections did not end in time");
         }
