@@ -143,7 +143,7 @@ impl Owner {
         let cluster = ClusterId::new(home.identity.first.as_ref().map_or(0, |first| first.cluster));
         let brokers = others.map(|Others { brokers, listener, stopping }| {
             let listening = PeerListener { cluster, peers: links.clone(), stopping };
-            links.tasks.spawn_on(listening.run(listener), &tokio::runtime::Handle::current());
+            links.tasks.spawn(listening.run(listener));
             brokers
         });
         let members = Arc::new(Mutex::new(state.members.clone()));
