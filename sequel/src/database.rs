@@ -1,5 +1,7 @@
 //! What this program needs of a database. PostgreSQL and SQLite each have it in their own module.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use thiserror::Error;
@@ -15,7 +17,14 @@ pub struct Identity {
     pub log: Option<String>,
     /// Whether it has no tables of users.
     pub empty: bool,
+    /// `PostgreSQL` or `SQLite`. The statements of one log are in one dialect.
+    pub kind: &'static str,
+    /// What has to be the same on all servers.
+    pub installation: Installation,
 }
+
+/// What decides results besides the data, by name: the version of the database, its collation and the like.
+pub type Installation = BTreeMap<String, String>;
 
 /// Why a database cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]

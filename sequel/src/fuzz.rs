@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, fuzz};
 
 use crate::request::{Batch, Request, Statement, Work};
-use crate::sql::{Dialect, Words, kind, split, write};
+use crate::sql::{Catalog, Dialect, Words, kind, split, write};
 use crate::wire::{Bind, Frame, Message, Parse, error_field};
 
 fn batch() -> Batch {
@@ -55,11 +55,17 @@ fn statement() {
     let sql = "SELECT 1; CREATE FUNCTION f() RETURNS date AS $a$ SELECT now(), current_date $a$; UPDATE t SET a = 'now' -- ;";
     fuzz!(vec![sql.as_bytes().to_vec()], |case: &mut Case| {
         let Ok(sql) = std::str::from_utf8(&case.bytes) else { return };
+        let body = serde_json::json!({ "text": sql, "has_own_path": true });
+        let definitions = serde_json::json!({
+            "tables": [{ "name": "t", "keys": [["a"]], "unique": ["a"], "defaults": [{ "column": "a", "expression": body }] }],
+            "functions": [{ "name": "f", "body": body }],
+        });
+        let catalog = Catalog::new(serde_json::from_value(definitions).expect("definitions"));
         for statement in split(sql) {
             assert!(sql.contains(statement) && !statement.is_empty());
             for dialect in [Dialect::Postgres, Dialect::Sqlite] {
                 let _ = kind(dialect, &Words::of(statement));
-                if let Ok(write) = write(dialect, statement) {
+                if let Ok(write) = write(dialect, statement, &catalog) {
                     assert!(write.sql.len() <= 4 * statement.len() + 64);
                 }
             }

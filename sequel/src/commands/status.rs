@@ -6,7 +6,7 @@ use clap::Parser;
 
 use super::{CommandError, close, say, session};
 use crate::config::connect_string;
-use crate::server::servers::list;
+use crate::server::servers::{differing_installations, list};
 
 /// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve, or their databases differ.
 #[derive(Parser, Clone, Debug)]
@@ -72,6 +72,8 @@ impl ShowStatus {
                     say(format!("  {trouble}"));
                 }
             }
+            let installations = servers.iter().map(|(name, (about, _))| (name, &about.installation));
+            differing_installations(installations).into_iter().for_each(say);
         }
         Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

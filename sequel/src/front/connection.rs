@@ -15,7 +15,7 @@ use super::login::Users;
 use super::session::Session;
 use super::startup::{self, Startup, StartupError};
 use crate::core::{Answer, Reply};
-use crate::postgres::{self, Address, Budget, Connected};
+use crate::postgres::{self, Address, Budget, CatalogCache, Connected};
 use crate::request::Request;
 use crate::server::Orderer;
 use crate::sql::Dialect;
@@ -58,6 +58,8 @@ pub struct Front {
     pub strict: bool,
     /// Refuses writes that would take long.
     pub budget: Option<Budget>,
+    /// The definitions of a PostgreSQL database, for warnings.
+    pub catalog: Option<CatalogCache>,
 }
 
 impl Backend {
@@ -197,6 +199,7 @@ impl Front {
         }
         let mut session = Session::new(self.backend.dialect());
         session.settings.strict_by_default = self.strict;
+        session.catalog = self.catalog.as_ref().map(|_| Arc::default());
         session.begun(&settings);
         settings.retain(|(name, _)| !matches!(name.as_str(), "user" | "database" | "replication"));
         settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
@@ -250,6 +253,11 @@ impl Front {
                     }
                 }
                 session.on_client(message);
+            }
+            if let Some(catalog) = self.catalog.as_ref().filter(|_| session.awaits_catalog()) {
+                session.on_catalog(catalog.current().await);
+                // After a refusal, the client's next message may be here already.
+                continue;
             }
             if let Some(request) = session.take_order() {
                 ordered = Some(self.order(request));

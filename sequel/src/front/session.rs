@@ -3,6 +3,8 @@
 //! The database's transactions may only read. What is likely to write is ordered at once. What the database refuses because it writes is
 //! ordered then, and the client notices nothing.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, BytesMut};
 
 use super::answers::{is_notices, misunderstood, put_result, refusal};
@@ -12,7 +14,7 @@ use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
 use crate::core::{Answer, Reply};
 use crate::request::{MAX_BATCH, Request, Work};
-use crate::sql::{Dialect, Kind, warning_of_parameters};
+use crate::sql::{Catalog, Dialect, Kind, warning_of_parameters};
 use crate::wire::{Bind, Frame, MAX_FRAME, Message, WireError, empty, ready};
 
 /// The longest name of a request.
@@ -23,6 +25,8 @@ pub(super) struct Session {
     pub(super) dialect: Dialect,
     pub(super) statements: Statements,
     pub(super) settings: Settings,
+    /// The catalog that the last write was checked with; `None` if there is nobody to ask for one.
+    pub(super) catalog: Option<Arc<Catalog>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
     /// Whether the open transaction may only read, if its client has said so.
@@ -56,6 +60,8 @@ pub(super) enum State {
     Closing(Group),
     /// The database is asked for the settings that this needs. It may answer with an error.
     Asking(Group, Option<Frame>),
+    /// This is checked as soon as the catalog is there.
+    AwaitingCatalog(Group),
     /// This is in the log.
     Ordered(Group),
     /// Everything before this is being executed.
@@ -70,6 +76,7 @@ impl Session {
             dialect,
             statements: Statements::new(dialect),
             settings: Settings::default(),
+            catalog: None,
             transaction: b'I',
             only_reads: None,
             messages: Vec::new(),
@@ -264,6 +271,28 @@ impl Session {
             return;
         }
         let group = group.for_log(self.dialect);
+        if self.catalog.is_some() && group.executed.iter().any(|bound| bound.statement.needs_catalog) {
+            self.state = State::AwaitingCatalog(group);
+        } else {
+            self.submit(group);
+        }
+    }
+
+    /// Whether a write waits for [`Self::on_catalog`].
+    pub(super) const fn awaits_catalog(&self) -> bool {
+        matches!(self.state, State::AwaitingCatalog(_))
+    }
+
+    /// Takes in the definitions as they are now.
+    pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.catalog = Some(catalog);
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::AwaitingCatalog(group) => self.submit(group),
+            other => self.state = other,
+        }
+    }
+
+    fn submit(&mut self, group: Group) {
         match self.request(&group) {
             Ok(request) => {
                 self.order = Some(request);
@@ -275,8 +304,9 @@ impl Session {
 
     fn request(&mut self, group: &Group) -> Result<Request, Message> {
         let mut statements = Vec::with_capacity(group.executed.len());
+        let catalog = self.catalog.clone().unwrap_or_default();
         for bound in &group.executed {
-            let (statement, warning) = bound.order(self.dialect)?;
+            let (statement, warning) = bound.order(self.dialect, &catalog)?;
             let is_refused = warning.is_some() && self.settings.is_strict();
             // A value is never refused, since it may be any text that somebody has typed.
             let of_value = warning_of_parameters(&statement.types, &statement.values)

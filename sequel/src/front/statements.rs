@@ -1,20 +1,20 @@
 //! What a client has prepared, and what it executes.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::{BufMut, BytesMut};
 use squawk_lexer::TokenKind;
 
 use crate::request::Statement;
-use crate::sql::{Dialect, Kind, Template, Words, Write, kind, name, split, write};
+use crate::sql::{Catalog, Dialect, Kind, Template, Words, Write, kind, name, needs_catalog, split, write};
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
 
 use super::permission::{Wish, without_writing};
 use super::settings::with_own_functions;
 
 /// A statement that a client has sent.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Prepared {
     pub(super) sql: String,
     pub(super) types: Vec<u32>,
@@ -22,12 +22,21 @@ pub(super) struct Prepared {
     pub(super) wish: Option<Wish>,
     /// Whether it calls a function that may change settings of the session.
     pub(super) may_set: bool,
+    /// Whether its warnings need the definitions as they are now.
+    pub(super) needs_catalog: bool,
     /// What the log gets in its place: an `EXECUTE` names what only this session knows.
     filled: Option<String>,
     /// What the log has got for it, since a prepared statement comes again and again.
-    written: OnceLock<Result<Write, Message>>,
+    written: Mutex<Option<Written>>,
     /// The message that prepares it in the database.
     parse: Frame,
+}
+
+#[derive(Debug)]
+struct Written {
+    /// The catalog with which it was checked.
+    catalog: Weak<Catalog>,
+    write: Result<Write, Message>,
 }
 
 /// A statement with its values.
@@ -72,7 +81,27 @@ impl Prepared {
         });
         let parse =
             Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"));
-        Self { sql, types, kind, wish: None, may_set: false, filled: None, written: OnceLock::new(), parse }
+        Self {
+            sql,
+            types,
+            kind,
+            wish: None,
+            may_set: false,
+            needs_catalog: false,
+            filled: None,
+            written: Mutex::default(),
+            parse,
+        }
+    }
+
+    fn write(&self, dialect: Dialect, catalog: &Arc<Catalog>) -> Result<Write, Message> {
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        written.take_if(|written| written.catalog.as_ptr() != Arc::as_ptr(catalog));
+        let written = written.get_or_insert_with(|| Written {
+            catalog: Arc::downgrade(catalog),
+            write: write(dialect, self.filled.as_ref().unwrap_or(&self.sql), catalog),
+        });
+        written.write.clone()
     }
 
     /// Whether it changes a setting for a transaction only.
@@ -160,9 +189,12 @@ fn calls_unknown(words: &Words<'_>) -> bool {
 
 impl Bound {
     /// The statement for the log.
-    pub(super) fn order(&self, dialect: Dialect) -> Result<(Statement, Option<String>), Message> {
-        let sql = self.statement.filled.as_ref().unwrap_or(&self.statement.sql);
-        let mut write = self.statement.written.get_or_init(|| write(dialect, sql)).clone()?;
+    pub(super) fn order(
+        &self,
+        dialect: Dialect,
+        catalog: &Arc<Catalog>,
+    ) -> Result<(Statement, Option<String>), Message> {
+        let mut write = self.statement.write(dialect, catalog)?;
         if self.statement.kind == Kind::Setting {
             write.sql = with_own_functions(&write.sql);
         }
@@ -214,8 +246,12 @@ impl Statements {
         let wish = Wish::of(&its_kind, &words);
         let changed = without_writing(&its_kind, sql, &words, self.only_reads);
         let text = changed.unwrap_or_else(|| sql.to_owned());
-        let mut prepared =
-            Prepared { wish, may_set: calls_unknown(&words), ..Prepared::new(its_kind, called, text, types) };
+        let mut prepared = Prepared {
+            wish,
+            may_set: calls_unknown(&words),
+            needs_catalog: needs_catalog(&words),
+            ..Prepared::new(its_kind, called, text, types)
+        };
         if let Some((name, template)) = Template::of(sql, &words) {
             self.templates.insert(name, template);
         } else if words.is(0, "execute")

@@ -259,6 +259,7 @@ impl Database for Applier {
              WHERE c.relkind IN ('r', 'p', 'S', 'v', 'm') AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel'))",
         ];
         let answers = self.ask(&asked).await?;
+        let installation = super::hazards::installation(self.link()?).await?;
         let empty = answers[1] == [Some("t".to_owned())];
         self.has_schema = answers[0] == [Some("t".to_owned())];
         let log = if self.has_schema {
@@ -267,7 +268,7 @@ impl Database for Applier {
         } else {
             None
         };
-        Ok(Identity { log, empty })
+        Ok(Identity { log, empty, kind: "PostgreSQL", installation })
     }
 
     async fn adopt(&mut self, log: &str) -> Result<(), DatabaseError> {

@@ -1,8 +1,9 @@
 //! What in the definitions of a database could come out differently on each server.
 
 use super::connect::Address;
+use super::pipeline::Link;
 use super::session::open;
-use crate::database::DatabaseError;
+use crate::database::{DatabaseError, Installation};
 
 /// Functions whose result is another one on every server, and what takes their place.
 const FUNCTIONS: &str =
@@ -64,6 +65,12 @@ const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version'
      SELECT 'collation ' || datcollate || coalesce(' ' || datcollversion, '') FROM pg_database WHERE datname = current_database() UNION ALL \
      SELECT 'extension ' || extname || ' ' || extversion FROM pg_extension";
 
+/// The same, as far as servers compare it by themselves. Extensions are left out, since writes create them, at another moment on each server.
+const INSTALLATION: &str = "SELECT json_build_object('PostgreSQL', (current_setting('server_version_num')::int / 10000)::text, \
+     'role', current_user, 'encoding', pg_encoding_to_char(encoding), 'character classes', datctype, \
+     'collation', concat_ws(' ', datcollate, to_json(d) ->> 'daticulocale', to_json(d) ->> 'datlocale', pg_database_collation_actual_version(oid))) \
+     FROM pg_database d WHERE datname = current_database()";
+
 pub(crate) struct Report {
     /// Headings, each with what was found.
     pub(crate) hazards: Vec<(&'static str, Vec<String>)>,
@@ -84,6 +91,11 @@ pub(crate) async fn report(address: &Address) -> Result<Report, DatabaseError> {
     }
     hazards.retain(|(_, lines)| !lines.is_empty());
     Ok(Report { hazards, versions: lines(link.ask(&[VERSIONS]).await?) })
+}
+
+pub(super) async fn installation(link: &mut Link) -> Result<Installation, DatabaseError> {
+    let json = link.ask(&[INSTALLATION]).await?.into_iter().flatten().flatten().next().unwrap_or_default();
+    serde_json::from_str(&json).map_err(|error| DatabaseError::Refused(error.to_string()))
 }
 
 /// Writes into a server's log what `sequeld check` would say, since nobody is warned otherwise of definitions that were there before.

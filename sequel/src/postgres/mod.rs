@@ -5,6 +5,7 @@
 
 mod applier;
 mod budget;
+mod catalog;
 mod compare;
 mod connect;
 pub(crate) mod hazards;
@@ -15,5 +16,6 @@ mod values;
 
 pub use applier::Applier;
 pub use budget::Budget;
+pub use catalog::{CatalogCache, Redefinitions};
 pub use connect::{Address, ConnectError, Connected, cancel, connect};
 pub(crate) use session::{USUAL, column, search_path};

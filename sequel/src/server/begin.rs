@@ -29,6 +29,9 @@ pub(super) struct About {
     empty: bool,
     /// The server whose database the log began with. That one may have tables.
     founder: String,
+    /// The kind of that database. A log that does not name it takes both.
+    #[serde(default)]
+    kind: Option<String>,
 }
 
 /// What is to be done with a database that may take part.
@@ -76,6 +79,7 @@ pub(super) async fn admit(
                 id: format!("{:016x}", rand::random::<u64>()),
                 empty: identity.empty,
                 founder: name.to_owned(),
+                kind: Some(identity.kind.to_owned()),
             };
             let text =
                 serde_json::to_vec(&about).map_err(|error| DatabaseError::Refused(error.to_string()))?;
@@ -149,6 +153,12 @@ fn compare(
 ) -> Result<Admission, DatabaseError> {
     const COPY: &str =
         "give it a copy of another server's database: sequeld copy --from HOST:PORT --database …";
+    if let Some(kind) = about.kind.as_ref().filter(|kind| *kind != identity.kind) {
+        return refused(format!(
+            "the statements of this log are for {kind}, and this database is {}: check --database and --zookeeper",
+            identity.kind
+        ));
+    }
     match &identity.log {
         Some(log) if *log == about.id => Ok(Admission::Member),
         Some(log) => refused(format!(
@@ -176,8 +186,19 @@ mod tests {
 
     #[test]
     fn only_a_database_that_can_become_equal_takes_part() {
-        let about = |empty| About { format: FORMAT, id: "a".to_owned(), empty, founder: "db1".to_owned() };
-        let identity = |log: Option<&str>, empty| Identity { log: log.map(ToOwned::to_owned), empty };
+        let about = |empty| About {
+            format: FORMAT,
+            id: "a".to_owned(),
+            empty,
+            founder: "db1".to_owned(),
+            kind: Some("SQLite".to_owned()),
+        };
+        let identity = |log: Option<&str>, empty| Identity {
+            log: log.map(ToOwned::to_owned),
+            empty,
+            kind: "SQLite",
+            installation: [].into(),
+        };
         let said = |about, identity, trimmed| match compare(&about, "db2", &identity, true, trimmed) {
             Ok(admission) => format!("{admission:?}"),
             Err(error) => error.to_string(),
@@ -188,6 +209,8 @@ mod tests {
         assert!(said(about(true), identity(None, true), 7).contains("the first 7 requests are deleted"));
         assert!(said(about(true), identity(None, false), 0).contains("this database has tables"));
         assert!(said(about(false), identity(None, true), 0).contains("had tables already"));
+        let other_kind = Identity { kind: "PostgreSQL", ..identity(None, true) };
+        assert!(said(about(true), other_kind, 0).contains("are for SQLite, and this database is PostgreSQL"));
         let founder = compare(&about(false), "db1", &identity(None, false), false, 0);
         assert_eq!(founder, Ok(Admission::New("a".to_owned())), "the log begins with its tables");
     }

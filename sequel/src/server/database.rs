@@ -12,12 +12,13 @@ use super::ballots::consult;
 use super::begin::{Admission, admit, connected, continues, found, trimmed};
 use super::log::hold;
 use super::owner::Run;
-use super::servers::list;
+use super::servers::{differing_installations, list};
 use super::sums::Summer;
 use super::{Event, Finding, Status};
 use crate::core::ballot::Question;
 use crate::core::{Failure, Input, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError, Interrupter};
+use crate::database::{Database, DatabaseError, Installation, Interrupter};
+use crate::postgres::Redefinitions;
 use crate::request::Work;
 
 /// Steps that take so long may wait, within a function, for a table that is being summed up.
@@ -29,6 +30,9 @@ pub(super) struct Surroundings {
     pub(super) interrupts: Arc<Notify>,
     pub(super) status: watch::Receiver<Status>,
     pub(super) summer: Summer,
+    pub(super) redefinitions: Redefinitions,
+    /// That of the database, once it is open.
+    pub(super) installation: watch::Sender<Installation>,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
@@ -45,11 +49,13 @@ pub(super) struct DatabaseTask<D> {
     /// The log with which the database was compared.
     admitted: Option<String>,
     interrupter: Option<Interrupter>,
+    /// Whether a request since the last commit may have changed definitions.
+    redefines: bool,
 }
 
 impl<D: Database> DatabaseTask<D> {
     pub(super) const fn new(database: D, around: Surroundings) -> Self {
-        Self { database, around, admitted: None, interrupter: None }
+        Self { database, around, admitted: None, interrupter: None, redefines: false }
     }
 
     pub(super) async fn run(mut self) -> Option<String> {
@@ -93,13 +99,20 @@ impl<D: Database> DatabaseTask<D> {
                 Work::Audit | Work::Compare => {
                     comparison = Some((moment.position, Some(self.database.snapshot().await)));
                 }
-                _ if self.around.summer.is_working() && request.redefines() => {
-                    self.around.summer.give_way().await;
+                _ if request.redefines() => {
+                    self.redefines = true;
+                    if self.around.summer.is_working() {
+                        self.around.summer.give_way().await;
+                    }
                 }
                 _ => {}
             }
         }
+        let commits = steps.last() == Some(&Step::Commit);
         let outcome = self.execute(steps).await;
+        if commits && outcome.failure.is_none() && std::mem::take(&mut self.redefines) {
+            self.around.redefinitions.add();
+        }
         // Only the commit shows that the database was at that position.
         if let (None, Some((position, snapshot))) = (&outcome.failure, comparison) {
             self.around.summer.begin(position, snapshot);
@@ -137,6 +150,8 @@ impl<D: Database> DatabaseTask<D> {
     async fn open(&mut self) -> Result<Standing, DatabaseError> {
         let identity = self.database.connect().await?;
         self.interrupter = self.database.interrupter();
+        // The database may have gone back, or have a commit whose answer was lost.
+        self.around.redefinitions.add();
         let session = connected(&mut self.around.session).await?;
         // A database that has restarted is the same if its log is. Another one may stand at the same address.
         if self.admitted.is_none() || self.admitted != identity.log {
@@ -168,10 +183,18 @@ impl<D: Database> DatabaseTask<D> {
                 standing.position
             )));
         }
+        let mut others = list(&session, &self.around.root).await.map_err(unavailable)?;
+        let own = others.remove(&self.around.name);
+        let installations = others.iter().map(|(name, (about, _))| (name, &about.installation));
+        for line in
+            differing_installations(installations.chain([(&self.around.name, &identity.installation)]))
+        {
+            warn!("{line}");
+        }
+        self.around.installation.send_replace(identity.installation);
         // A restart does not make a database equal.
         if !self.around.status.borrow().admitted
-            && let Some((about, _)) =
-                list(&session, &self.around.root).await.map_err(unavailable)?.remove(&self.around.name)
+            && let Some((about, _)) = own
         {
             let finding = Finding { difference: about.difference, outvoted: about.outvoted, compared: 0 };
             let _ = self.around.events.send(Event::Finding(finding)).await;

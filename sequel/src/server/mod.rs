@@ -27,8 +27,9 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::core::{Answer, Hold, Input};
+use crate::database::Installation;
 use crate::front::{Backend, Front, Users};
-use crate::postgres::{self, Address, Budget, hazards};
+use crate::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
 use crate::request::Request;
 use crate::sqlite::{self, Sessions};
 use crate::stream::keepalive;
@@ -40,6 +41,7 @@ use database::{DatabaseTask, Surroundings};
 use log::Log;
 use owner::Owner;
 use sums::Summer;
+use upkeep::Upkeep;
 
 /// Events that wait for the owner of the core.
 const EVENTS: usize = 4_096;
@@ -258,7 +260,11 @@ impl Server {
             every: config.compare_every,
         };
         tasks.spawn(auditor.run());
+        let redefinitions = Redefinitions::default();
+        let (installation_sender, installation) = watch::channel(Installation::new());
         let around = Surroundings {
+            installation: installation_sender,
+            redefinitions: redefinitions.clone(),
             status: orderer.status.clone(),
             summer: Summer::new(sums),
             runs,
@@ -282,10 +288,27 @@ impl Server {
         };
         let owner = Owner::new(received, log_commands, steps, interrupts, status_sender);
         tasks.spawn(async move { Some(owner.run().await) });
-        let advertised = config.advertised.replace(":0", &format!(":{}", address.port()));
-        tasks.spawn(upkeep::run(session.clone(), orderer.clone(), root, config.name.clone(), advertised));
+        let host = config.advertised.strip_suffix(":0");
+        let upkeep = Upkeep {
+            sessions: session.clone(),
+            orderer: orderer.clone(),
+            root,
+            name: config.name.clone(),
+            address: host
+                .map_or_else(|| config.advertised.clone(), |host| format!("{host}:{}", address.port())),
+            installation,
+        };
+        tasks.spawn(upkeep.run());
         let admin_address = admin.as_ref().map(|(_, address)| *address);
-        serve(config, backend, &orderer, listener, admin.map(|(listener, _)| listener), &mut tasks);
+        serve(
+            config,
+            backend,
+            redefinitions,
+            &orderer,
+            listener,
+            admin.map(|(listener, _)| listener),
+            &mut tasks,
+        );
         Ok(Self { address, admin_address, orderer, session, tasks })
     }
 
@@ -344,14 +367,16 @@ impl Server {
 fn serve(
     config: Config,
     backend: Backend,
+    redefinitions: Redefinitions,
     orderer: &Orderer,
     listener: TcpListener,
     admin: Option<TcpListener>,
     tasks: &mut JoinSet<Option<String>>,
 ) {
-    let mut budget = None;
+    let (mut budget, mut catalog) = (None, None);
     if let Place::Postgres(address) = config.database.clone() {
         budget = config.max_cost.map(|most| Budget::new(address.clone(), most));
+        catalog = Some(CatalogCache::new(address.clone(), redefinitions));
         let mut status = orderer.status.clone();
         tasks.spawn(async move {
             status.wait_for(|status| status.caught_up).await.ok()?;
@@ -371,6 +396,7 @@ fn serve(
         users: config.users,
         strict: config.strict,
         budget,
+        catalog,
     });
 
     if let Some(listener) = admin {

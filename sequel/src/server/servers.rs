@@ -6,6 +6,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
 use crate::core::Hold;
+use crate::database::Installation;
 
 /// What a server says of itself.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
@@ -32,6 +33,30 @@ pub struct About {
     pub held: Option<Hold>,
     /// Its version.
     pub version: String,
+    /// That of its database.
+    pub installation: Installation,
+}
+
+/// A line for each thing in which the installations of these servers differ, for people.
+#[must_use]
+pub fn differing_installations<'a>(
+    servers: impl Iterator<Item = (&'a String, &'a Installation)>,
+) -> Vec<String> {
+    let mut values: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+    for (server, installation) in servers {
+        for (what, value) in installation {
+            values.entry(what).or_default().entry(value).or_default().push(server);
+        }
+    }
+    let line = |(what, values): (&str, BTreeMap<&str, Vec<&str>>)| {
+        let each: Vec<String> =
+            values.iter().map(|(value, servers)| format!("{value} on {}", servers.join(", "))).collect();
+        format!(
+            "writes may have other results, since the servers have not the same {what}: {}",
+            each.join("; ")
+        )
+    };
+    values.into_iter().filter(|(_, values)| values.len() > 1).map(line).collect()
 }
 
 /// All servers that the log knows, each with whether it runs.

@@ -13,6 +13,7 @@ use super::servers::{About, list};
 use super::{Event, Orderer, Status, ballots};
 use crate::core::Input;
 use crate::core::trim::deletable;
+use crate::database::Installation;
 
 /// How often that happens.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -20,67 +21,75 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Requests that are deleted at a time.
 const AT_ONCE: u64 = 500;
 
-pub(super) async fn run(
-    mut sessions: watch::Receiver<Option<Session>>,
-    orderer: Orderer,
-    root: String,
-    name: String,
-    address: String,
-) -> Option<String> {
-    let Orderer { events, mut status } = orderer;
-    // A server that is refused must not stand on the list, where others would wait for it.
-    status.wait_for(|status| status.admitted).await.ok()?;
-    let mut told = About::default();
-    let mut registered = None;
-    loop {
-        let Ok(session) = sessions.wait_for(Option::is_some).await.map(|session| session.clone()) else {
-            return None;
-        };
-        let Some(session) = session else { continue };
-        let now = status.borrow().clone();
-        let about = About {
-            address: address.clone(),
-            position: now.position,
-            durable: now.durable,
-            serving: now.serving,
-            trouble: now.trouble.clone(),
-            sender: now.sender,
-            held: now.held,
-            difference: now.finding.difference.clone(),
-            outvoted: now.finding.outvoted,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let done = async {
-            if registered != Some(session.id()) {
-                register(&session, &root, &name).await?;
-                registered = Some(session.id());
+pub(super) struct Upkeep {
+    pub(super) sessions: watch::Receiver<Option<Session>>,
+    pub(super) orderer: Orderer,
+    pub(super) root: String,
+    pub(super) name: String,
+    /// Where others reach this server.
+    pub(super) address: String,
+    pub(super) installation: watch::Receiver<Installation>,
+}
+
+impl Upkeep {
+    pub(super) async fn run(self) -> Option<String> {
+        let Self { mut sessions, orderer: Orderer { events, mut status }, root, name, address, installation } =
+            self;
+        // A server that is refused must not stand on the list, where others would wait for it.
+        status.wait_for(|status| status.admitted).await.ok()?;
+        let mut told = About::default();
+        let mut registered = None;
+        loop {
+            let Ok(session) = sessions.wait_for(Option::is_some).await.map(|session| session.clone()) else {
+                return None;
+            };
+            let Some(session) = session else { continue };
+            let now = status.borrow().clone();
+            let about = About {
+                address: address.clone(),
+                position: now.position,
+                durable: now.durable,
+                serving: now.serving,
+                trouble: now.trouble.clone(),
+                sender: now.sender,
+                held: now.held,
+                difference: now.finding.difference.clone(),
+                outvoted: now.finding.outvoted,
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                installation: installation.borrow().clone(),
+            };
+            let done = async {
+                if registered != Some(session.id()) {
+                    register(&session, &root, &name).await?;
+                    registered = Some(session.id());
+                }
+                if about != told {
+                    let text = serde_json::to_vec(&about).unwrap_or_default();
+                    session.write(&format!("{root}/servers/{name}"), &text).await?;
+                    told = about;
+                }
+                // The owner may be gone.
+                let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
+                if now.serving { trim(&session, &root, &now).await } else { Ok(()) }
+            };
+            if let Err(error) = done.await {
+                debug!(%error, "upkeep has to wait");
             }
-            if about != told {
-                let text = serde_json::to_vec(&about).unwrap_or_default();
-                session.write(&format!("{root}/servers/{name}"), &text).await?;
-                told = about;
-            }
-            // The owner may be gone.
-            let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
-            if now.serving { trim(&session, &root, &now).await } else { Ok(()) }
-        };
-        if let Err(error) = done.await {
-            debug!(%error, "upkeep has to wait");
-        }
-        if let Ok(trimmed) = trimmed(&session, &root).await
-            && status.borrow().position < trimmed
-            && now.position > 0
-        {
-            return Some(format!(
-                "this server was away for so long that requests which it lacks are deleted, up to position {trimmed}. \
+            if let Ok(trimmed) = trimmed(&session, &root).await
+                && status.borrow().position < trimmed
+                && now.position > 0
+            {
+                return Some(format!(
+                    "this server was away for so long that requests which it lacks are deleted, up to position {trimmed}. \
                  Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …"
-            ));
-        }
-        if now.serving {
-            sleep(INTERVAL).await;
-        } else {
-            // Ballots wait for this server only when it has said that it serves.
-            let _ = timeout(INTERVAL, status.wait_for(|status| status.serving)).await;
+                ));
+            }
+            if now.serving {
+                sleep(INTERVAL).await;
+            } else {
+                // Ballots wait for this server only when it has said that it serves.
+                let _ = timeout(INTERVAL, status.wait_for(|status| status.serving)).await;
+            }
         }
     }
 }

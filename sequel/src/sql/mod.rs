@@ -3,6 +3,8 @@
 //! The database has the last word. A statement that is taken for a read runs in a transaction that may not write, and is ordered if the
 //! database says that it would. So no statement has to be parsed, and none is refused because it is unknown here.
 
+mod catalog;
+mod effects;
 mod kind;
 mod template;
 mod warnings;
@@ -13,11 +15,12 @@ use std::ops::Range;
 
 use squawk_lexer::TokenKind;
 
+pub use catalog::{Catalog, Definitions};
 pub use kind::{Kind, kind};
 pub use template::{Template, name};
 pub use warnings::warning_of_parameters;
 pub use words::{Words, begins_with};
-pub use writes::{Write, write};
+pub use writes::{Write, needs_catalog, write};
 
 /// Whose statements they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -72,6 +72,49 @@ impl<'a> Words<'a> {
         words.iter().any(|word| self.is(at, word))
     }
 
+    /// Whether it is a name that begins with one of these.
+    #[must_use]
+    pub fn begins_with_one_of(&self, at: usize, starts: &[&str]) -> bool {
+        let begins = |start: &&str| {
+            self.text(at).get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start))
+        };
+        self.kind(at) == TokenKind::Ident && starts.iter().any(begins)
+    }
+
+    /// Whether the word before it is one of these.
+    #[must_use]
+    pub fn follows(&self, at: usize, words: &[&str]) -> bool {
+        self.is_one_of(at.wrapping_sub(1), words)
+    }
+
+    /// Whether it is a keyword or a name, in quotes or not.
+    #[must_use]
+    pub fn is_name(&self, at: usize) -> bool {
+        matches!(self.kind(at), TokenKind::Ident | TokenKind::QuotedIdent { .. })
+    }
+
+    /// Whether it is a value that is the same for all rows: a literal or a parameter, which no operator follows but a cast.
+    #[must_use]
+    pub fn is_constant(&self, at: usize) -> bool {
+        let is_value = matches!(self.kind(at), TokenKind::Literal { .. } | TokenKind::PositionalParam { .. })
+            || self.is_one_of(at, &["false", "null", "true"]);
+        is_value && (self.is_name(at + 1) || matches!(self.text(at + 1), "" | "," | ")" | ";" | ":"))
+    }
+
+    /// The last part of the name that begins at this word, after `ONLY` and what qualifies it.
+    #[must_use]
+    pub fn last_part(&self, first: usize) -> usize {
+        let first = first + usize::from(self.is(first, "only"));
+        // A database, a schema and a table may qualify a column.
+        (first..first + 6).step_by(2).find(|&at| self.kind(at + 1) != TokenKind::Dot).unwrap_or(first + 6)
+    }
+
+    /// Where the name at this word begins, with its schema.
+    #[must_use]
+    pub fn qualified(&self, at: usize) -> usize {
+        if at >= 2 && self.kind(at - 1) == TokenKind::Dot { at - 2 } else { at }
+    }
+
     /// Whether one of these stands anywhere.
     #[must_use]
     pub fn have(&self, words: &[&str]) -> bool {

@@ -1,9 +1,11 @@
 //! Makes a statement that writes the same everywhere, or says why that is not possible.
 
+use std::borrow::Cow;
+
 use squawk_lexer::{LiteralKind, TokenKind};
 
 use super::warnings::warning;
-use super::{Dialect, Words};
+use super::{Catalog, Dialect, Words};
 use crate::wire::Message;
 
 /// A statement that every database can execute alike.
@@ -30,20 +32,18 @@ const DIFFERENT: &[&str] = &[
     "lo_from_bytea",
     "lo_import",
     "pg_backend_pid",
+    "pg_blocking_pids",
+    "pg_column_size",
     "pg_conf_load_time",
-    "pg_current_wal_insert_lsn",
-    "pg_current_wal_lsn",
-    "pg_current_xact_id",
     "pg_database_size",
+    "pg_indexes_size",
+    "pg_is_in_recovery",
     "pg_postmaster_start_time",
-    "pg_read_binary_file",
-    "pg_read_file",
-    "pg_relation_size",
-    "pg_stat_file",
+    "pg_table_size",
+    "pg_tablespace_size",
     "pg_total_relation_size",
     "pgp_pub_encrypt",
     "pgp_sym_encrypt",
-    "txid_current",
     "uuid_generate_v1",
     "uuid_generate_v1mc",
     "uuid_generate_v4",
@@ -52,11 +52,26 @@ const DIFFERENT: &[&str] = &[
     "version",
 ];
 
+/// How the names of more such functions begin. Whether an advisory lock is free depends on the sessions of one server.
+const DIFFERENT_FAMILIES: &[&str] = &[
+    "pg_control_",
+    "pg_current_",
+    "pg_last_",
+    "pg_ls_",
+    "pg_read_",
+    "pg_relation_file",
+    "pg_relation_size",
+    "pg_stat_file",
+    "pg_stat_get_",
+    "pg_try_advisory_",
+    "txid_",
+];
+
 /// Columns that say where a row stands in one database.
 const SYSTEM_COLUMNS: &[&str] = &["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
 /// Functions without arguments that take their result from the request, if they are those of this program's schema.
-const OF_REQUEST: &[&str] = &[
+pub(super) const OF_REQUEST: &[&str] = &[
     "clock_timestamp",
     "gen_random_uuid",
     "now",
@@ -72,43 +87,86 @@ const DEEPEST: usize = 8;
 ///
 /// # Errors
 /// It can have another result on every server.
-pub fn write(dialect: Dialect, sql: &str) -> Result<Write, Message> {
+pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Message> {
     if dialect == Dialect::Sqlite {
         // Its tables stand in the order of their keys, and its own functions are replaced.
         return Ok(Write { sql: sql.to_owned(), warning: None });
     }
     let words = Words::of(sql);
     check(&words)?;
-    let mut found = warning(&words);
-    for (_, body) in (0..words.len()).filter_map(|at| body(&words, at)) {
-        let inner = Words::of(body);
+    let mut found = warning(&words, catalog, false);
+    for at in (0..words.len()).filter(|&at| is_body(&words, at)) {
+        let Some(Body { text, .. }) = body(&words, at) else {
+            found = Some(
+                "a body with escapes cannot be checked, and may differ on every server: quote it with $$"
+                    .to_owned(),
+            );
+            continue;
+        };
+        let inner = Words::of(&text);
         match check(&inner) {
             Err(error) if words.is(0, "do") => return Err(error),
             // A function may be meant for reads.
-            Err(error) => {
-                return Ok(Write {
-                    sql: with_time_of_request(sql, &words, 0),
-                    warning: Some(format!("{}: call this function in reads only", error.message)),
-                });
-            }
-            Ok(()) => found = found.or_else(|| warning(&inner)),
+            Err(error) => found = Some(format!("{}: call this function in reads only", error.message)),
+            Ok(()) => found = found.or_else(|| warning(&inner, catalog, true)),
         }
     }
-    Ok(Write { sql: with_time_of_request(sql, &words, 0), warning: found.map(ToOwned::to_owned) })
+    Ok(Write { sql: with_time_of_request(sql, &words, 0), warning: found })
 }
 
-/// The quote and the text of the body of a function or a `DO`, if this word is one.
-fn body<'a>(words: &Words<'a>, at: usize) -> Option<(&'a str, &'a str)> {
-    let is_quoted =
-        words.kind(at) == TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } };
+/// Whether the warnings of a statement depend on the definitions. Those of a plain definition do not, so a migration does not have the
+/// catalog read after each of its steps.
+#[must_use]
+pub fn needs_catalog(words: &Words<'_>) -> bool {
+    !words.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"])
+        || (0..words.len()).any(|at| words.is(at, "select") || is_body(words, at))
+}
+
+/// The body of a function or a `DO`.
+struct Body<'a> {
+    quote: &'a str,
+    text: Cow<'a, str>,
+}
+
+fn is_body(words: &Words<'_>, at: usize) -> bool {
     let is_function =
         || words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));
-    if !is_quoted || !(words.is(0, "do") || is_function()) {
-        return None;
+    match words.kind(at) {
+        TokenKind::Literal { kind: LiteralKind::DollarQuotedString { .. } } => {
+            words.is(0, "do") || is_function()
+        }
+        TokenKind::Literal { .. } if words.is(0, "do") => !words.follows(at, &["language"]),
+        TokenKind::Literal { .. } => words.follows(at, &["as"]) && is_function(),
+        _ => false,
     }
-    let text = words.text(at);
-    let quote = text[1..].find('$')? + 2;
-    Some((&text[..quote], text.get(quote..text.len() - quote)?))
+}
+
+/// The body that this word is, if it can be read.
+fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
+    let whole = words.text(at);
+    let quote = match words.kind(at) {
+        _ if !is_body(words, at) => return None,
+        TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } } => {
+            &whole[..whole[1..].find('$')? + 2]
+        }
+        TokenKind::Literal { kind: LiteralKind::Str { terminated: true } } => "'",
+        _ => return None,
+    };
+    let text = whole.get(quote.len()..whole.len() - quote.len())?;
+    Some(Body { quote, text: if quote == "'" { text.replace("''", "'").into() } else { text.into() } })
+}
+
+/// The first function or column in a text that is never the same on two servers.
+pub(super) fn differing(words: &Words<'_>) -> Option<String> {
+    (0..words.len()).filter(|&at| words.kind(at) == TokenKind::Ident).find_map(|at| {
+        let word = words.text(at);
+        if words.kind(at + 1) != TokenKind::OpenParen {
+            return words.is_one_of(at, SYSTEM_COLUMNS).then(|| word.to_owned());
+        }
+        let is_table = words.follows(words.qualified(at), &["exists", "into", "on", "references", "table"]);
+        let differs = words.is_one_of(at, DIFFERENT) || words.begins_with_one_of(at, DIFFERENT_FAMILIES);
+        (differs && !is_table).then(|| format!("{word}()"))
+    })
 }
 
 /// Refuses what is never the same on two servers.
@@ -117,16 +175,15 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
         return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
             .hint("Declare it in a message of its own."));
     }
-    if let Some(name) = words.call(DIFFERENT) {
-        return Err(Message::error("0A000", format!("{name}() has another value on every server"))
-            .hint("Ask for the value first, and send it with the statement; for random identifiers there is gen_random_uuid()."));
+    if let Some(name) = differing(words) {
+        let hint = if name.ends_with("()") {
+            "Ask for the value first, and send it with the statement; for random identifiers there is gen_random_uuid()."
+        } else {
+            "Name rows by a key."
+        };
+        return Err(Message::error("0A000", format!("{name} has another value on every server")).hint(hint));
     }
     for at in 0..words.len() {
-        if words.is_one_of(at, SYSTEM_COLUMNS) && words.kind(at + 1) != TokenKind::OpenParen {
-            let name = words.text(at);
-            return Err(Message::error("0A000", format!("{name} has another value on every server"))
-                .hint("Name rows by a key."));
-        }
         let is_inside = words.is(at, "sequel")
             && words.kind(at + 1) == TokenKind::Dot
             && !words.is_one_of(at + 2, OF_REQUEST);
@@ -157,8 +214,9 @@ fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
             }
             TokenKind::Ident => time(words.text(at)),
             _ if depth == DEEPEST => None,
-            _ => body(words, at).map(|(quote, inner)| {
-                format!("{quote}{}{quote}", with_time_of_request(inner, &Words::of(inner), depth + 1))
+            _ => body(words, at).map(|Body { quote, text }| {
+                let text = with_time_of_request(&text, &Words::of(&text), depth + 1);
+                format!("{quote}{}{quote}", if quote == "'" { text.replace('\'', "''") } else { text })
             }),
         };
         if let Some(new) = new {
@@ -169,6 +227,11 @@ fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
     }
     changed.push_str(&sql[copied..]);
     changed
+}
+
+/// Whether this word is one of PostgreSQL's for the time.
+pub(super) fn is_time_keyword(words: &Words<'_>, at: usize) -> bool {
+    words.kind(at) == TokenKind::Ident && time(words.text(at)).is_some()
 }
 
 /// What takes the place of such a word. The digits after `CURRENT_TIMESTAMP(3)` stay, as those of the type.
@@ -189,7 +252,7 @@ mod tests {
     use super::*;
 
     fn sql(text: &str) -> String {
-        write(Dialect::Postgres, text).expect(text).sql
+        write(Dialect::Postgres, text, &Catalog::default()).expect(text).sql
     }
 
     #[test]
@@ -221,6 +284,10 @@ mod tests {
                 "DO $$BEGIN INSERT INTO t VALUES (localtime); END$$",
                 "DO $$BEGIN INSERT INTO t VALUES (sequel.now()::time); END$$",
             ),
+            (
+                "DO 'BEGIN INSERT INTO t VALUES (''current_date'', current_date); END'",
+                "DO 'BEGIN INSERT INTO t VALUES (''current_date'', sequel.now()::date); END'",
+            ),
         ] {
             assert_eq!(sql(text), expected);
         }
@@ -232,15 +299,19 @@ mod tests {
             ("INSERT INTO t VALUES (pg_backend_pid())", "pg_backend_pid"),
             ("DELETE FROM t WHERE ctid = '(0,1)'", "ctid"),
             ("DO $$BEGIN INSERT INTO t VALUES (txid_current()); END$$", "txid_current"),
+            ("DO 'BEGIN INSERT INTO t VALUES (txid_current()); END'", "txid_current"),
+            ("DELETE FROM t WHERE pg_try_advisory_xact_lock(id)", "pg_try_advisory_xact_lock"),
             ("UPDATE sequel.applied SET position = 0", "sequel"),
             ("INSERT INTO t VALUES (VERSION())", "VERSION"),
         ] {
-            let error = write(Dialect::Postgres, text).expect_err(text);
+            let error = write(Dialect::Postgres, text, &Catalog::default()).expect_err(text);
             assert!(error.message.contains(name), "{}", error.message);
         }
-        for text in
-            ["INSERT INTO t (version) VALUES (1)", "CREATE TABLE t (a timestamptz DEFAULT sequel.now())"]
-        {
+        for text in [
+            "INSERT INTO t (version) VALUES (1)",
+            "CREATE TABLE version (n int)",
+            "CREATE TABLE t (a timestamptz DEFAULT sequel.now())",
+        ] {
             assert_eq!(sql(text), text);
         }
     }

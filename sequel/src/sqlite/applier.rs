@@ -238,7 +238,8 @@ fn identity(connection: &Connection) -> rusqlite::Result<Identity> {
     } else {
         None
     };
-    Ok(Identity { log, empty: !has_others })
+    let installation = [("SQLite".to_owned(), rusqlite::version().to_owned())].into();
+    Ok(Identity { log, empty: !has_others, kind: "SQLite", installation })
 }
 
 fn adopt(connection: &Connection, log: &str) -> rusqlite::Result<()> {

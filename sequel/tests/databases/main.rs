@@ -12,3 +12,4 @@ mod long_writes;
 mod operator;
 mod sameness;
 mod support;
+mod warnings;

@@ -1,0 +1,110 @@
+//! Keeps the catalog for the warnings of all sessions, and reads it again when a write comes after a definition has changed.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+
+use super::connect::Address;
+use super::pipeline::Link;
+use super::session::open;
+use crate::database::DatabaseError;
+use crate::sql::Catalog;
+
+const QUERY: &str = include_str!("catalog.sql");
+
+/// How long a catalog counts. A function can change definitions without anybody here noticing.
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// How long the last catalog is used when the database gives no new one.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// Counts the transactions that may have changed definitions. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct Redefinitions(Arc<AtomicU64>);
+
+/// The newest catalog of a database, and a connection that reads it.
+#[derive(Debug)]
+pub struct CatalogCache {
+    address: Address,
+    redefinitions: Redefinitions,
+    known: RwLock<Known>,
+    link: Mutex<Option<Link>>,
+}
+
+#[derive(Debug)]
+struct Known {
+    catalog: Arc<Catalog>,
+    redefinitions: u64,
+    expires: Instant,
+}
+
+impl Redefinitions {
+    /// Counts one. It has to be committed already.
+    pub fn add(&self) {
+        self.0.fetch_add(1, Ordering::Release);
+    }
+
+    fn count(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+impl CatalogCache {
+    /// Nothing is connected yet.
+    #[must_use]
+    pub fn new(address: Address, redefinitions: Redefinitions) -> Self {
+        let known = Known { catalog: Arc::default(), redefinitions: 0, expires: Instant::now() };
+        Self { address, redefinitions, known: RwLock::new(known), link: Mutex::default() }
+    }
+
+    /// The catalog of the definitions as they are. If the database does not give it, writes go on with the last one.
+    pub async fn current(&self) -> Arc<Catalog> {
+        if let Some(catalog) = self.unchanged() {
+            return catalog;
+        }
+        let mut link = self.link.lock().await;
+        if let Some(catalog) = self.unchanged() {
+            return catalog;
+        }
+        let redefinitions = self.redefinitions.count();
+        let was_connected = link.is_some();
+        let mut read = self.read(&mut link).await;
+        if read.is_err() && was_connected {
+            // The connection may be from before a restart of the database.
+            read = self.read(&mut link).await;
+        }
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        known.redefinitions = redefinitions;
+        match read {
+            Ok(catalog) => (known.catalog, known.expires) = (Arc::new(catalog), Instant::now() + MAX_AGE),
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the definitions; warnings go by older ones for now");
+                known.expires = Instant::now() + RETRY_AFTER;
+            }
+        }
+        Arc::clone(&known.catalog)
+    }
+
+    fn unchanged(&self) -> Option<Arc<Catalog>> {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = known.redefinitions == self.redefinitions.count() && Instant::now() < known.expires;
+        counts.then(|| Arc::clone(&known.catalog))
+    }
+
+    async fn read(&self, kept: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
+        let mut link = match kept.take() {
+            Some(link) => link,
+            None => open(&self.address, "sequeld definitions").await?,
+        };
+        // The text of a default needs a lock on its table, and all writes of this server wait meanwhile.
+        let mut answers =
+            link.ask(&["SET search_path = pg_catalog", "SET lock_timeout = '500ms'", QUERY]).await?;
+        *kept = Some(link);
+        let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
+        serde_json::from_str(&json)
+            .map(Catalog::new)
+            .map_err(|error| DatabaseError::Refused(error.to_string()))
+    }
+}

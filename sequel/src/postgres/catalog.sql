@@ -1,0 +1,48 @@
+-- The definitions that warnings need, as `Definitions` of sql/catalog.rs. The search path is pg_catalog, so PostgreSQL writes its own
+-- functions without a schema, and all others with one.
+WITH own AS (
+    SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'sequel')
+)
+SELECT json_build_object('tables', ARRAY(
+    SELECT json_build_object(
+        'name', c.relname,
+        -- The children of a table may repeat its keys, unless they are partitions.
+        'keys', ARRAY(
+            SELECT to_json(ARRAY(SELECT attname FROM pg_attribute
+                    WHERE attrelid = c.oid AND attnum = ANY (i.indkey[0:i.indnkeyatts - 1]) ORDER BY 1))
+                FROM pg_index i
+                WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
+                    AND (c.relkind = 'p' OR NOT c.relhassubclass)),
+        'nullable', ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attnotnull),
+        -- An index depends on the columns of its expressions and of its WHERE.
+        'unique', ARRAY(
+            SELECT DISTINCT a.attname FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
+                WHERE i.indrelid = c.oid AND (i.indisunique OR i.indisexclusion) AND i.indimmediate
+                    AND (a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1]) OR (i.indpred IS NOT NULL OR i.indexprs IS NOT NULL) AND EXISTS (
+                        SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = i.indexrelid
+                            AND refobjid = c.oid AND refobjsubid = a.attnum))),
+        'floats', ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND atttypid IN ('float4'::regtype, 'float8'::regtype)),
+        'defaults', ARRAY(
+            SELECT json_build_object('column', a.attname, 'expression',
+                    json_build_object('text', coalesce(pg_get_expr(d.adbin, d.adrelid), 'nextval()'), 'has_own_path', true))
+                FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+                WHERE a.attrelid = c.oid AND NOT a.attisdropped AND (a.attidentity <> '' OR a.atthasdef AND a.attgenerated = '')),
+        -- The bits of tgtype: 1 for each row, 4 on insert, 8 on delete, 16 on update.
+        'triggers', ARRAY(
+            SELECT json_build_object('name', t.tgname, 'function', p.proname, 'for_each_row', t.tgtype & 1 = 1, 'on', ARRAY(
+                    SELECT verb FROM (VALUES (4, 'insert'), (8, 'delete'), (16, 'update')) v (bit, verb) WHERE t.tgtype & v.bit <> 0))
+                FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D'),
+        -- A foreign key has triggers on the table that it refers to, by which an index finds it.
+        'cascades', ARRAY(
+            SELECT DISTINCT child.relname FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+                    JOIN pg_class child ON child.oid = k.conrelid
+                WHERE t.tgrelid = c.oid AND k.confrelid = c.oid AND k.confdeltype IN ('c', 'n', 'd')))
+        FROM pg_class c WHERE c.relkind IN ('r', 'p') AND c.relnamespace IN (TABLE own)
+), 'functions', ARRAY(
+    SELECT json_build_object('name', p.proname, 'body', json_build_object(
+            'text', coalesce(pg_get_function_sqlbody(p.oid), p.prosrc),
+            'has_own_path', p.prosqlbody IS NOT NULL OR EXISTS (
+                SELECT FROM unnest(p.proconfig) setting WHERE setting LIKE 'search_path=%' AND setting !~ '\msequel\M.*pg_catalog')))
+        FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+        WHERE l.lanname IN ('sql', 'plpgsql') AND p.pronamespace IN (TABLE own)
+))

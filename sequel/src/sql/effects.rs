@@ -1,0 +1,120 @@
+//! What the text of a function or a default does that can make databases differ.
+
+use serde::Deserialize;
+use squawk_lexer::TokenKind;
+
+use super::writes::{OF_REQUEST, differing, is_time_keyword};
+use super::{Words, name};
+
+/// Functions that return the next of a series of values, so that it matters which row asks first.
+pub(super) const DRAWS: &[&str] = &["gen_random_uuid", "nextval", "random", "random_normal"];
+
+/// How a statement writes rows.
+#[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Verb {
+    Insert,
+    Update,
+    Delete,
+    Merge,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Effects {
+    /// Whether the order of several calls shows in the data: they draw numbers or random values, or the last one wins.
+    pub(super) has_order: bool,
+    /// What it uses that has another value on every server.
+    pub(super) differs: Option<String>,
+}
+
+/// A text, as far as it is known without the other definitions.
+#[derive(Deserialize, PartialEq, Eq, Debug, Default)]
+#[serde(from = "Source")]
+pub(super) struct Code {
+    pub(super) effects: Effects,
+    pub(super) calls: Vec<String>,
+    pub(super) writes: Vec<(Verb, String)>,
+}
+
+#[derive(Deserialize)]
+struct Source {
+    text: String,
+    /// Whether `now()` without a schema is PostgreSQL's own here, and not that of the request.
+    has_own_path: bool,
+}
+
+impl Verb {
+    /// The write that begins at this word, and where the name of its table stands.
+    pub(super) fn at(words: &Words<'_>, at: usize) -> Option<(Self, usize)> {
+        let verbs = [
+            (Self::Insert, "insert", Some("into")),
+            (Self::Update, "update", None),
+            (Self::Delete, "delete", Some("from")),
+            (Self::Merge, "merge", Some("into")),
+        ];
+        let (verb, _, next) = verbs.into_iter().find(|(_, word, _)| words.is(at, word))?;
+        // Triggers, rules, policies, rights, foreign keys and locks name a verb without doing it.
+        let named = ["after", "before", "do", "for", "grant", "key", "of", "on", "or", "revoke"];
+        let is_named = next.is_none()
+            && (words.follows(at, &named)
+                || words.is_one_of(at + 1, &["on", "set"])
+                || !words.is_name(at + 1));
+        if is_named || next.is_some_and(|next| !words.is(at + 1, next)) {
+            return None;
+        }
+        Some((verb, words.last_part(at + 1 + usize::from(next.is_some()))))
+    }
+}
+
+impl Effects {
+    /// Returns whether something was new.
+    pub(super) fn add(&mut self, other: &Self) -> bool {
+        let is_new = other.has_order && !self.has_order || other.differs.is_some() && self.differs.is_none();
+        self.has_order |= other.has_order;
+        self.differs = self.differs.take().or_else(|| other.differs.clone());
+        is_new
+    }
+}
+
+impl From<Source> for Code {
+    fn from(Source { text, has_own_path }: Source) -> Self {
+        let words = Words::of(&text);
+        let mut code = Self::default();
+        code.effects.differs = differing(&words);
+        let (mut assigns, mut depth) = (false, 0_usize);
+        for at in 0..words.len() {
+            let is_call = words.is_name(at) && words.kind(at + 1) == TokenKind::OpenParen;
+            let schema = if words.qualified(at) < at { words.text(words.qualified(at)) } else { "" };
+            let is_own = schema.eq_ignore_ascii_case("pg_catalog") || schema.is_empty() && has_own_path;
+            if is_call && is_own && words.is_one_of(at, OF_REQUEST) {
+                code.effects.differs = Some(format!("pg_catalog.{}()", words.text(at)));
+            } else if is_time_keyword(&words, at) {
+                code.effects.differs = Some(words.text(at).to_owned());
+            }
+            if is_call {
+                code.effects.has_order |= words.is_one_of(at, DRAWS);
+                code.calls.push(name(words.text(at)));
+            }
+            code.writes.extend(Verb::at(&words, at).map(|(verb, table)| (verb, name(words.text(table)))));
+            match words.kind(at) {
+                TokenKind::OpenParen => depth += usize::from(assigns),
+                TokenKind::CloseParen if depth > 0 => depth -= 1,
+                TokenKind::CloseParen | TokenKind::Semi => (assigns, depth) = (false, 0),
+                _ if depth > 0 => {}
+                _ if words.is(at, "set") => assigns = !code.writes.is_empty(),
+                _ if words.is_one_of(at, &["from", "returning", "where"]) => assigns = false,
+                TokenKind::Eq if assigns => code.effects.has_order |= !commutes(&words, at),
+                _ => {}
+            }
+        }
+        code
+    }
+}
+
+/// Whether the assignment at this `=` gives the same in any order of rows: it adds to its column, or has one value for the whole request.
+fn commutes(words: &Words<'_>, at: usize) -> bool {
+    let value = words.last_part(at + 1);
+    let adds =
+        name(words.text(value)) == name(words.text(at - 1)) && matches!(words.text(value + 1), "+" | "-");
+    adds || words.is_constant(at + 1) || words.is_one_of(value, OF_REQUEST)
+}

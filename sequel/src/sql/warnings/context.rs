@@ -1,0 +1,56 @@
+//! The text that is searched for warnings, with the definitions that it refers to.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+use squawk_lexer::TokenKind;
+
+use crate::sql::catalog::{Catalog, Table};
+use crate::sql::effects::Effects;
+use crate::sql::{Words, name};
+
+pub(super) struct Context<'a> {
+    pub(super) words: &'a Words<'a>,
+    pub(super) catalog: &'a Catalog,
+    /// Whether it is the body of a function or of a `DO`.
+    pub(super) is_body: bool,
+    /// All tables that it names. Aggregates and windows need them, since they stand before their `FROM`.
+    named: OnceCell<BTreeSet<String>>,
+}
+
+impl<'a> Context<'a> {
+    pub(super) const fn new(words: &'a Words<'a>, catalog: &'a Catalog, is_body: bool) -> Self {
+        Self { words, catalog, is_body, named: OnceCell::new() }
+    }
+
+    /// What the function at this word does, unless it is only named there.
+    pub(super) fn called(&self, at: usize) -> Option<&'a Effects> {
+        let words = self.words;
+        let is_named = words
+            .follows(words.qualified(at), &["exists", "function", "into", "procedure", "routine", "table"]);
+        if words.kind(at + 1) != TokenKind::OpenParen || is_named || words.is(0, "drop") {
+            return None;
+        }
+        self.catalog.function(&name(words.text(at)))
+    }
+
+    pub(super) fn named(&self) -> impl Iterator<Item = (&String, &'a Table)> {
+        let named = self.named.get_or_init(|| {
+            let names = (0..self.words.len()).filter(|&at| self.words.is_name(at));
+            names
+                .map(|at| name(self.words.text(at)))
+                .filter(|name| self.catalog.table(name).is_some())
+                .collect()
+        });
+        named.iter().filter_map(|name| Some((name, self.catalog.table(name)?)))
+    }
+
+    /// Whether the query that begins at this word is that of `FOR name IN`, or of a cursor.
+    pub(super) fn is_loop(&self, at: usize) -> bool {
+        let words = self.words;
+        let is_for = words.follows(at, &["in"])
+            && (words.is(at.wrapping_sub(3), "for")
+                || words.text(at.wrapping_sub(3)) == "," && words.is(at.wrapping_sub(5), "for"));
+        self.is_body && (is_for || words.follows(at, &["for"]))
+    }
+}

@@ -1,0 +1,379 @@
+//! What stands in a statement or in one pair of its parentheses, and what its client is warned of.
+
+use squawk_lexer::TokenKind;
+
+use super::context::Context;
+use super::rows::{Column, Rows, Source, push};
+use crate::sql::effects::{DRAWS, Verb};
+use crate::sql::{Words, name};
+
+/// Words by which a new column gives numbers to the rows that are there.
+const SERIALS: &[&str] = &["bigserial", "identity", "serial", "smallserial"];
+
+/// Aggregates whose result has the order of their rows.
+const LISTS: &[&str] =
+    &["array_agg", "json_agg", "json_object_agg", "jsonb_agg", "jsonb_object_agg", "string_agg", "xmlagg"];
+
+/// Aggregates that round differently in another order, if they get floating-point numbers.
+const SUMS: &[&str] =
+    &["avg", "corr", "stddev", "stddev_pop", "stddev_samp", "sum", "var_pop", "var_samp", "variance"];
+
+const OTHER_AGGREGATES: &[&str] = &["bool_and", "bool_or", "count", "every", "max", "min"];
+
+const FLOATS: &[&str] = &["double", "float", "float4", "float8", "real"];
+
+/// Window functions whose result depends on the place of a row.
+const PLACES: &[&str] = &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
+
+/// Functions that return their rows in the same order everywhere.
+const SERIES: &[&str] = &[
+    "generate_series",
+    "json_array_elements",
+    "json_each",
+    "json_each_text",
+    "json_populate_recordset",
+    "json_to_recordset",
+    "jsonb_array_elements",
+    "jsonb_array_elements_text",
+    "jsonb_each",
+    "jsonb_each_text",
+    "jsonb_populate_recordset",
+    "jsonb_to_recordset",
+    "unnest",
+];
+
+const DRAWN: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may be another one on every \
+    server: fill them one by one";
+const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: \
+    ORDER BY …, id";
+
+/// What a pair of parentheses belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Owner {
+    #[default]
+    Other,
+    List,
+    Sum,
+    OtherAggregate,
+    /// `ARRAY(SELECT …)`.
+    Array,
+    /// The window of a function that depends on the place of a row.
+    Window,
+    /// `FROM`, `JOIN` or `USING`.
+    Source,
+    /// `EXISTS`, for which one row is as good as another.
+    Exists,
+    /// The arguments of a function that takes `FROM` for a comma.
+    Arguments,
+    /// The columns of an `INSERT`.
+    Columns,
+    /// A part of a condition.
+    Condition,
+    /// A loop or a cursor of a function.
+    Loop,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Clause {
+    #[default]
+    Other,
+    Set,
+    From,
+    /// `WHERE`, or the `ON` of a join.
+    Condition,
+    GroupBy,
+    OrderBy,
+    /// `VALUES`, `HAVING`, `LIMIT` or `RETURNING`.
+    Rest,
+    /// `ON CONFLICT`, and all that follows it.
+    Conflict,
+}
+
+/// A statement or one pair of its parentheses, without those within.
+#[derive(Debug, Default)]
+pub(super) struct Level {
+    owner: Owner,
+    clause: Clause,
+    /// How it writes, and where the name of the table stands.
+    write: Option<(Verb, usize)>,
+    /// Whether it is an `ALTER` that gives values to the rows that are there.
+    alters: bool,
+    rows: Rows,
+    /// Columns that an `INSERT` has values for, or that an `UPDATE` computes.
+    columns: Vec<String>,
+    /// Whether one of its values is `DEFAULT`.
+    has_default: bool,
+    selects: bool,
+    /// Whether it takes some of its rows.
+    chooses: bool,
+    /// Whether it takes its first row into a variable.
+    takes_first: bool,
+    /// Whether it draws numbers or random values, or calls a function for which the order of rows matters.
+    draws: bool,
+    /// Whether the next window is that of a function which depends on the place of a row.
+    places: bool,
+    /// Whether it stands within the parentheses of one of `SUMS`.
+    is_summed: bool,
+    has_floats: bool,
+    /// Whether it returns an OID.
+    has_oid: bool,
+}
+
+impl Level {
+    pub(super) fn open(&mut self, context: &Context<'_>, at: usize) -> Self {
+        let words = context.words;
+        self.places |= words.follows(at, PLACES);
+        let owners: [(&[&str], Owner); 7] = [
+            (LISTS, Owner::List),
+            (SUMS, Owner::Sum),
+            (OTHER_AGGREGATES, Owner::OtherAggregate),
+            (&["array"], Owner::Array),
+            (&["from", "join", "lateral", "using"], Owner::Source),
+            (&["exists"], Owner::Exists),
+            (&["extract", "overlay", "substring", "trim"], Owner::Arguments),
+        ];
+        let is_query = words.is_one_of(at + 1, &["select", "with"]);
+        let table =
+            self.write.filter(|(verb, _)| *verb == Verb::Insert && !self.selects).map(|(_, table)| table);
+        let owner = if words.follows(at, &["over"]) && std::mem::take(&mut self.places) {
+            Owner::Window
+        } else if is_query && self.clause == Clause::Other && table.is_some()
+            || self.clause == Clause::From && words.text(at - 1) == ","
+        {
+            Owner::Source
+        } else if table.is_some_and(|table| at == table + 1 || at == table + 3 && words.is(table + 1, "as")) {
+            Owner::Columns
+        } else if is_query && context.is_loop(at) {
+            Owner::Loop
+        } else if !is_query && self.begins_condition(words, at) {
+            let rows = self.rows.within();
+            return Self { owner: Owner::Condition, clause: Clause::Condition, rows, ..Self::default() };
+        } else {
+            owners
+                .into_iter()
+                .find(|(those, _)| words.follows(at, those))
+                .map_or(Owner::Other, |(_, owner)| owner)
+        };
+        Self { owner, is_summed: !is_query && (self.is_summed || owner == Owner::Sum), ..Self::default() }
+    }
+
+    /// Takes in the parentheses that close at this word.
+    pub(super) fn take_in(&mut self, context: &Context<'_>, at: usize, inner: Self) {
+        self.draws |= inner.draws;
+        self.has_default |= inner.has_default;
+        self.has_floats |= inner.has_floats && !context.words.is_one_of(at + 3, &["decimal", "numeric"]);
+        self.has_oid |= inner.has_oid && self.clause != Clause::Condition && inner.owner != Owner::Exists;
+        match inner.owner {
+            Owner::List | Owner::Sum | Owner::OtherAggregate => {
+                self.rows.aggregates |= !context.words.is(at + 1, "over");
+            }
+            Owner::Columns => self.columns = inner.columns,
+            Owner::Condition => self.rows.take_in(inner.rows),
+            Owner::Source if inner.rows.is_unordered(context.catalog) => {
+                let grouped = inner.rows.grouped.into_iter().map(|column| column.name).collect();
+                push(&mut self.rows.sources, Source { grouped, ..Source::before(context.words, at + 1) });
+            }
+            Owner::Other if !inner.selects => self.rows.aggregates |= inner.rows.aggregates,
+            _ => {}
+        }
+    }
+
+    fn begins_condition(&self, words: &Words<'_>, at: usize) -> bool {
+        self.clause == Clause::Condition
+            && (words.follows(at, &["and", "on", "where"]) || words.kind(at - 1) == TokenKind::OpenParen)
+    }
+
+    pub(super) fn note(&mut self, context: &Context<'_>, at: usize) {
+        let words = context.words;
+        let begins_item = words.follows(at, &["by", "set"]) || words.text(at.wrapping_sub(1)) == ",";
+        if begins_item && matches!(self.clause, Clause::GroupBy | Clause::OrderBy) {
+            let (column, next) = Column::at(words, at);
+            let is_whole = words.is_name(next) || matches!(words.text(next), "" | "," | ")" | ";");
+            if self.clause == Clause::GroupBy {
+                push(&mut self.rows.grouped, column);
+            } else if is_whole {
+                push(&mut self.rows.ordered, column);
+            }
+        }
+        if !words.is_name(at) {
+            return;
+        }
+        if self.owner == Owner::Columns
+            || self.clause == Clause::Set && begins_item && !words.is_constant(at + 2)
+        {
+            self.columns.push(name(words.text(at)));
+        } else if self.begins_condition(words, at) {
+            self.rows.note_condition(words, at);
+        } else if self.clause == Clause::From && begins_item {
+            self.note_source(words, at);
+        }
+        self.note_keyword(context, at);
+        self.note_value(context, at);
+    }
+
+    fn note_source(&mut self, words: &Words<'_>, first: usize) {
+        let at = words.last_part(first + usize::from(words.is(first, "lateral")));
+        if words.is_name(at) && !words.is_one_of(at, SERIES) {
+            push(&mut self.rows.sources, Source::at(words, at));
+        }
+    }
+
+    fn note_keyword(&mut self, context: &Context<'_>, at: usize) {
+        let words = context.words;
+        let verb = self.write.map(|(verb, _)| verb);
+        if self.clause == Clause::Conflict || self.owner == Owner::Arguments {
+            return;
+        }
+        if let Some((verb, table)) = Verb::at(words, at).filter(|_| verb.is_none()) {
+            (self.write, self.clause) = (Some((verb, table)), Clause::Other);
+            if matches!(verb, Verb::Update | Verb::Delete) {
+                self.rows.sources.insert(0, Source::at(words, table));
+            }
+        } else if words.is_one_of(at, &["from", "join"]) && !words.follows(at, &["delete", "distinct"])
+            || words.is(at, "using") && matches!(verb, Some(Verb::Merge | Verb::Delete))
+        {
+            self.clause = Clause::From;
+            self.note_source(words, at + 1);
+        } else if words.is(at, "where") || words.is(at, "on") && self.clause == Clause::From {
+            self.clause = if words.is(at + 1, "conflict") { Clause::Conflict } else { Clause::Condition };
+        } else if words.is(at, "conflict") && words.follows(at, &["on"]) {
+            self.clause = Clause::Conflict;
+        } else if words.is(at, "by") {
+            self.clause = if words.follows(at, &["group"]) { Clause::GroupBy } else { Clause::OrderBy };
+        } else if words.is(at, "set") && verb == Some(Verb::Update) {
+            self.clause = Clause::Set;
+        } else if words.is(at, "or") && self.clause == Clause::Condition || words.is(at, "union") {
+            self.rows.has_alternatives = true;
+        } else if words.is_one_of(at, &["having", "limit", "returning", "values"]) {
+            self.clause = Clause::Rest;
+        } else if words.is(at, "select") {
+            (self.selects, self.clause) = (true, Clause::Other);
+            if context.is_loop(at) {
+                self.owner = Owner::Loop;
+            }
+        }
+        self.chooses |= words.is_one_of(at, &["fetch", "limit", "offset"])
+            || words.is(at, "on") && words.follows(at, &["distinct"]);
+        self.takes_first |= context.is_body
+            && self.selects
+            && verb.is_none()
+            && words.is(at, "into")
+            && !words.is(at + 1, "strict")
+            && !words.follows(at, &["insert", "merge"]);
+    }
+
+    fn note_value(&mut self, context: &Context<'_>, at: usize) {
+        let words = context.words;
+        self.alters |= words.is(at, "alter") && words.is(at + 1, "table");
+        if words.is(at, "default") && words.follows(at, &["set"])
+            || words.is(at, "generated") && words.follows(at, &["add"])
+            || words.is(at, "identity") && words.follows(at, &["drop", "replica"])
+        {
+            // The rows that are there stay as they are.
+            self.alters = false;
+        }
+        self.has_default |= words.is(at, "default");
+        let is_type = !words.follows(at, &["add", "alter", "column", "drop", "exists", "table", "to"]);
+        self.draws |= self.alters && is_type && words.is_one_of(at, SERIALS)
+            || words.kind(at + 1) == TokenKind::OpenParen && words.is_one_of(at, DRAWS)
+            || matches!(self.write, Some((Verb::Update, _))) && words.is(at, "default")
+            || context.called(at).is_some_and(|called| called.has_order);
+        let is_exact = words.text(at + 1) == ":" && words.is_one_of(at + 3, &["decimal", "numeric"]);
+        if self.is_summed && !is_exact {
+            let column = name(words.text(at));
+            self.has_floats |= words.is_one_of(at, FLOATS)
+                || context.named().any(|(_, table)| table.floats.contains(&column));
+        }
+        let is_returned =
+            self.selects && self.clause == Clause::Other && matches!(words.text(at + 1), "," | ")")
+                || self.selects && words.is_one_of(at + 1, &["as", "from"]);
+        let is_cast = words.text(at.wrapping_sub(1)) == ":" && self.clause != Clause::Condition;
+        self.has_oid |= words.is(at, "oid") && (is_returned || is_cast);
+    }
+
+    pub(super) fn warning(&self, context: &Context<'_>) -> Option<String> {
+        self.warning_of_query(context).map(ToOwned::to_owned).or_else(|| self.warning_of_write(context))
+    }
+
+    fn warning_of_query(&self, context: &Context<'_>) -> Option<&'static str> {
+        let is_unordered = || self.selects && self.rows.is_unordered(context.catalog);
+        let has_key = |table: &str| self.rows.orders(context.catalog, table);
+        let has_no_order = self.clause != Clause::OrderBy;
+        Some(if self.chooses && self.owner != Owner::Exists && is_unordered() {
+            "LIMIT, OFFSET and DISTINCT ON may choose other rows on every server, unless the order ends with a key: ORDER BY …, id"
+        } else if self.takes_first && is_unordered() {
+            "SELECT … INTO takes the first of its rows, which may be another one on every server: write INTO STRICT, or ORDER BY …, id"
+        } else if self.owner == Owner::Loop && is_unordered() {
+            "a loop or cursor may meet its rows in another order on every server, unless the order ends with a key: ORDER BY …, id"
+        } else if self.owner == Owner::Window
+            && !has_key("")
+            && !context.named().any(|(name, _)| has_key(name))
+        {
+            "row_number(), lag() and the like may differ on every server, unless the order ends with a key: OVER (ORDER BY …, id)"
+        } else if self.owner == Owner::List && has_no_order || self.owner == Owner::Array && is_unordered() {
+            "array_agg(), string_agg() and the like may have another order on every server: write array_agg(x ORDER BY id)"
+        } else if self.owner == Owner::Sum && self.has_floats && has_no_order {
+            "a sum of floating-point numbers may be rounded differently on every server: write sum(x::numeric) or sum(x ORDER BY x)"
+        } else if self.draws && (self.alters || is_unordered()) {
+            DRAWN
+        } else if self.has_oid
+            && (self.write.is_some() || context.words.is(0, "create") && context.words.is(1, "table"))
+        {
+            "an OID is another number on every server: store the name"
+        } else {
+            return None;
+        })
+    }
+
+    fn warning_of_write(&self, context: &Context<'_>) -> Option<String> {
+        let (catalog, (verb, at)) = (context.catalog, self.write?);
+        let table = catalog.table(&name(context.words.text(at)));
+        let listed = if self.has_default { &[] } else { &self.columns[..] };
+        let defaults = || table.into_iter().flat_map(|table| catalog.defaults(table, listed));
+        let mut triggers = table.into_iter().flat_map(|table| catalog.triggers(table, verb));
+        if let Some((trigger, differs)) =
+            triggers.find_map(|(name, _, fired)| Some((name, fired.differs.as_ref()?)))
+        {
+            return Some(format!(
+                "the trigger {trigger} uses {differs}, which has another value on every server: `sequeld check` says what to do"
+            ));
+        }
+        let trigger = table.and_then(|table| catalog.ordering_trigger(table, verb));
+        if matches!(verb, Verb::Insert | Verb::Merge) {
+            if let Some((column, differs)) =
+                defaults().find_map(|(column, default)| Some((column, default.differs?)))
+            {
+                return Some(format!(
+                    "the default of {column} uses {differs}, which has another value on every server: `sequeld check` says what to do"
+                ));
+            }
+            let has_order = || {
+                table.is_none()
+                    || trigger.is_some()
+                    || self.clause == Clause::Conflict
+                    || defaults().any(|(_, default)| default.has_order)
+            };
+            return (self.rows.is_unordered(catalog) && has_order()).then(|| INSERTED.to_owned());
+        }
+        let changes_many = !self.rows.changes_one(catalog);
+        let cascading =
+            || table.filter(|_| verb == Verb::Delete).and_then(|table| catalog.cascading_trigger(table));
+        let is_unique = |column: &&String| table.is_some_and(|table| table.unique.contains(column));
+        Some(if changes_many && self.draws {
+            DRAWN.to_owned()
+        } else if let Some(trigger) = trigger.filter(|_| changes_many).or_else(cascading) {
+            format!(
+                "the trigger {trigger} draws numbers or overwrites rows, and may get its rows in another order on every server: change them one by one"
+            )
+        } else if let Some(column) = self.columns.iter().find(is_unique).filter(|_| changes_many) {
+            format!(
+                "{column} is unique, and checked after each row, so this may fail on some servers only: make the constraint DEFERRABLE, or change rows one by one"
+            )
+        } else if verb == Verb::Update && !self.rows.matches_one(catalog) {
+            "UPDATE … FROM may take another match on every server, if a row has several: join by a key, or write SET x = (SELECT …)"
+                .to_owned()
+        } else {
+            return None;
+        })
+    }
+}

@@ -1,0 +1,155 @@
+//! What of a write may come out differently on each server. It is executed all the same, unless the session is strict.
+//!
+//! Rows have no order of their own in PostgreSQL, and where they stand on the disk differs between servers. No statement is parsed: its
+//! words and the catalog are looked at. So a warning may be needless, and comparisons of the databases find what is missed.
+
+mod context;
+mod level;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+use squawk_lexer::TokenKind;
+
+use super::catalog::Catalog;
+use super::{Words, name};
+use context::Context;
+use level::Level;
+
+/// Texts that PostgreSQL takes for a moment of its own clock, if a time is wanted.
+const MOMENTS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
+
+/// The types `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
+const TIMES: &[u32] = &[1082, 1083, 1114, 1184, 1266];
+
+/// How the names of PostgreSQL's views begin that describe one server.
+const VIEWS_OF_SERVER: &[&str] = &[
+    "pg_available_",
+    "pg_config",
+    "pg_cursors",
+    "pg_locks",
+    "pg_prepared_",
+    "pg_replication_",
+    "pg_settings",
+    "pg_stat",
+];
+
+const MOMENT: &str =
+    "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
+
+/// What a client is warned of in the values of parameters. One whose type is not named may become a time.
+#[must_use]
+pub fn warning_of_parameters(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
+    let may_be_time = |at: usize| types.get(at).is_none_or(|kind| *kind == 0 || TIMES.contains(kind));
+    values
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| may_be_time(*at))
+        .find_map(|(_, value)| warning_of_value(value.as_ref()?))
+}
+
+/// A time of day may follow the word, as in `tomorrow 08:00`.
+fn warning_of_value(value: &[u8]) -> Option<&'static str> {
+    let is_moment = |moment: &&str| {
+        value.trim_ascii().split_at_checked(moment.len()).is_some_and(|(word, rest)| {
+            word.eq_ignore_ascii_case(moment.as_bytes())
+                && rest.iter().all(|byte| b" :0123456789".contains(byte))
+        })
+    };
+    MOMENTS.iter().any(is_moment).then_some(MOMENT)
+}
+
+/// What a client is warned of in a statement, or in the body of a function.
+pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, is_body: bool) -> Option<String> {
+    let context = Context::new(words, catalog, is_body);
+    let (mut outer, mut level) = (Vec::new(), Level::default());
+    // The word after the last one ends the statement.
+    for at in 0..=words.len() {
+        let found = match words.kind(at) {
+            TokenKind::OpenParen => {
+                let inner = level.open(&context, at);
+                outer.push(std::mem::replace(&mut level, inner));
+                None
+            }
+            TokenKind::CloseParen => {
+                let inner = std::mem::replace(&mut level, outer.pop()?);
+                let found = inner.warning(&context);
+                level.take_in(&context, at, inner);
+                found
+            }
+            TokenKind::Semi | TokenKind::Eof => std::mem::take(&mut level).warning(&context),
+            TokenKind::Ident if is_body && outer.is_empty() && words.is(at, "loop") => {
+                std::mem::take(&mut level).warning(&context)
+            }
+            kind => {
+                level.note(&context, at);
+                match kind {
+                    TokenKind::Literal { .. } => {
+                        warning_of_value(words.text(at).trim_matches('\'').as_bytes()).map(ToOwned::to_owned)
+                    }
+                    _ if words.is_name(at) => warning_of_name(&context, at),
+                    _ => None,
+                }
+            }
+        };
+        if found.is_some() {
+            return found;
+        }
+    }
+    None
+}
+
+/// What a word is warned of wherever it stands.
+fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
+    let (words, word) = (context.words, context.words.text(at));
+    if words.kind(at + 1) == TokenKind::OpenParen
+        && let Some(found) = warning_of_call(context, at)
+    {
+        return Some(found);
+    }
+    Some(
+        if words.follows(words.qualified(at), &["from", "join"])
+            && words.begins_with_one_of(at, VIEWS_OF_SERVER)
+        {
+            format!(
+                "{word} has other rows on every server: read it first, and send the values with the write"
+            )
+        } else if words.is(at, "query_canceled") {
+            "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
+        } else if words.is(at, "tablesample") {
+            "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
+        } else if context.is_body
+            && words.is(at, "execute")
+            && !words.is_one_of(at + 1, &["function", "on", "procedure"])
+        {
+            "EXECUTE runs a text that cannot be checked, and may differ on every server: keep CURRENT_TIMESTAMP and rows without an order out of it"
+            .to_owned()
+        } else {
+            return None;
+        },
+    )
+}
+
+fn warning_of_call(context: &Context<'_>, at: usize) -> Option<String> {
+    let (words, word) = (context.words, context.words.text(at));
+    if words.is(at, "current_database") {
+        return Some(
+            "current_database() differs unless the databases of all servers have one name".to_owned(),
+        );
+    }
+    let setting = words.text(at + 2).trim_matches('\'');
+    if words.is(at, "current_setting")
+        && words.is_constant(at + 2)
+        && !setting.contains(['.', '$'])
+        && !crate::postgres::USUAL.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(setting))
+    {
+        return Some(format!(
+            "current_setting('{setting}') is a setting of each server, and may differ between them"
+        ));
+    }
+    let differs = context.called(at)?.differs.as_ref()?;
+    Some(format!(
+        "{}() uses {differs}, which has another value on every server: call it in reads only",
+        name(word)
+    ))
+}

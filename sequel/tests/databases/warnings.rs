@@ -1,0 +1,150 @@
+//! Warnings that follow from the definitions in PostgreSQL: they come where databases would differ, and not for writes that are safe.
+
+use anyhow::{Result, ensure};
+
+use crate::operator::{Log, directly, sequeld, status, text, until};
+use crate::support::{Kind, Servers};
+
+const SHOP: &str = "
+    CREATE TABLE items (sku text PRIMARY KEY, place int UNIQUE, weight float8, price numeric, note text);
+    CREATE TABLE lines (bill int, number int, sku text, PRIMARY KEY (bill, number));
+    CREATE TABLE archive (sku text, price numeric);
+    CREATE TABLE tickets (id serial PRIMARY KEY, sku text);
+    CREATE TABLE queue (id int PRIMARY KEY, rank int, UNIQUE (rank) DEFERRABLE);
+    CREATE TABLE bins (id int PRIMARY KEY, total int, last int);
+    CREATE TABLE parts (id int PRIMARY KEY, bin int REFERENCES bins ON DELETE CASCADE, n int);
+    CREATE TABLE counted (id int PRIMARY KEY, n int);
+    CREATE TABLE latest (id int PRIMARY KEY, n int);
+    CREATE FUNCTION ticket(text) RETURNS int LANGUAGE sql AS 'INSERT INTO tickets (sku) VALUES ($1) RETURNING id';
+    CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN PERFORM ticket(OLD.id::text); RETURN NULL; END$$;
+    CREATE TRIGGER audited AFTER UPDATE OR DELETE ON parts FOR EACH ROW EXECUTE FUNCTION audit();
+    CREATE FUNCTION add() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN UPDATE bins SET total = total + NEW.n; RETURN NULL; END$$;
+    CREATE TRIGGER added AFTER UPDATE ON counted FOR EACH ROW EXECUTE FUNCTION add();
+    CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN UPDATE bins SET last = NEW.n; RETURN NULL; END$$;
+    CREATE TRIGGER kept AFTER UPDATE ON latest FOR EACH ROW EXECUTE FUNCTION keep();
+    CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$;
+    CREATE FUNCTION asker() RETURNS int RETURN who()";
+
+/// Writes, each with what its warning names.
+const UNSAFE: &[(&str, &str)] = &[
+    ("UPDATE items SET place = place + 1", "place is unique"),
+    ("INSERT INTO archive (price) SELECT sum(weight * 2) FROM items", "floating-point"),
+    ("INSERT INTO tickets (sku) SELECT sku FROM items", "INSERT … SELECT"),
+    ("INSERT INTO tickets (sku) SELECT sku FROM items ORDER BY place", "INSERT … SELECT"),
+    (
+        "INSERT INTO tickets (sku) SELECT sku FROM items i JOIN lines l USING (sku) ORDER BY i.sku",
+        "INSERT … SELECT",
+    ),
+    (
+        "INSERT INTO items (sku, place) SELECT sku, number FROM lines ON CONFLICT DO NOTHING",
+        "INSERT … SELECT",
+    ),
+    ("DELETE FROM lines WHERE bill = (SELECT bill FROM lines ORDER BY number LIMIT 1)", "LIMIT"),
+    ("UPDATE items SET note = l.bill FROM lines l WHERE l.sku = items.sku", "UPDATE … FROM"),
+    ("UPDATE archive SET price = ticket(sku)", "from a function"),
+    ("UPDATE parts SET n = 1 WHERE bin = 1", "the trigger audited"),
+    ("DELETE FROM bins WHERE id = 1", "the trigger audited"),
+    ("UPDATE latest SET n = id", "the trigger kept"),
+    ("INSERT INTO archive (price) VALUES (asker())", "asker() uses pg_backend_pid()"),
+    ("INSERT INTO old (at) VALUES (DEFAULT)", "the default of at"),
+    ("INSERT INTO old DEFAULT VALUES", "the default of at uses pg_catalog.now()"),
+    ("INSERT INTO archive (sku) VALUES (stamp())", "stamp() uses current_date"),
+];
+
+const SAFE: &[&str] = &[
+    "UPDATE items SET place = place + 1 WHERE sku = 'a'",
+    "UPDATE items SET place = NULL, note = note || 'x'",
+    "UPDATE queue SET rank = rank + 1",
+    "INSERT INTO archive (price) SELECT sum(weight::numeric) + sum(price) FROM items",
+    "INSERT INTO archive SELECT sku, price FROM items",
+    "INSERT INTO tickets (id, sku) SELECT place, sku FROM items",
+    "INSERT INTO tickets (sku) SELECT sku FROM items ORDER BY price DESC, sku",
+    "INSERT INTO tickets (sku) SELECT i.note FROM lines l JOIN items i ON i.sku = l.sku WHERE l.bill = 1 ORDER BY l.number",
+    "INSERT INTO archive SELECT sku, row_number() OVER (PARTITION BY bill ORDER BY number) FROM lines",
+    "UPDATE lines SET sku = i.note FROM items i WHERE i.sku = lines.sku",
+    "UPDATE lines SET sku = random() WHERE (\"lines\".\"bill\" = 1 AND \"lines\".\"number\" = 2)",
+    "UPDATE parts SET n = 1 WHERE id = 1",
+    "UPDATE counted SET n = n + 1",
+    "INSERT INTO old (at) VALUES (now())",
+    "CREATE OR REPLACE FUNCTION stamp() RETURNS text LANGUAGE sql AS 'SELECT current_date::text'",
+    "INSERT INTO archive (sku) VALUES (stamp())",
+];
+
+#[test]
+fn keys_defaults_triggers_and_functions_decide_what_is_warned_of() -> Result<()> {
+    let servers = Servers::start_with(1, Kind::Postgres, &["--strict"])?;
+    let log = Log::open(&servers)?;
+    directly(&servers, 0, "CREATE TABLE old (at timestamptz DEFAULT now())")?;
+    directly(
+        &servers,
+        0,
+        "CREATE FUNCTION stamp() RETURNS text LANGUAGE sql AS 'SELECT current_date::text'",
+    )?;
+    let lenient = log.client(&servers, 0)?;
+    log.runtime.block_on(lenient.batch_execute("SET sequel.strict = off"))?;
+    log.runtime.block_on(lenient.batch_execute(SHOP))?;
+    for (sql, name) in UNSAFE {
+        let refused = log.refusal(&servers, 0, sql)?;
+        ensure!(refused.code().code() == "0A000" && refused.message().contains(name), "{sql}: {refused}");
+    }
+    for sql in SAFE {
+        log.execute(&servers, 0, sql).map_err(|error| error.context(*sql))?;
+    }
+
+    // A prepared statement is checked again when a definition has changed.
+    let strict = log.client(&servers, 0)?;
+    let prepared = log.runtime.block_on(strict.prepare("UPDATE archive SET price = price + $1::int"))?;
+    log.runtime.block_on(strict.execute(&prepared, &[&1]))?;
+    log.execute(&servers, 0, "TRUNCATE archive; ALTER TABLE archive ADD UNIQUE (price)")?;
+    let refused = log.runtime.block_on(strict.execute(&prepared, &[&1])).expect_err("price is unique now");
+    ensure!(format!("{refused:?}").contains("price is unique"), "{refused:?}");
+    Ok(())
+}
+
+/// The warning is no false alarm: with the rows of one server in another order on its disk, only the write that gets none leaves equal databases.
+#[test]
+fn rows_in_another_order_make_databases_differ_only_after_a_warning() -> Result<()> {
+    let servers = Servers::start_with(2, Kind::Postgres, &["--strict"])?;
+    let log = Log::open(&servers)?;
+    let tables = "CREATE TABLE t (code int PRIMARY KEY); CREATE INDEX backwards ON t (code DESC); CREATE TABLE u (id serial, code int)";
+    log.execute(&servers, 0, tables)?;
+    log.execute(&servers, 0, "INSERT INTO t SELECT generate_series(1, 9)")?;
+    assert_eq!(log.rows(&servers, 1)?, 9);
+    directly(&servers, 1, "CLUSTER t USING backwards")?;
+    let are_equal =
+        || Ok::<_, anyhow::Error>(sequeld(&["compare", "--zookeeper", &servers.zookeeper])?.status.success());
+    log.execute(&servers, 0, "INSERT INTO u (code) SELECT code FROM t ORDER BY code")?;
+    ensure!(are_equal()?);
+
+    let unordered = "INSERT INTO u (code) SELECT code FROM t";
+    assert_eq!(log.refusal(&servers, 0, unordered)?.code().code(), "0A000");
+    let lenient = log.client(&servers, 0)?;
+    log.runtime.block_on(lenient.batch_execute("SET sequel.strict = off"))?;
+    log.runtime.block_on(lenient.batch_execute(unordered))?;
+    ensure!(!are_equal()?);
+    Ok(())
+}
+
+#[test]
+fn another_installation_is_named_and_another_kind_of_database_refused() -> Result<()> {
+    let mut servers = Servers::start(2, Kind::Postgres)?;
+    until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;
+    ensure!(!status(&servers)?.contains("not the same"));
+    servers.kill(1)?;
+    let postgres = servers.servers[1].postgres.as_ref().expect("a PostgreSQL server");
+    let other = "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv'";
+    postgres
+        .run("psql", &["-d", &postgres.url("postgres"), "-c", "DROP DATABASE shop (FORCE)", "-c", other])?;
+    servers.start_again(1)?;
+    ensure!(servers.log(1).contains("have not the same collation"), "{}", servers.log(1));
+    until("the list of servers says so too", || {
+        Ok(status(&servers)?.contains("have not the same collation"))
+    })?;
+
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("shop.db").display().to_string();
+    let refused =
+        sequeld(&["--port", "0", "--name", "other", "--database", &file, "--zookeeper", &servers.zookeeper])?;
+    ensure!(text(&refused).contains("are for PostgreSQL, and this database is SQLite"), "{}", text(&refused));
+    Ok(())
+}
