@@ -21,7 +21,7 @@ const METADATA: i16 = 9;
 const PRODUCE: i16 = 9;
 
 /// How long a broker may take to answer, and how long a record may be tried.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const TRIES: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -92,7 +92,7 @@ async fn ask(address: &str, request: &Request, version: i16) -> io::Result<Respo
         let malformed = |error: Malformed| io::Error::new(io::ErrorKind::InvalidData, error);
         Response::decode(answer.into(), key, version).map_err(malformed).map(|(_, response)| response)
     };
-    timeout(PATIENCE, asked).await?
+    timeout(REQUEST_TIMEOUT, asked).await?
 }
 
 /// The brokers of a cluster, and which of them leads a topic, if any does. The topic is made if it is not there.

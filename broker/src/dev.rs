@@ -35,7 +35,7 @@ pub struct Dev {
 }
 
 /// How long the cluster may take to begin.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The least time between two starts of one process.
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
@@ -58,7 +58,7 @@ pub enum DevError {
         source: std::io::Error,
     },
     /// The brokers do not begin.
-    #[error("the brokers have not begun within {PATIENCE:?}; their logs are in {0}")]
+    #[error("the brokers have not begun within {START_TIMEOUT:?}; their logs are in {0}")]
     Late(PathBuf),
 }
 
@@ -175,7 +175,7 @@ impl Dev {
             addresses.push(format!("localhost:{port}"));
             pages.push(format!("http://localhost:{page}/"));
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + START_TIMEOUT;
         while !matches!(client::brokers(&addresses[0], "greetings").await, Ok((_, Some(_)))) {
             if Instant::now() >= until {
                 return Err(DevError::Late(home.to_owned()));

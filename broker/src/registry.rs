@@ -29,7 +29,7 @@ const SESSION: Duration = Duration::from_secs(6);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// An operation without an answer for so long has failed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often it is said why a broker does not register.
 const REPORT: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ struct Place {
 enum Unregistered {
     #[error("{0}")]
     ZooKeeper(#[from] ZkError),
-    #[error("no answer within {PATIENCE:?}")]
+    #[error("no answer within {ZOOKEEPER_TIMEOUT:?}")]
     Silent(#[from] tokio::time::error::Elapsed),
     #[error("another broker with the number {0} is registered: give each its own --id")]
     Taken(i32),
@@ -184,12 +184,13 @@ impl Registry {
         let client = timeout(SESSION, { connector }.connect(&self.servers)).await??;
         let ids = format!("{}/brokers/ids", self.root);
         let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
-        timeout(PATIENCE, client.mkdir(&ids, &persistent)).await??;
+        timeout(ZOOKEEPER_TIMEOUT, client.mkdir(&ids, &persistent)).await??;
         loop {
             self.register(&client, &ids).await?;
             let mut found = BTreeMap::new();
-            for name in timeout(PATIENCE, client.list_children(&ids)).await?? {
-                let data = match timeout(PATIENCE, client.get_data(&format!("{ids}/{name}"))).await? {
+            for name in timeout(ZOOKEEPER_TIMEOUT, client.list_children(&ids)).await?? {
+                let data = match timeout(ZOOKEEPER_TIMEOUT, client.get_data(&format!("{ids}/{name}"))).await?
+                {
                     Ok((data, _)) => data,
                     Err(ZkError::NoNode) => continue,
                     Err(error) => return Err(error.into()),
@@ -222,12 +223,12 @@ impl Registry {
         let path = format!("{ids}/{}", self.me.id);
         let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
         let data = serde_json::to_vec(&self.me).unwrap_or_default();
-        match timeout(PATIENCE, client.create(&path, &data, &ephemeral)).await? {
+        match timeout(ZOOKEEPER_TIMEOUT, client.create(&path, &data, &ephemeral)).await? {
             Ok(_) => return Ok(()),
             Err(ZkError::NodeExists) => {}
             Err(error) => return Err(error.into()),
         }
-        let (data, stat) = match timeout(PATIENCE, client.get_data(&path)).await? {
+        let (data, stat) = match timeout(ZOOKEEPER_TIMEOUT, client.get_data(&path)).await? {
             Ok(found) => found,
             Err(ZkError::NoNode) => return Ok(()),
             Err(error) => return Err(error.into()),
@@ -241,7 +242,7 @@ impl Registry {
             return Err(Unregistered::Taken(self.me.id));
         }
         // It is from before this process was started.
-        match timeout(PATIENCE, client.delete(&path, Some(stat.version))).await? {
+        match timeout(ZOOKEEPER_TIMEOUT, client.delete(&path, Some(stat.version))).await? {
             Ok(()) | Err(ZkError::NoNode) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -263,12 +264,12 @@ impl Registry {
                 Members { cluster: format!("{:016x}", rand::random::<u64>()), members: members.collect() };
             let data = serde_json::to_vec(&known.unwrap_or(decided)).unwrap_or_default();
             let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
-            match timeout(PATIENCE, client.create(&path, &data, &persistent)).await? {
+            match timeout(ZOOKEEPER_TIMEOUT, client.create(&path, &data, &persistent)).await? {
                 Ok(_) | Err(ZkError::NodeExists) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        let data = match timeout(PATIENCE, client.get_data(&path)).await? {
+        let data = match timeout(ZOOKEEPER_TIMEOUT, client.get_data(&path)).await? {
             Ok((data, _)) => data,
             Err(ZkError::NoNode) => return Ok(None),
             Err(error) => return Err(error.into()),

@@ -1,7 +1,7 @@
 // Loads the content again whenever the broker says that something has changed. If the broker is gone, the page goes on with another one.
 
 // How long a broker may be away before another one is asked, and how long that one may take.
-const PATIENCE_MS = 2000;
+const ANSWER_TIMEOUT_MS = 2000;
 
 // A broker says at least every 3 seconds that it is there.
 const SILENCE_MS = 8000;
@@ -47,7 +47,7 @@ async function refresh() {
 async function moveOn() {
     for (const other of others()) {
         try {
-            const signal = AbortSignal.timeout(PATIENCE_MS);
+            const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
             await fetch(`${other}/live.js`, { mode: "no-cors", cache: "no-store", signal });
             // This page's own broker may have come back meanwhile.
             if (away) location.replace(other + location.pathname);
@@ -56,12 +56,12 @@ async function moveOn() {
             // So is this one.
         }
     }
-    if (away) away = setTimeout(moveOn, PATIENCE_MS);
+    if (away) away = setTimeout(moveOn, ANSWER_TIMEOUT_MS);
 }
 
 function lost() {
     light()?.classList.remove("on");
-    away ??= setTimeout(moveOn, PATIENCE_MS);
+    away ??= setTimeout(moveOn, ANSWER_TIMEOUT_MS);
 }
 
 function heard() {

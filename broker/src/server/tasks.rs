@@ -25,7 +25,7 @@ use crate::wire::Request;
 use crate::wire::meta::{MetadataRequest, MetadataRequestTopic};
 
 /// How long the leader may take to make a topic. The client asks again in any case.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CREATE_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A version of the request for topics that makes them.
 const MAKES_TOPICS: i16 = 4;
@@ -119,7 +119,7 @@ pub(super) async fn make_topics(leader: Broker, names: Vec<String>) {
         // The answer says that they are there.
         stream.readable().await
     };
-    if !timeout(PATIENCE, ask).await.is_ok_and(|asked| asked.is_ok()) {
+    if !timeout(CREATE_TOPIC_TIMEOUT, ask).await.is_ok_and(|asked| asked.is_ok()) {
         tracing::debug!("the leader could not be asked for new topics: clients ask again");
     }
 }

@@ -13,7 +13,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const FINISHED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most snapshots that a node keeps for clients.
-const MOST: usize = 16;
+const MAX_SNAPSHOTS: usize = 16;
 
 /// The snapshots that clients read, by the number that stands for each in their requests.
 #[derive(Debug, Default)]
@@ -39,10 +39,10 @@ impl ClientSnapshots {
     /// Keeps a snapshot, and returns its number. Returns `None` if there are too many.
     pub(crate) fn keep(&self, view: Arc<View>) -> Option<u64> {
         let mut open = self.lock();
-        if open.len() >= MOST {
+        if open.len() >= MAX_SNAPSHOTS {
             open.retain(|_, snapshot| !snapshot.is_finished && snapshot.is_current());
         }
-        if open.len() >= MOST {
+        if open.len() >= MAX_SNAPSHOTS {
             return None;
         }
         // A number of an earlier process, or of another node, must not name this snapshot.
@@ -92,7 +92,7 @@ mod tests {
         let state = State::open(folder.path(), Options::default()).unwrap();
         let view = || Arc::new(state.view().unwrap());
         let snapshots = ClientSnapshots::default();
-        let kept: Vec<_> = (0..MOST).map(|_| snapshots.keep(view()).unwrap()).collect();
+        let kept: Vec<_> = (0..MAX_SNAPSHOTS).map(|_| snapshots.keep(view()).unwrap()).collect();
         assert_eq!(snapshots.keep(view()), None);
         snapshots.finish(kept[0]);
         assert!(snapshots.get(kept[0]).is_some(), "its last page may be asked for again");

@@ -58,7 +58,7 @@ use watches::Watches;
 const OUT_BYTES: usize = 1 << 20;
 
 /// A server without a leader keeps its clients for so long, or for a tick if that is longer.
-const MIN_PATIENCE_MS: u64 = 2_000;
+const MIN_LEADERLESS_MS: u64 = 2_000;
 
 /// A server; see the [module](self).
 #[derive(Debug)]
@@ -399,7 +399,7 @@ impl Keeper {
 
     /// Whether there has been no leader for so long that clients should try another server.
     fn has_no_quorum(&self) -> bool {
-        let patience = u64::from(self.settings.tick_ms).max(MIN_PATIENCE_MS);
+        let patience = u64::from(self.settings.tick_ms).max(MIN_LEADERLESS_MS);
         self.unled_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > patience)
     }
 

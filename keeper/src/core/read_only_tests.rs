@@ -6,7 +6,7 @@ use crate::jute::Decoder;
 use crate::wire::{ErrorCode, op};
 
 /// What a server without a leader waits before it looks for such clients.
-const LONG_MS: u64 = MIN_PATIENCE_MS + 500;
+const LONG_MS: u64 = MIN_LEADERLESS_MS + 500;
 
 impl Bench {
     /// A client comes; returns its session and whether it was told that it may only read. `None`: it was turned away.

@@ -74,7 +74,7 @@ const BACKLOG: u32 = 4096;
 const QUEUED_MESSAGES: usize = 1 << 14;
 
 /// How long clients wait for a server that has just started.
-const PATIENCE_OF_CLIENTS: Duration = Duration::from_secs(2);
+const STARTUP_WAIT: Duration = Duration::from_secs(2);
 
 /// How long clients have to read their last answers when the server stops.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -444,10 +444,10 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 
 /// While a server waits for others, or reads much data, its clients should look for another one.
 async fn send_away(listener: &TcpListener) -> Infallible {
-    sleep(PATIENCE_OF_CLIENTS).await;
+    sleep(STARTUP_WAIT).await;
     loop {
         if listener.accept().await.is_err() {
-            sleep(PATIENCE_OF_CLIENTS).await;
+            sleep(STARTUP_WAIT).await;
         }
     }
 }

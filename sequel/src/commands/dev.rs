@@ -36,7 +36,7 @@ pub struct Dev {
 }
 
 /// How long the servers may take to begin.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This port if it is free, and else any other.
 fn free(wanted: u16) -> Result<u16, CommandError> {
@@ -99,8 +99,8 @@ impl Dev {
             }
         };
         tokio::select! {
-            begun = tokio::time::timeout(PATIENCE, all_serve) => {
-                begun.map_err(|_| CommandError::Other(format!("the servers have not begun within {PATIENCE:?}")))?;
+            begun = tokio::time::timeout(START_TIMEOUT, all_serve) => {
+                begun.map_err(|_| CommandError::Other(format!("the servers have not begun within {START_TIMEOUT:?}")))?;
             }
             _ = signals.next() => return Ok(()),
         }

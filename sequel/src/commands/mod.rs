@@ -32,7 +32,7 @@ use crate::postgres::ConnectError;
 use crate::server::ServerError;
 
 /// How long ZooKeeper may take to answer a command.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a command has failed.
 #[derive(Debug, Error)]
@@ -41,7 +41,7 @@ pub enum CommandError {
     #[error("--zookeeper: {0}")]
     ZooKeeper(#[from] ConnectStringError),
     /// ZooKeeper cannot be reached.
-    #[error("ZooKeeper at {0} gives no session within {PATIENCE:?}")]
+    #[error("ZooKeeper at {0} gives no session within {ZOOKEEPER_TIMEOUT:?}")]
     NoSession(String),
     /// ZooKeeper does not answer.
     #[error("ZooKeeper: {0}")]
@@ -79,9 +79,13 @@ fn say(line: impl AsRef<str>) {
 
 /// A session with ZooKeeper for one command.
 async fn session(connect: &ConnectString) -> Result<Session, CommandError> {
-    let config = Config { connect: connect.clone(), session_timeout: PATIENCE, operation_timeout: PATIENCE };
+    let config = Config {
+        connect: connect.clone(),
+        session_timeout: ZOOKEEPER_TIMEOUT,
+        operation_timeout: ZOOKEEPER_TIMEOUT,
+    };
     let pace = Arc::new(Pace::default());
-    match timeout(PATIENCE, establish(&config, &pace, None)).await {
+    match timeout(ZOOKEEPER_TIMEOUT, establish(&config, &pace, None)).await {
         Ok(Ok(session)) => Ok(session),
         _ => Err(CommandError::NoSession(connect.to_string())),
     }

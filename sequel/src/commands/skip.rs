@@ -36,7 +36,7 @@ pub struct Skip {
 const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 
 /// How long the servers may take to stop before the batch.
-const HOLD_PATIENCE: Duration = Duration::from_secs(60);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// So many characters of each statement are shown.
 const SHOWN: usize = 200;
@@ -72,11 +72,11 @@ impl Skip {
             return refused("another `sequeld skip` is at work: wait for it, and look again".to_owned());
         }
         say("The servers stop before this batch …");
-        let deadline = Instant::now() + HOLD_PATIENCE;
+        let deadline = Instant::now() + HOLD_TIMEOUT;
         while let Some(name) = self.exception(session, root, |about| about.held == Some(hold)).await? {
             if Instant::now() > deadline {
                 return refused(format!(
-                    "{name} has not stopped within {HOLD_PATIENCE:?}, so nothing was taken out: see its log"
+                    "{name} has not stopped within {HOLD_TIMEOUT:?}, so nothing was taken out: see its log"
                 ));
             }
             sleep(Duration::from_millis(100)).await;

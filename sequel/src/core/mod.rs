@@ -171,7 +171,7 @@ const LONGEST_CALM: i64 = 1_000_000;
 pub struct Core {
     /// The wall clock at the last call.
     wall: i64,
-    /// Counts microseconds, whatever happens to the wall clock: pauses and patience are measured by it.
+    /// Counts microseconds, whatever happens to the wall clock: pauses and timeouts are measured by it.
     clock: i64,
     sequencer: Sequencer,
     reader: Reader,

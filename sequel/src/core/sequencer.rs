@@ -18,10 +18,10 @@ const MOST_SENT: usize = 64;
 const MOST_WAITING: usize = 16_384;
 
 /// How long a request may wait for its result, in microseconds. Then its client is told that the outcome is unknown.
-const PATIENCE: i64 = 30_000_000;
+const RESULT_TIMEOUT: i64 = 30_000_000;
 
 /// How long a request may wait for its batch, in microseconds. Then it is refused.
-const PATIENCE_UNSENT: i64 = 5_000_000;
+const QUEUE_TIMEOUT: i64 = 5_000_000;
 
 #[derive(Debug)]
 pub(super) struct Sequencer {
@@ -244,7 +244,7 @@ impl Sequencer {
         for sent in self.sent.iter_mut().filter(|sent| sent.place == Place::Refused) {
             sent.place = Place::None;
         }
-        while let Some(next) = self.waiting.pop_front_if(|next| now - next.since > PATIENCE_UNSENT) {
+        while let Some(next) = self.waiting.pop_front_if(|next| now - next.since > QUEUE_TIMEOUT) {
             let reason = if self.connected {
                 "this server does not get on"
             } else {
@@ -252,7 +252,7 @@ impl Sequencer {
             };
             outputs.push(Output::Answer(next.ticket, Answer::NotOrdered(reason.to_owned())));
         }
-        for sent in self.sent.iter_mut().filter(|sent| now - sent.since > PATIENCE) {
+        for sent in self.sent.iter_mut().filter(|sent| now - sent.since > RESULT_TIMEOUT) {
             for ticket in sent.tickets.iter_mut().filter_map(Option::take) {
                 let reason = match sent.place {
                     Place::At(_) => {

@@ -3,19 +3,19 @@
 use quorumkv_mutants::mutant;
 
 /// Requests that are kept although every server has executed them, so that one that comes back from a backup can go on.
-pub const KEPT: u64 = 1_000;
+pub const MIN_KEPT: u64 = 1_000;
 
 /// The most requests that are kept for servers that are away. ZooKeeper has all of them in memory, and a list of their names has to be
 /// smaller than 1 MiB.
-pub const MOST: u64 = 50_000;
+pub const MAX_KEPT: u64 = 50_000;
 
 /// Up to which position requests can be deleted. `end` is the position of the next request, `trimmed` up to where they are deleted
 /// already, and `durable` up to where each known server has them on disk.
 #[must_use]
 pub fn deletable(trimmed: u64, end: u64, durable: &[u64]) -> u64 {
     let slowest = durable.iter().copied().min().unwrap_or(trimmed).min(end);
-    let unneeded = mutant!(TrimsWhatIsNeeded => end, else slowest.min(end.saturating_sub(KEPT)));
-    let too_many = end.saturating_sub(MOST);
+    let unneeded = mutant!(TrimsWhatIsNeeded => end, else slowest.min(end.saturating_sub(MIN_KEPT)));
+    let too_many = end.saturating_sub(MAX_KEPT);
     trimmed.max(unneeded).max(too_many)
 }
 
@@ -38,7 +38,7 @@ mod tests {
         let wrap = 1 << 32;
         assert_eq!(
             deletable(0, wrap + 200, &[200]),
-            wrap + 200 - MOST,
+            wrap + 200 - MAX_KEPT,
             "the same number is another position"
         );
     }

@@ -24,10 +24,10 @@ use crate::stream::Stream;
 use crate::wire::{Body, Frame, Message, WireError, frame};
 
 /// How long a client may take to log in.
-const LOGIN_PATIENCE: Duration = Duration::from_secs(60);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a client waits for a server that executes what its database lacks.
-const REPLAY_PATIENCE: Duration = Duration::from_secs(30);
+const REPLAY_WAIT: Duration = Duration::from_secs(30);
 
 /// What a client may have sent without waiting for answers.
 const READ_AHEAD: usize = 64 * 1024;
@@ -137,7 +137,7 @@ impl Front {
     /// Serves a client until it goes.
     pub async fn serve(self: Arc<Self>, mut client: TcpStream) {
         let mut buffer = BytesMut::with_capacity(8 * 1024);
-        let begun = timeout(LOGIN_PATIENCE, self.begin(&mut client, &mut buffer)).await;
+        let begun = timeout(LOGIN_TIMEOUT, self.begin(&mut client, &mut buffer)).await;
         let (connected, session, _place) = match begun {
             Ok(Ok(Some(begun))) => begun,
             Ok(Ok(None)) | Err(_) => return,
@@ -187,11 +187,7 @@ impl Front {
         {
             Some(Message::error("0A000", "sequeld does not pass on replication; ask the database itself"))
         } else {
-            self.orderer
-                .served_within(REPLAY_PATIENCE)
-                .await
-                .err()
-                .map(|reason| Message::error("57P03", reason))
+            self.orderer.served_within(REPLAY_WAIT).await.err().map(|reason| Message::error("57P03", reason))
         };
         if let Some(message) = refusal {
             startup::refuse(client, &message).await?;
@@ -248,7 +244,7 @@ impl Front {
                 if session.is_between_transactions() && !self.orderer.is_serving() {
                     client.write_all_buf(&mut session.to_client).await?;
                     // The database has gone back: what it shows may be older than what this client has seen.
-                    if let Err(reason) = self.orderer.served_within(REPLAY_PATIENCE).await {
+                    if let Err(reason) = self.orderer.served_within(REPLAY_WAIT).await {
                         return startup::refuse(&mut client, &Message::error("57P03", reason)).await;
                     }
                 }

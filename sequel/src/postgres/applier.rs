@@ -19,7 +19,7 @@ const SCHEMA: &str = include_str!("schema.sql");
 const FUNCTIONS: &str = include_str!("functions.sql");
 
 /// How long a dead server's connection may keep the database.
-const LOCK_PATIENCE: Duration = Duration::from_secs(15);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The key of the lock that keeps a second server out: `sequel` in ASCII, shortened.
 const LOCK: &str = "SELECT pg_try_advisory_lock(1936028021)";
@@ -71,7 +71,7 @@ impl Applier {
     }
 
     async fn lock(&mut self) -> Result<(), DatabaseError> {
-        let deadline = Instant::now() + LOCK_PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         let mut told = false;
         loop {
             let answers = self.ask(&[LOCK, HOLDER]).await?;
@@ -80,7 +80,7 @@ impl Applier {
             }
             let holder = answers[1].first().cloned().flatten().unwrap_or_default();
             if !std::mem::replace(&mut told, true) {
-                tracing::info!(holder, "the database is taken; waiting up to {LOCK_PATIENCE:?} for it");
+                tracing::info!(holder, "the database is taken; waiting up to {LOCK_TIMEOUT:?} for it");
             }
             if Instant::now() >= deadline {
                 return Err(DatabaseError::Refused(format!(

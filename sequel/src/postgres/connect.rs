@@ -19,7 +19,7 @@ use crate::stream::{Stream, keepalive};
 use crate::wire::{Body, Frame, WireError, error_field};
 
 /// How long a server may take to accept a connection and a login.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where a PostgreSQL server is, and how to log in.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub enum ConnectError {
         source: std::io::Error,
     },
     /// The server has not answered in time.
-    #[error("PostgreSQL at {0} has not answered within {PATIENCE:?}")]
+    #[error("PostgreSQL at {0} has not answered within {CONNECT_TIMEOUT:?}")]
     Late(String),
     /// The server refuses the login.
     #[error("PostgreSQL refuses the login: {message} ({code})")]
@@ -175,7 +175,9 @@ async fn connect_stream(address: &Address) -> Result<Stream, ConnectError> {
 /// # Errors
 /// [`ConnectError`].
 pub async fn connect(address: &Address, settings: &[(String, String)]) -> Result<Connected, ConnectError> {
-    timeout(PATIENCE, log_in(address, settings)).await.map_err(|_| ConnectError::Late(address.place()))?
+    timeout(CONNECT_TIMEOUT, log_in(address, settings))
+        .await
+        .map_err(|_| ConnectError::Late(address.place()))?
 }
 
 async fn log_in(address: &Address, settings: &[(String, String)]) -> Result<Connected, ConnectError> {

@@ -7,10 +7,10 @@ use crate::request::Statement;
 use crate::sql::begins_with;
 
 /// Statements that PostgreSQL keeps prepared. Then all are forgotten.
-const MOST: usize = 500;
+const MAX_PREPARED: usize = 500;
 
 /// Statements with at most this many bytes are compared with later ones. Longer ones hardly come again.
-const LONGEST: usize = 4 * 1024;
+const MAX_PREPARED_BYTES: usize = 4 * 1024;
 
 /// A statement, the types of its parameters, and the settings with which it is read: a time in its text depends on the time zone.
 type Key = (String, Vec<u32>, Vec<(String, String)>);
@@ -41,11 +41,11 @@ impl Prepared {
             self.forget_all();
         }
         // A statement without parameters has its values in its text, and hardly comes again.
-        if self.redefined || statement.values.is_empty() || statement.sql.len() > LONGEST {
+        if self.redefined || statement.values.is_empty() || statement.sql.len() > MAX_PREPARED_BYTES {
             pipeline.execute_for_client(Source::New(""), statement, kept);
             return;
         }
-        if self.known.len() >= MOST {
+        if self.known.len() >= MAX_PREPARED {
             self.forget_all();
         }
         let key = (statement.sql.clone(), statement.types.clone(), settings.to_vec());

@@ -17,7 +17,7 @@ use crate::request::Batch;
 const FORMAT: u32 = 1;
 
 /// How long to wait for a session with ZooKeeper at a time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SESSION_WAIT: Duration = Duration::from_secs(10);
 
 /// What the znode `log` holds.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -51,7 +51,7 @@ fn refused<T>(reason: String) -> Result<T, DatabaseError> {
 pub(super) async fn connected(
     sessions: &mut watch::Receiver<Option<Session>>,
 ) -> Result<Session, DatabaseError> {
-    let session = tokio::time::timeout(PATIENCE, sessions.wait_for(Option::is_some)).await;
+    let session = tokio::time::timeout(SESSION_WAIT, sessions.wait_for(Option::is_some)).await;
     let session = session.ok().and_then(Result::ok).and_then(|session| session.clone());
     session.ok_or_else(|| DatabaseError::Unavailable("there is no connection to ZooKeeper".to_owned()))
 }

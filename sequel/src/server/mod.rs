@@ -50,10 +50,10 @@ const EVENTS: usize = 4_096;
 const COMMANDS: usize = 1_024;
 
 /// How long a client waits for a server that has trouble. Another one may serve it.
-const TROUBLE_PATIENCE: Duration = Duration::from_secs(3);
+const TROUBLE_WAIT: Duration = Duration::from_secs(3);
 
 /// How long ZooKeeper may take to end a session.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const OUTVOTED: &str = "this database differs from those of the majority, so its server takes no clients: give it a copy (sequeld copy)";
 
@@ -184,10 +184,10 @@ impl Orderer {
     ///
     /// # Errors
     /// Why it is not, for people.
-    pub async fn served_within(&self, patience: Duration) -> Result<(), String> {
+    pub async fn served_within(&self, limit: Duration) -> Result<(), String> {
         let mut status = self.status.clone();
-        for patience in [TROUBLE_PATIENCE.min(patience), patience.saturating_sub(TROUBLE_PATIENCE)] {
-            let waited = timeout(patience, status.wait_for(|status| status.serving)).await;
+        for limit in [TROUBLE_WAIT.min(limit), limit.saturating_sub(TROUBLE_WAIT)] {
+            let waited = timeout(limit, status.wait_for(|status| status.serving)).await;
             if matches!(waited, Ok(Ok(_))) {
                 return Ok(());
             }
@@ -340,7 +340,7 @@ impl Server {
         let session = self.session.borrow().clone();
         self.tasks.shutdown().await;
         if let Some(session) = session {
-            session.close(tokio::time::Instant::now() + CLOSE_PATIENCE).await;
+            session.close(tokio::time::Instant::now() + CLOSE_TIMEOUT).await;
         }
     }
 

@@ -212,7 +212,7 @@ impl Weights {
         {
             self.total -= oldest;
         }
-        if self.sizes.len() > 2 * usize::try_from(crate::core::trim::MOST).unwrap_or(usize::MAX) {
+        if self.sizes.len() > 2 * usize::try_from(crate::core::trim::MAX_KEPT).unwrap_or(usize::MAX) {
             self.total -= self.sizes.pop_front().unwrap_or(0);
         }
     }

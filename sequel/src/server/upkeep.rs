@@ -19,7 +19,7 @@ use crate::database::Installation;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Requests that are deleted at a time.
-const AT_ONCE: u64 = 500;
+const DELETES_PER_MULTI: u64 = 500;
 
 pub(super) struct Upkeep {
     pub(super) sessions: watch::Receiver<Option<Session>>,
@@ -112,7 +112,7 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
     let path = format!("{root}/trimmed");
     let Some((data, version)) = session.read(&path).await? else { return Ok(()) };
     let trimmed: u64 = String::from_utf8_lossy(&data).trim().parse().unwrap_or(0);
-    if status.position.saturating_sub(trimmed) < AT_ONCE && status.heavy <= trimmed {
+    if status.position.saturating_sub(trimmed) < DELETES_PER_MULTI && status.heavy <= trimmed {
         return Ok(());
     }
     let durable: Vec<u64> = list(session, root).await?.values().map(|(about, _)| about.durable).collect();
@@ -120,7 +120,7 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
     let mut from = trimmed;
     let mut version = version;
     while from < end {
-        let to = end.min(from + AT_ONCE);
+        let to = end.min(from + DELETES_PER_MULTI);
         let paths: Vec<String> = (from..to).map(|position| request_path(root, number(position))).collect();
         let text = to.to_string();
         if !session.replace_and_delete(&path, text.as_bytes(), version, paths.clone()).await? {

@@ -10,7 +10,7 @@ use super::{clock, times, values};
 use crate::core::Moment;
 
 /// The largest value that SQLite has.
-const LONGEST: i64 = 1_000_000_000;
+const MAX_VALUE_BYTES: i64 = 1_000_000_000;
 
 /// What functions know of the request that is being executed.
 #[derive(Clone, Debug, Default)]
@@ -83,7 +83,7 @@ pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reaso
         // SQLite makes one byte of less than one.
         let length = context.get::<Option<i64>>(0).unwrap_or_default().unwrap_or_default().max(1);
         match usize::try_from(length) {
-            Ok(bytes) if length <= LONGEST => Ok(state.lock().bytes(bytes)),
+            Ok(bytes) if length <= MAX_VALUE_BYTES => Ok(state.lock().bytes(bytes)),
             _ => Err(rusqlite::Error::UserFunctionError("string or blob too big".into())),
         }
     })?;

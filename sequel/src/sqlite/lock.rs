@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::database::DatabaseError;
 
 /// How long a server that is about to end may keep the lock.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The file is locked as long as this lives. The system gives the lock back when the process ends, however it does.
@@ -36,7 +36,7 @@ impl Lock {
         let io = |error| DatabaseError::Unavailable(format!("cannot lock {}: {error}", path.display()));
         let mut file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).map_err(io)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             match file.try_lock() {
                 Ok(()) => break,

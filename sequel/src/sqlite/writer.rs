@@ -26,7 +26,7 @@ const MOST_ROWS: usize = 64 << 20;
 const MOST_PREPARED: usize = 256;
 
 /// How long another program may hold the database before this counts as trouble.
-const PATIENCE: Duration = Duration::from_secs(1);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a request's savepoint is called.
 const SAVEPOINT: &str = "SAVEPOINT _sequel_request";
@@ -151,7 +151,7 @@ impl<'c> Writer<'c> {
         // What a transaction that was not committed has left is given back first.
         self.brake.release();
         self.brake.hold()?;
-        self.connection.busy_timeout(PATIENCE)?;
+        self.connection.busy_timeout(BUSY_TIMEOUT)?;
         self.own("BEGIN IMMEDIATE", []).map(drop)
     }
 

@@ -11,7 +11,7 @@ use crate::core::{Failure, Output, Reply, Step};
 
 /// So many transactions after a request that fails have savepoints, because such requests come in numbers. The others have none, and are
 /// done again if a request fails.
-const CAREFUL: u32 = 200;
+const TRANSACTIONS_WITH_SAVEPOINTS: u32 = 200;
 
 impl Applier {
     /// The step after so many has failed.
@@ -80,7 +80,7 @@ impl Applier {
         reply: Reply,
         outputs: &mut Vec<Output>,
     ) {
-        self.careful = CAREFUL;
+        self.careful = TRANSACTIONS_WITH_SAVEPOINTS;
         if transaction.savepoints {
             transaction.fail(reply);
             self.tell(transaction, outputs);

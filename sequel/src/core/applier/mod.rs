@@ -19,7 +19,7 @@ use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
 use crate::request::{Batch, MAX_REQUESTS};
 
 /// Entries that wait for the database. Any more wait in the reader, which asks for none while it has enough.
-const QUEUED: usize = 256;
+const MAX_QUEUED_ENTRIES: usize = 256;
 
 /// How long what was committed may be only in the database's memory, in microseconds.
 const SYNC_AFTER: i64 = 1_000_000;
@@ -29,7 +29,7 @@ const PAUSE: i64 = 100_000;
 const LONGEST_PAUSE: i64 = 5_000_000;
 
 /// After so many failures in a row this server no longer believes that the next attempt will do.
-const STUCK: u32 = 4;
+const FAILURES_UNTIL_STUCK: u32 = 4;
 
 /// Failures in a row, after which the database is opened anew: the connection itself may be what is wrong.
 const REOPEN_AFTER: u32 = 5;
@@ -106,11 +106,11 @@ impl Applier {
 
     /// Whether the database has refused its work for some time.
     pub(super) const fn is_stuck(&self) -> bool {
-        self.failures >= STUCK
+        self.failures >= FAILURES_UNTIL_STUCK
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.is_open() && self.queue.len() < QUEUED
+        self.is_open() && self.queue.len() < MAX_QUEUED_ENTRIES
     }
 
     pub(super) fn trouble(&self, now: i64) -> Option<String> {
