@@ -303,6 +303,8 @@ impl Session {
     }
 
     fn request(&mut self, group: &Group) -> Result<Request, Message> {
+        // A text that cannot be ordered is not searched for warnings first.
+        check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum())?;
         let mut statements = Vec::with_capacity(group.executed.len());
         let catalog = self.catalog.clone().unwrap_or_default();
         for bound in &group.executed {
@@ -332,10 +334,7 @@ impl Session {
         if self.settings.is_strict() && request.redefines() {
             request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
         }
-        if request.size() > MAX_BATCH {
-            let message = format!("a write of {} bytes: the most are {MAX_BATCH}", request.size());
-            return Err(Message::error("54000", message).hint("Send it in parts."));
-        }
+        check_size(request.size())?;
         Ok(request)
     }
 
@@ -411,4 +410,12 @@ impl Session {
         }
         self.statements.end_portals();
     }
+}
+
+fn check_size(bytes: usize) -> Result<(), Message> {
+    if bytes > MAX_BATCH {
+        let message = format!("a write of {bytes} bytes: the most are {MAX_BATCH}");
+        return Err(Message::error("54000", message).hint("Send it in parts."));
+    }
+    Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::connect::Address;
 use super::pipeline::Link;
@@ -17,8 +18,11 @@ const QUERY: &str = include_str!("catalog.sql");
 /// How long a catalog counts. A function can change definitions without anybody here noticing.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
+/// How long writes wait for a catalog.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How long the last catalog is used when the database gives no new one.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_secs(20);
 
 /// Counts the transactions that may have changed definitions. Clones share the count.
 #[derive(Clone, Debug, Default)]
@@ -69,12 +73,10 @@ impl CatalogCache {
             return catalog;
         }
         let redefinitions = self.redefinitions.count();
-        let was_connected = link.is_some();
-        let mut read = self.read(&mut link).await;
-        if read.is_err() && was_connected {
-            // The connection may be from before a restart of the database.
-            read = self.read(&mut link).await;
-        }
+        let read = timeout(READ_TIMEOUT, self.read(&mut link)).await;
+        let read = read.unwrap_or_else(|_| {
+            Err(DatabaseError::Unavailable(format!("no answer within {READ_TIMEOUT:?}")))
+        });
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.redefinitions = redefinitions;
         match read {
@@ -93,18 +95,29 @@ impl CatalogCache {
         counts.then(|| Arc::clone(&known.catalog))
     }
 
+    /// A connection is kept only if it has answered.
     async fn read(&self, kept: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
-        let mut link = match kept.take() {
+        let mut old = kept.take();
+        // The connection may be from before a restart of the database.
+        if let Some(link) = &mut old
+            && link.query("").await.is_some()
+        {
+            old = None;
+        }
+        let mut link = match old {
             Some(link) => link,
             None => open(&self.address, "sequeld definitions").await?,
         };
         // The text of a default needs a lock on its table, and all writes of this server wait meanwhile.
-        let mut answers =
-            link.ask(&["SET search_path = pg_catalog", "SET lock_timeout = '500ms'", QUERY]).await?;
+        link.ask(&["SET lock_timeout = '500ms'"]).await?;
+        let catalog = read(&mut link).await?;
         *kept = Some(link);
-        let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
-        serde_json::from_str(&json)
-            .map(Catalog::new)
-            .map_err(|error| DatabaseError::Refused(error.to_string()))
+        Ok(catalog)
     }
+}
+
+pub(super) async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
+    let mut answers = link.ask(&["SET search_path = pg_catalog", QUERY]).await?;
+    let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
+    serde_json::from_str(&json).map(Catalog::new).map_err(|error| DatabaseError::Refused(error.to_string()))
 }

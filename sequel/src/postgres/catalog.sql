@@ -24,14 +24,21 @@ SELECT json_build_object('tables', ARRAY(
         'floats', ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND atttypid IN ('float4'::regtype, 'float8'::regtype)),
         'defaults', ARRAY(
             SELECT json_build_object('column', a.attname, 'expression',
-                    json_build_object('text', coalesce(pg_get_expr(d.adbin, d.adrelid), 'nextval()'), 'has_own_path', true))
-                FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-                WHERE a.attrelid = c.oid AND NOT a.attisdropped AND (a.attidentity <> '' OR a.atthasdef AND a.attgenerated = '')),
-        -- The bits of tgtype: 1 for each row, 4 on insert, 8 on delete, 16 on update.
+                    json_build_object('text', coalesce(pg_get_expr(d.adbin, d.adrelid), pg_get_expr(y.typdefaultbin, 0), 'nextval()'),
+                        'has_own_path', true))
+                FROM pg_attribute a JOIN pg_type y ON y.oid = a.atttypid
+                    LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+                WHERE a.attrelid = c.oid AND NOT a.attisdropped AND a.attgenerated = ''
+                    AND (a.attidentity <> '' OR a.atthasdef OR y.typdefaultbin IS NOT NULL)),
+        -- The bits of tgtype: 1 for each row, 4 on insert, 8 on delete, 16 on update. Partitions may have triggers of their own.
         'triggers', ARRAY(
             SELECT json_build_object('name', t.tgname, 'function', p.proname, 'for_each_row', t.tgtype & 1 = 1, 'on', ARRAY(
                     SELECT verb FROM (VALUES (4, 'insert'), (8, 'delete'), (16, 'update')) v (bit, verb) WHERE t.tgtype & v.bit <> 0))
-                FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled <> 'D'),
+                FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+                WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgrelid = ANY (ARRAY(
+                    WITH RECURSIVE family (oid) AS (
+                        SELECT c.oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid WHERE c.relhassubclass)
+                    TABLE family))),
         -- A foreign key has triggers on the table that it refers to, by which an index finds it.
         'cascades', ARRAY(
             SELECT DISTINCT child.relname FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint

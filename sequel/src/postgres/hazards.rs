@@ -31,14 +31,6 @@ const QUESTIONS: &[(&str, &str)] = &[
             AND definition ~ ('(^|[^.])\\m' || $1 || '|CURRENT_(DATE|TIME)|LOCALTIME') ORDER BY 1",
     ),
     (
-        "Functions and procedures that may ask their own server. Their text is executed with the time and chance of the request, unless it names pg_catalog or CURRENT_…, \
-         or the function has a search_path of its own. Create them again through sequeld:",
-        "SELECT p.oid::regprocedure::text FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
-         WHERE n.nspname NOT IN ('pg_catalog', 'information_schema', 'sequel') AND p.prolang IN (SELECT oid FROM pg_language WHERE lanname IN ('sql', 'plpgsql')) \
-            AND (p.prosrc ~* ('pg_catalog\\.' || $1) OR p.proconfig::text ~ 'search_path' AND p.prosrc ~* ('(^|[^.])\\m' || $1) OR p.prosrc ~* '\\m(current_(timestamp|date|time)|localtime(stamp)?|pg_backend_pid|txid_current|ctid)\\M') \
-         ORDER BY 1",
-    ),
-    (
         "Functions in other languages, which can ask anything:",
         "SELECT p.oid::regprocedure::text || ' in ' || l.lanname FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace \
          WHERE l.lanname NOT IN ('internal', 'c', 'sql', 'plpgsql') AND n.nspname <> 'pg_catalog' ORDER BY 1",
@@ -59,6 +51,9 @@ const QUESTIONS: &[(&str, &str)] = &[
             AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique) ORDER BY 1",
     ),
 ];
+
+const DIFFERING_FUNCTIONS: &str = "Functions that ask their own server, which no write, default or trigger may call. One that asks only for the time or for \
+     identifiers is mended by creating it again through sequeld:";
 
 /// What has to be the same on all servers.
 const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version') UNION ALL \
@@ -89,6 +84,7 @@ pub(crate) async fn report(address: &Address) -> Result<Report, DatabaseError> {
     for (heading, query) in QUESTIONS {
         hazards.push((*heading, lines(link.ask(&[&query.replace("$1", &format!("'{FUNCTIONS}'"))]).await?)));
     }
+    hazards.push((DIFFERING_FUNCTIONS, super::catalog::read(&mut link).await?.differing_functions()));
     hazards.retain(|(_, lines)| !lines.is_empty());
     Ok(Report { hazards, versions: lines(link.ask(&[VERSIONS]).await?) })
 }

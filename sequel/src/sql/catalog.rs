@@ -81,6 +81,17 @@ impl Catalog {
         catalog
     }
 
+    /// Functions that use what has another value on every server, for people.
+    #[must_use]
+    pub fn differing_functions(&self) -> Vec<String> {
+        let line = |(name, effects): (&String, &Effects)| {
+            Some(format!("{name}() uses {}", effects.differs.as_ref()?))
+        };
+        let mut lines: Vec<String> = self.functions.iter().filter_map(line).collect();
+        lines.sort();
+        lines
+    }
+
     pub(super) fn table(&self, name: &str) -> Option<&Table> {
         self.tables.get(name)
     }

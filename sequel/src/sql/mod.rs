@@ -3,6 +3,7 @@
 //! The database has the last word. A statement that is taken for a read runs in a transaction that may not write, and is ordered if the
 //! database says that it would. So no statement has to be parsed, and none is refused because it is unknown here.
 
+mod bodies;
 mod catalog;
 mod effects;
 mod kind;

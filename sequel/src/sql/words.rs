@@ -93,12 +93,16 @@ impl<'a> Words<'a> {
         matches!(self.kind(at), TokenKind::Ident | TokenKind::QuotedIdent { .. })
     }
 
-    /// Whether it is a value that is the same for all rows: a literal or a parameter, which no operator follows but a cast.
+    /// Whether it is a value that is the same for all rows: a literal, a parameter or the time, which no operator follows but a cast.
     #[must_use]
     pub fn is_constant(&self, at: usize) -> bool {
-        let is_value = matches!(self.kind(at), TokenKind::Literal { .. } | TokenKind::PositionalParam { .. })
-            || self.is_one_of(at, &["false", "null", "true"]);
-        is_value && (self.is_name(at + 1) || matches!(self.text(at + 1), "" | "," | ")" | ";" | ":"))
+        let function = self.last_part(at);
+        let is_now = self.is(function, "now") && self.text(function + 1) == "(";
+        let next = if is_now { function + 3 } else { at + 1 };
+        let is_value = is_now
+            || matches!(self.kind(at), TokenKind::Literal { .. } | TokenKind::PositionalParam { .. })
+            || self.is_one_of(at, &["current_date", "current_timestamp", "false", "null", "true"]);
+        is_value && (self.is_name(next) || matches!(self.text(next), "" | "," | ")" | ";" | ":"))
     }
 
     /// The last part of the name that begins at this word, after `ONLY` and what qualifies it.

@@ -1,9 +1,8 @@
 //! Makes a statement that writes the same everywhere, or says why that is not possible.
 
-use std::borrow::Cow;
+use squawk_lexer::TokenKind;
 
-use squawk_lexer::{LiteralKind, TokenKind};
-
+use super::bodies::{Body, bodies};
 use super::warnings::warning;
 use super::{Catalog, Dialect, Words};
 use crate::wire::Message;
@@ -33,7 +32,6 @@ const DIFFERENT: &[&str] = &[
     "lo_import",
     "pg_backend_pid",
     "pg_blocking_pids",
-    "pg_column_size",
     "pg_conf_load_time",
     "pg_database_size",
     "pg_indexes_size",
@@ -95,12 +93,9 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
     let words = Words::of(sql);
     check(&words)?;
     let mut found = warning(&words, catalog, false);
-    for at in (0..words.len()).filter(|&at| is_body(&words, at)) {
-        let Some(Body { text, .. }) = body(&words, at) else {
-            found = Some(
-                "a body with escapes cannot be checked, and may differ on every server: quote it with $$"
-                    .to_owned(),
-            );
+    for (_, body) in bodies(&words) {
+        let Some(Body { text, .. }) = body else {
+            found = Some("a body with escapes or in parts cannot be checked, and may differ on every server: quote it with $$".to_owned());
             continue;
         };
         let inner = Words::of(&text);
@@ -119,41 +114,9 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
 #[must_use]
 pub fn needs_catalog(words: &Words<'_>) -> bool {
     !words.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"])
-        || (0..words.len()).any(|at| words.is(at, "select") || is_body(words, at))
-}
-
-/// The body of a function or a `DO`.
-struct Body<'a> {
-    quote: &'a str,
-    text: Cow<'a, str>,
-}
-
-fn is_body(words: &Words<'_>, at: usize) -> bool {
-    let is_function =
-        || words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));
-    match words.kind(at) {
-        TokenKind::Literal { kind: LiteralKind::DollarQuotedString { .. } } => {
-            words.is(0, "do") || is_function()
-        }
-        TokenKind::Literal { .. } if words.is(0, "do") => !words.follows(at, &["language"]),
-        TokenKind::Literal { .. } => words.follows(at, &["as"]) && is_function(),
-        _ => false,
-    }
-}
-
-/// The body that this word is, if it can be read.
-fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
-    let whole = words.text(at);
-    let quote = match words.kind(at) {
-        _ if !is_body(words, at) => return None,
-        TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } } => {
-            &whole[..whole[1..].find('$')? + 2]
-        }
-        TokenKind::Literal { kind: LiteralKind::Str { terminated: true } } => "'",
-        _ => return None,
-    };
-    let text = whole.get(quote.len()..whole.len() - quote.len())?;
-    Some(Body { quote, text: if quote == "'" { text.replace("''", "'").into() } else { text.into() } })
+        || words.have(&["select"])
+        || words.is(0, "alter") && words.have(&["default", "using"])
+        || !bodies(words).is_empty()
 }
 
 /// The first function or column in a text that is never the same on two servers.
@@ -163,7 +126,9 @@ pub(super) fn differing(words: &Words<'_>) -> Option<String> {
         if words.kind(at + 1) != TokenKind::OpenParen {
             return words.is_one_of(at, SYSTEM_COLUMNS).then(|| word.to_owned());
         }
-        let is_table = words.follows(words.qualified(at), &["exists", "into", "on", "references", "table"]);
+        let first = words.qualified(at);
+        let is_table = words.follows(first, &["exists", "into", "references", "table", "view"])
+            || words.follows(first, &["on"]) && (words.is(1, "index") || words.is(2, "index"));
         let differs = words.is_one_of(at, DIFFERENT) || words.begins_with_one_of(at, DIFFERENT_FAMILIES);
         (differs && !is_table).then(|| format!("{word}()"))
     })
@@ -200,6 +165,7 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
 fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
     let mut changed = String::with_capacity(sql.len());
     let mut copied = 0;
+    let mut bodies = bodies(words).into_iter().filter(|_| depth < DEEPEST).peekable();
     for at in 0..words.len() {
         let range = words.range(at);
         let new = match words.kind(at) {
@@ -212,11 +178,9 @@ fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
             TokenKind::Ident if words.is(at, "pg_catalog") && words.is_one_of(at + 2, OF_REQUEST) => {
                 Some("sequel".to_owned())
             }
-            TokenKind::Ident => time(words.text(at)),
-            _ if depth == DEEPEST => None,
-            _ => body(words, at).map(|Body { quote, text }| {
-                let text = with_time_of_request(&text, &Words::of(&text), depth + 1);
-                format!("{quote}{}{quote}", if quote == "'" { text.replace('\'', "''") } else { text })
+            TokenKind::Ident => time(words, at),
+            _ => bodies.next_if(|(own, _)| *own == at).and_then(|(_, body)| body).map(|body| {
+                body.quoted(&with_time_of_request(&body.text, &Words::of(&body.text), depth + 1))
             }),
         };
         if let Some(new) = new {
@@ -231,12 +195,16 @@ fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
 
 /// Whether this word is one of PostgreSQL's for the time.
 pub(super) fn is_time_keyword(words: &Words<'_>, at: usize) -> bool {
-    words.kind(at) == TokenKind::Ident && time(words.text(at)).is_some()
+    time(words, at).is_some()
 }
 
 /// What takes the place of such a word. The digits after `CURRENT_TIMESTAMP(3)` stay, as those of the type.
-fn time(word: &str) -> Option<String> {
-    let kind = match word.to_ascii_lowercase().as_str() {
+fn time(words: &Words<'_>, at: usize) -> Option<String> {
+    // After `AS` or a dot, a keyword is a name.
+    if words.kind(at) != TokenKind::Ident || words.follows(at, &["as"]) || words.qualified(at) < at {
+        return None;
+    }
+    let kind = match words.text(at).to_ascii_lowercase().as_str() {
         "current_timestamp" => "timestamptz",
         "current_date" => "date",
         "current_time" => "timetz",
@@ -301,6 +269,7 @@ mod tests {
             ("DO $$BEGIN INSERT INTO t VALUES (txid_current()); END$$", "txid_current"),
             ("DO 'BEGIN INSERT INTO t VALUES (txid_current()); END'", "txid_current"),
             ("DELETE FROM t WHERE pg_try_advisory_xact_lock(id)", "pg_try_advisory_xact_lock"),
+            ("DELETE FROM t USING u JOIN v ON pg_backend_pid() = u.a", "pg_backend_pid"),
             ("UPDATE sequel.applied SET position = 0", "sequel"),
             ("INSERT INTO t VALUES (VERSION())", "VERSION"),
         ] {
@@ -310,6 +279,9 @@ mod tests {
         for text in [
             "INSERT INTO t (version) VALUES (1)",
             "CREATE TABLE version (n int)",
+            "CREATE INDEX ON version (n)",
+            "CREATE FUNCTION f() RETURNS text LANGUAGE plpython3u AS 'return localtime()'",
+            "INSERT INTO t SELECT u.localtime AS localtime FROM u",
             "CREATE TABLE t (a timestamptz DEFAULT sequel.now())",
         ] {
             assert_eq!(sql(text), text);

@@ -70,6 +70,9 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
     servers.start_again(0)?;
     let (one, _) = connect(&servers.url(0)).await?;
     ensure!(count(&one).await? == 21);
+    // A name counts for one write, and a retry without one is another write.
+    other.query_one(insert, &[]).await?;
+    ensure!(count(&other).await? == 22);
     Ok(())
 }
 

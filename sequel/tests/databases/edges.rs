@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio_postgres::NoTls;
 
-use crate::operator::{Log, sequeld, text, until};
+use crate::operator::{Log, directly, sequeld, text, until};
 use crate::support::{Kind, Servers};
 
 #[test]
@@ -127,6 +127,9 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
             client.batch_execute("INSERT INTO t VALUES (2)").await.err().context("it was written")?;
         let code = refused.code().map(|code| code.code().to_owned());
         ensure!(matches!(code.as_deref(), Some("57P03" | "08007")), "{refused:?}");
+        client.batch_execute("SET sequel.reads = 'sync'").await?;
+        let unsynced = client.query_one("SELECT count(*) FROM t", &[]).await.err().context("it was read")?;
+        ensure!(unsynced.code().map(|code| code.code()) == Some("57P03"), "{unsynced:?}");
         anyhow::Ok(())
     })?;
 
@@ -197,6 +200,24 @@ fn a_full_disk_stops_one_server_until_there_is_room() -> Result<()> {
 }
 
 #[test]
+fn a_full_disk_stops_one_postgresql_until_there_is_room() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let disk = SmallDisk::mount(folder.path())?;
+    let servers = Servers::start(2, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    ensure!(Command::new("chown").arg("postgres").arg(folder.path()).status()?.success());
+    directly(&servers, 1, &format!("CREATE TABLESPACE small LOCATION '{}'", folder.path().display()))?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
+    assert_eq!(log.rows(&servers, 1)?, 0);
+    directly(&servers, 1, "ALTER TABLE t SET TABLESPACE small")?;
+    log.execute(&servers, 0, "INSERT INTO t SELECT generate_series(1, 100000)")?;
+    until("the server says why it does not get on", || Ok(servers.log(1).contains("No space left")))?;
+    log.execute(&servers, 0, "INSERT INTO t VALUES (0)")?;
+    disk.enlarge()?;
+    until("nothing was skipped", || Ok(log.rows(&servers, 1).is_ok_and(|rows| rows == 100_001)))
+}
+
+#[test]
 fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
@@ -262,35 +283,5 @@ fn a_write_that_no_server_can_execute_is_taken_out() -> Result<()> {
     assert_eq!(refused.code().map(|code| code.code()), Some("57P03"), "{refused:?}");
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
-
-    // One command copies a PostgreSQL database as well.
-    let mut servers = servers;
-    servers.kill(1)?;
-    until("ZooKeeper knows that it is gone", || {
-        Ok(text(&sequeld(&["status", "--zookeeper", &keeper])?).contains("away"))
-    })?;
-    let postgres = servers.servers[1].postgres.as_ref().context("a PostgreSQL server")?;
-    for statement in ["DROP DATABASE shop", "CREATE DATABASE shop"] {
-        postgres.run("psql", &["-q", "-d", &postgres.url("postgres"), "-c", statement])?;
-    }
-    let from = format!("postgres://postgres@127.0.0.1:{}/shop", servers.port(0));
-    let copy = [
-        "copy",
-        "--from",
-        &from,
-        "--database",
-        &servers.database(1),
-        "--zookeeper",
-        &keeper,
-        "--name",
-        "server1",
-    ];
-    let copied = sequeld(&copy)?;
-    ensure!(copied.status.success(), "{}", text(&copied));
-    servers.start_again(1)?;
-    log.execute(&servers, 1, "INSERT INTO t VALUES (3)")?;
-    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (2, 2));
-    let equal = sequeld(&["compare", "--zookeeper", &keeper])?;
-    ensure!(equal.status.success(), "{}", text(&equal));
     Ok(())
 }

@@ -5,6 +5,7 @@ mod chaos;
 mod clients;
 mod clients_sqlx;
 mod clients_together;
+mod copies;
 mod differences;
 mod edges;
 mod log;

@@ -130,6 +130,7 @@ fn unusual_statements_get_a_clear_answer_and_leave_equal_databases() -> Result<(
         ("BEGIN; DELETE FROM t; PREPARE TRANSACTION 'a'", "0A000"),
         ("CREATE INDEX CONCURRENTLY ON t (n)", "0A000"),
         ("CREATE DATABASE other", "0A000"),
+        ("CREATE TABLESPACE fast LOCATION '/fast'", "0A000"),
         ("ALTER SYSTEM SET work_mem = '8MB'", "0A000"),
         ("CREATE TEMP TABLE u (n int)", "0A000"),
         ("CREATE UNLOGGED TABLE u (n int)", "0A000"),

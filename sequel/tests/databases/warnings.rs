@@ -1,6 +1,7 @@
 //! Warnings that follow from the definitions in PostgreSQL: they come where databases would differ, and not for writes that are safe.
 
 use anyhow::{Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::operator::{Log, directly, sequeld, status, text, until};
 use crate::support::{Kind, Servers};
@@ -22,6 +23,13 @@ const SHOP: &str = "
     CREATE TRIGGER added AFTER UPDATE ON counted FOR EACH ROW EXECUTE FUNCTION add();
     CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN UPDATE bins SET last = NEW.n; RETURN NULL; END$$;
     CREATE TRIGGER kept AFTER UPDATE ON latest FOR EACH ROW EXECUTE FUNCTION keep();
+    CREATE TABLE users (email text, org int, deleted timestamptz);
+    CREATE UNIQUE INDEX ON users (email) WHERE deleted IS NULL;
+    CREATE DOMAIN token AS uuid DEFAULT gen_random_uuid();
+    CREATE TABLE tokens (sku text, value token);
+    CREATE TABLE events (id int) PARTITION BY RANGE (id);
+    CREATE TABLE all_events PARTITION OF events DEFAULT;
+    CREATE TRIGGER of_partition AFTER DELETE ON all_events FOR EACH ROW EXECUTE FUNCTION audit();
     CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$;
     CREATE FUNCTION asker() RETURNS int RETURN who()";
 
@@ -44,6 +52,14 @@ const UNSAFE: &[(&str, &str)] = &[
     ("UPDATE archive SET price = ticket(sku)", "from a function"),
     ("UPDATE parts SET n = 1 WHERE bin = 1", "the trigger audited"),
     ("DELETE FROM bins WHERE id = 1", "the trigger audited"),
+    ("DELETE FROM events", "the trigger of_partition"),
+    ("UPDATE items SET (note, place) = ('a', place + 1)", "place is unique"),
+    ("INSERT INTO tokens (sku) SELECT sku FROM items", "INSERT … SELECT"),
+    (
+        "MERGE INTO archive a USING items i ON a.sku = i.note WHEN MATCHED THEN UPDATE SET price = random()",
+        "MERGE",
+    ),
+    ("ALTER TABLE archive ADD asked int DEFAULT who()", "who() uses pg_backend_pid()"),
     ("UPDATE latest SET n = id", "the trigger kept"),
     ("INSERT INTO archive (price) VALUES (asker())", "asker() uses pg_backend_pid()"),
     ("INSERT INTO old (at) VALUES (DEFAULT)", "the default of at"),
@@ -54,6 +70,7 @@ const UNSAFE: &[(&str, &str)] = &[
 const SAFE: &[&str] = &[
     "UPDATE items SET place = place + 1 WHERE sku = 'a'",
     "UPDATE items SET place = NULL, note = note || 'x'",
+    "UPDATE users SET deleted = now() WHERE org = 1",
     "UPDATE queue SET rank = rank + 1",
     "INSERT INTO archive (price) SELECT sum(weight::numeric) + sum(price) FROM items",
     "INSERT INTO archive SELECT sku, price FROM items",
@@ -90,6 +107,9 @@ fn keys_defaults_triggers_and_functions_decide_what_is_warned_of() -> Result<()>
     for sql in SAFE {
         log.execute(&servers, 0, sql).map_err(|error| error.context(*sql))?;
     }
+
+    let checked = text(&sequeld(&["check", "--database", &servers.database(0)])?);
+    ensure!(checked.contains("asker() uses pg_backend_pid()") && !checked.contains("stamp()"), "{checked}");
 
     // A prepared statement is checked again when a definition has changed.
     let strict = log.client(&servers, 0)?;
@@ -146,5 +166,21 @@ fn another_installation_is_named_and_another_kind_of_database_refused() -> Resul
     let refused =
         sequeld(&["--port", "0", "--name", "other", "--database", &file, "--zookeeper", &servers.zookeeper])?;
     ensure!(text(&refused).contains("are for PostgreSQL, and this database is SQLite"), "{}", text(&refused));
+    Ok(())
+}
+
+#[test]
+fn writes_go_on_while_the_definitions_cannot_be_read() -> Result<()> {
+    let servers = Servers::start(1, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)")?;
+    let reader = "SELECT pid::text FROM pg_stat_activity WHERE application_name = 'sequeld definitions'";
+    let pid: String = log.runtime.block_on(log.client(&servers, 0)?.query_one(reader, &[]))?.get(0);
+    let pid = Pid::from_raw(pid.parse()?).expect("a process");
+    kill_process(pid, Signal::STOP)?;
+    let written = ["TRUNCATE t", "INSERT INTO t VALUES (2)"].map(|sql| log.execute(&servers, 0, sql));
+    kill_process(pid, Signal::CONT)?;
+    written.into_iter().collect::<Result<()>>()?;
+    ensure!(servers.log(0).contains("cannot read the definitions"), "{}", servers.log(0));
     Ok(())
 }

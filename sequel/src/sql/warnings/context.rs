@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use squawk_lexer::TokenKind;
 
-use crate::sql::catalog::{Catalog, Table};
+use super::rows::MAX_NOTED;
+use crate::sql::catalog::Catalog;
 use crate::sql::effects::Effects;
 use crate::sql::{Words, name};
 
@@ -34,15 +35,22 @@ impl<'a> Context<'a> {
         self.catalog.function(&name(words.text(at)))
     }
 
-    pub(super) fn named(&self) -> impl Iterator<Item = (&String, &'a Table)> {
-        let named = self.named.get_or_init(|| {
-            let names = (0..self.words.len()).filter(|&at| self.words.is_name(at));
-            names
-                .map(|at| name(self.words.text(at)))
-                .filter(|name| self.catalog.table(name).is_some())
-                .collect()
-        });
-        named.iter().filter_map(|name| Some((name, self.catalog.table(name)?)))
+    pub(super) fn named(&self) -> &BTreeSet<String> {
+        self.named.get_or_init(|| {
+            let names = (0..self.words.len())
+                .filter(|&at| self.words.is_name(at))
+                .map(|at| name(self.words.text(at)));
+            let tables: BTreeSet<String> = names.filter(|name| self.catalog.table(name).is_some()).collect();
+            tables.into_iter().take(MAX_NOTED).collect()
+        })
+    }
+
+    /// Whether one of the tables has floating-point numbers in a column of this name.
+    pub(super) fn is_float(&self, column: &String) -> bool {
+        self.named()
+            .iter()
+            .filter_map(|name| self.catalog.table(name))
+            .any(|table| table.floats.contains(column))
     }
 
     /// Whether the query that begins at this word is that of `FOR name IN`, or of a cursor.

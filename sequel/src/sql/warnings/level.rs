@@ -63,9 +63,11 @@ enum Owner {
     Source,
     /// `EXISTS`, for which one row is as good as another.
     Exists,
+    /// The `FILTER` of an aggregate, which stands before its `OVER`.
+    Filter,
     /// The arguments of a function that takes `FROM` for a comma.
     Arguments,
-    /// The columns of an `INSERT`.
+    /// The columns of an `INSERT`, or those that an `UPDATE` sets together.
     Columns,
     /// A part of a condition.
     Condition,
@@ -123,13 +125,14 @@ impl Level {
     pub(super) fn open(&mut self, context: &Context<'_>, at: usize) -> Self {
         let words = context.words;
         self.places |= words.follows(at, PLACES);
-        let owners: [(&[&str], Owner); 7] = [
+        let owners: [(&[&str], Owner); 8] = [
             (LISTS, Owner::List),
             (SUMS, Owner::Sum),
             (OTHER_AGGREGATES, Owner::OtherAggregate),
             (&["array"], Owner::Array),
             (&["from", "join", "lateral", "using"], Owner::Source),
             (&["exists"], Owner::Exists),
+            (&["filter"], Owner::Filter),
             (&["extract", "overlay", "substring", "trim"], Owner::Arguments),
         ];
         let is_query = words.is_one_of(at + 1, &["select", "with"]);
@@ -141,13 +144,14 @@ impl Level {
             || self.clause == Clause::From && words.text(at - 1) == ","
         {
             Owner::Source
-        } else if table.is_some_and(|table| at == table + 1 || at == table + 3 && words.is(table + 1, "as")) {
+        } else if table.is_some_and(|table| at == table + 1 || at == table + 3 && words.is(table + 1, "as"))
+            || self.clause == Clause::Set && (words.follows(at, &["set"]) || words.text(at - 1) == ",")
+        {
             Owner::Columns
         } else if is_query && context.is_loop(at) {
             Owner::Loop
         } else if !is_query && self.begins_condition(words, at) {
-            let rows = self.rows.within();
-            return Self { owner: Owner::Condition, clause: Clause::Condition, rows, ..Self::default() };
+            return Self { owner: Owner::Condition, clause: Clause::Condition, ..Self::default() };
         } else {
             owners
                 .into_iter()
@@ -167,12 +171,12 @@ impl Level {
             Owner::List | Owner::Sum | Owner::OtherAggregate => {
                 self.rows.aggregates |= !context.words.is(at + 1, "over");
             }
-            Owner::Columns => self.columns = inner.columns,
+            Owner::Columns => self.columns.extend(inner.columns),
             Owner::Condition => self.rows.take_in(inner.rows),
             Owner::Source if inner.rows.is_unordered(context.catalog) => {
-                let grouped = inner.rows.grouped.into_iter().map(|column| column.name).collect();
-                push(&mut self.rows.sources, Source { grouped, ..Source::before(context.words, at + 1) });
+                push(&mut self.rows.sources, Source::subquery(context.words, at, inner.rows));
             }
+            Owner::Filter if context.words.is(at + 1, "over") => self.rows.aggregates = false,
             Owner::Other if !inner.selects => self.rows.aggregates |= inner.rows.aggregates,
             _ => {}
         }
@@ -195,6 +199,9 @@ impl Level {
                 push(&mut self.rows.ordered, column);
             }
         }
+        if self.begins_condition(words, at) {
+            self.rows.note_condition(words, at, context.is_body);
+        }
         if !words.is_name(at) {
             return;
         }
@@ -202,8 +209,6 @@ impl Level {
             || self.clause == Clause::Set && begins_item && !words.is_constant(at + 2)
         {
             self.columns.push(name(words.text(at)));
-        } else if self.begins_condition(words, at) {
-            self.rows.note_condition(words, at);
         } else if self.clause == Clause::From && begins_item {
             self.note_source(words, at);
         }
@@ -242,8 +247,10 @@ impl Level {
             self.clause = if words.follows(at, &["group"]) { Clause::GroupBy } else { Clause::OrderBy };
         } else if words.is(at, "set") && verb == Some(Verb::Update) {
             self.clause = Clause::Set;
-        } else if words.is(at, "or") && self.clause == Clause::Condition || words.is(at, "union") {
-            self.rows.has_alternatives = true;
+        } else if words.is(at, "or") && self.clause == Clause::Condition {
+            self.rows.has_or = true;
+        } else if words.is(at, "union") {
+            self.rows.unites = true;
         } else if words.is_one_of(at, &["having", "limit", "returning", "values"]) {
             self.clause = Clause::Rest;
         } else if words.is(at, "select") {
@@ -280,9 +287,7 @@ impl Level {
             || context.called(at).is_some_and(|called| called.has_order);
         let is_exact = words.text(at + 1) == ":" && words.is_one_of(at + 3, &["decimal", "numeric"]);
         if self.is_summed && !is_exact {
-            let column = name(words.text(at));
-            self.has_floats |= words.is_one_of(at, FLOATS)
-                || context.named().any(|(_, table)| table.floats.contains(&column));
+            self.has_floats |= words.is_one_of(at, FLOATS) || context.is_float(&name(words.text(at)));
         }
         let is_returned =
             self.selects && self.clause == Clause::Other && matches!(words.text(at + 1), "," | ")")
@@ -307,7 +312,7 @@ impl Level {
             "a loop or cursor may meet its rows in another order on every server, unless the order ends with a key: ORDER BY …, id"
         } else if self.owner == Owner::Window
             && !has_key("")
-            && !context.named().any(|(name, _)| has_key(name))
+            && !context.named().iter().any(|name| has_key(name))
         {
             "row_number(), lag() and the like may differ on every server, unless the order ends with a key: OVER (ORDER BY …, id)"
         } else if self.owner == Owner::List && has_no_order || self.owner == Owner::Array && is_unordered() {
@@ -349,6 +354,7 @@ impl Level {
             }
             let has_order = || {
                 table.is_none()
+                    || self.draws
                     || trigger.is_some()
                     || self.clause == Clause::Conflict
                     || defaults().any(|(_, default)| default.has_order)

@@ -34,6 +34,9 @@ const VIEWS_OF_SERVER: &[&str] = &[
     "pg_stat",
 ];
 
+/// Each open parenthesis takes memory. PostgreSQL's own parser gives up at about this depth.
+const MAX_DEPTH: usize = 10_000;
+
 const MOMENT: &str =
     "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
 
@@ -66,6 +69,9 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, is_body: bool) -> Op
     // The word after the last one ends the statement.
     for at in 0..=words.len() {
         let found = match words.kind(at) {
+            TokenKind::OpenParen if outer.len() == MAX_DEPTH => Some(format!(
+                "more than {MAX_DEPTH} parentheses within each other cannot be checked, and may differ on every server"
+            )),
             TokenKind::OpenParen => {
                 let inner = level.open(&context, at);
                 outer.push(std::mem::replace(&mut level, inner));

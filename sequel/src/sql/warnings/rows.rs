@@ -5,23 +5,53 @@ use squawk_lexer::TokenKind;
 use crate::sql::catalog::Catalog;
 use crate::sql::{Words, name};
 
-/// So many tables and columns of a clause are noted, which bounds the work for a long statement. Forgotten columns only add warnings.
-const MAX_NOTED: usize = 64;
+/// So many tables and columns of a clause are noted, which bounds the work for a long statement.
+pub(super) const MAX_NOTED: usize = 64;
+
+/// Keywords that follow a table which has no alias.
+const AFTER_TABLE: &[&str] = &[
+    "cross",
+    "except",
+    "fetch",
+    "for",
+    "full",
+    "group",
+    "having",
+    "inner",
+    "intersect",
+    "into",
+    "join",
+    "left",
+    "limit",
+    "loop",
+    "natural",
+    "offset",
+    "on",
+    "order",
+    "returning",
+    "right",
+    "set",
+    "union",
+    "using",
+    "where",
+    "window",
+];
 
 /// A table or a subquery that rows come from.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Source {
     /// Empty for a subquery.
-    pub(super) table: String,
-    pub(super) alias: String,
+    table: String,
+    /// What qualifies its columns.
+    alias: String,
     /// What a subquery is grouped by, which is a key of its rows.
-    pub(super) grouped: Vec<String>,
+    grouped: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Column {
     qualifier: String,
-    pub(super) name: String,
+    name: String,
 }
 
 /// What the clauses of one query say of its rows.
@@ -29,14 +59,13 @@ pub(super) struct Column {
 pub(super) struct Rows {
     /// The table that is updated or deleted from comes first.
     pub(super) sources: Vec<Source>,
-    /// Columns that equal a value.
-    fixed: Vec<Column>,
-    /// Columns that equal a column of another source.
-    matched: Vec<Column>,
+    /// Columns that equal a value (`None`), or another column.
+    equalities: Vec<(Column, Option<Column>)>,
     pub(super) ordered: Vec<Column>,
     pub(super) grouped: Vec<Column>,
-    /// Whether there is an `OR` or a `UNION`, so that no equality holds for all rows.
-    pub(super) has_alternatives: bool,
+    /// With an `OR` or a `UNION`, no equality holds for all rows.
+    pub(super) has_or: bool,
+    pub(super) unites: bool,
     pub(super) aggregates: bool,
 }
 
@@ -54,81 +83,106 @@ impl Column {
         (Self { qualifier, name: name(words.text(at)) }, at + 1)
     }
 
-    fn is_of(&self, source: &Source) -> bool {
-        self.qualifier.is_empty() || self.qualifier == source.table || self.qualifier == source.alias
+    fn may_be_of(&self, source: &Source) -> bool {
+        self.qualifier.is_empty() || self.qualifier == source.alias
     }
 }
 
 impl Source {
-    /// The table whose name is this word. A keyword that is taken for its alias does no harm, since no column is qualified by it.
+    /// The table whose name is this word. An alias hides that name.
     pub(super) fn at(words: &Words<'_>, at: usize) -> Self {
-        Self { table: name(words.text(at)), ..Self::before(words, at + 1) }
+        let table = name(words.text(at));
+        Self { alias: alias(words, at + 1).unwrap_or_else(|| table.clone()), table, grouped: Vec::new() }
     }
 
-    /// A subquery whose alias begins at this word.
-    pub(super) fn before(words: &Words<'_>, at: usize) -> Self {
-        Self { alias: name(words.text(at + usize::from(words.is(at, "as")))), ..Self::default() }
+    /// The subquery whose parentheses close at this word.
+    pub(super) fn subquery(words: &Words<'_>, at: usize, inner: Rows) -> Self {
+        let grouped = inner.grouped.into_iter().filter(|_| !inner.unites).map(|column| column.name).collect();
+        Self { table: String::new(), alias: alias(words, at + 1).unwrap_or_default(), grouped }
     }
 
     /// Whether these columns make a key. Nulls are equal in an order, so a column that has them counts only among the `equal` ones.
-    fn has_key(&self, catalog: &Catalog, equal: &[&[Column]], ordered: &[Column]) -> bool {
-        let has = |columns: &[Column], wanted: &str| {
-            columns.iter().any(|one| one.name == wanted && one.is_of(self))
-        };
-        let is_equal = |wanted: &str| equal.iter().any(|columns| has(columns, wanted));
+    fn has_key(&self, catalog: &Catalog, equal: &[&Column], ordered: &[Column]) -> bool {
+        let is = |one: &Column, wanted: &str| one.name == wanted && one.may_be_of(self);
+        let is_equal = |wanted: &str| equal.iter().any(|one| is(one, wanted));
+        let is_ordered = |wanted: &str| ordered.iter().any(|one| is(one, wanted));
         let Some(table) = catalog.table(&self.table) else {
-            let mut all = equal.iter().copied().flatten().chain(ordered);
-            return all.any(|one| one.is_of(self) && looks_like_key(&one.name, &self.table))
+            let mut all = equal.iter().copied().chain(ordered);
+            return all.any(|one| one.may_be_of(self) && looks_like_key(&one.name, &self.table))
                 || !self.grouped.is_empty()
-                    && self.grouped.iter().all(|one| is_equal(one) || has(ordered, one));
+                    && self.grouped.iter().all(|one| is_equal(one) || is_ordered(one));
         };
-        let is_known = |one: &String| is_equal(one) || has(ordered, one) && !table.nullable.contains(one);
+        let is_known = |one: &String| is_equal(one) || is_ordered(one) && !table.nullable.contains(one);
         table.keys.iter().any(|key| key.iter().all(is_known))
     }
 }
 
 impl Rows {
-    /// Those of a condition in parentheses.
-    pub(super) fn within(&self) -> Self {
-        Self { sources: self.sources.clone(), ..Self::default() }
-    }
-
     /// Takes in a condition in parentheses.
     pub(super) fn take_in(&mut self, inner: Self) {
-        if !inner.has_alternatives {
-            inner.fixed.into_iter().for_each(|column| push(&mut self.fixed, column));
-            inner.matched.into_iter().for_each(|column| push(&mut self.matched, column));
+        if !inner.has_or {
+            inner.equalities.into_iter().for_each(|equality| push(&mut self.equalities, equality));
         }
     }
 
-    /// Notes the condition that begins at this word, if it is an equality.
-    pub(super) fn note_condition(&mut self, words: &Words<'_>, at: usize) {
+    /// Notes the condition that begins at this word, if it is an equality. In a body, a bare name on the right is taken for a variable.
+    pub(super) fn note_condition(&mut self, words: &Words<'_>, at: usize, is_body: bool) {
         let (left, next) = Column::at(words, at);
-        if words.kind(next) != TokenKind::Eq || words.is_one_of(next + 1, &["all", "any", "some"]) {
-            return;
-        }
-        let (right, _) = Column::at(words, next + 1);
-        // Beside one source, the other side is a variable or a column of an outer query.
-        let is_value = self.sources.len() == 1 || words.is_constant(next + 1);
-        let noted = if is_value { &mut self.fixed } else { &mut self.matched };
-        push(noted, left);
-        if !right.qualifier.is_empty() {
-            push(noted, right);
+        if words.is(next, "in") && words.is_constant(next + 2) && words.text(next + 3) == ")" {
+            push(&mut self.equalities, (left, None));
+        } else if words.kind(next) == TokenKind::Eq && !words.is_one_of(next + 1, &["all", "any", "some"]) {
+            let (right, end) = Column::at(words, next + 1);
+            let is_variable = is_body && right.qualifier.is_empty();
+            if !words.is_name(at) {
+                push(&mut self.equalities, (right, None));
+            } else if !words.is_name(next + 1)
+                || words.is_constant(next + 1)
+                || is_variable
+                || words.text(end) == "("
+            {
+                push(&mut self.equalities, (left, None));
+            } else {
+                push(&mut self.equalities, (right.clone(), Some(left.clone())));
+                push(&mut self.equalities, (left, Some(right)));
+            }
         }
     }
 
-    fn equalities(&self) -> [&[Column]; 2] {
-        if self.has_alternatives { [&[], &[]] } else { [&self.fixed, &self.matched] }
+    /// Which sources have one row at most for each place in an order, if the first so many have.
+    fn determined(&self, catalog: &Catalog, ordered: &[Column], given: usize) -> Vec<bool> {
+        let mut known: Vec<bool> = (0..self.sources.len()).map(|at| at < given).collect();
+        loop {
+            // The column of an outer query, or of a record, is of no source here. A bare name may be of any.
+            let has_value = |other: &Column| {
+                let mut owners =
+                    self.sources.iter().zip(&known).filter(|(source, _)| other.may_be_of(source));
+                if other.qualifier.is_empty() {
+                    owners.any(|(_, known)| *known)
+                } else {
+                    owners.all(|(_, known)| *known)
+                }
+            };
+            let holding = self.equalities.iter().filter(|_| !self.has_or && !self.unites);
+            let equal: Vec<&Column> = holding
+                .filter(|(_, other)| other.as_ref().is_none_or(has_value))
+                .map(|(column, _)| column)
+                .collect();
+            let mut sources = self.sources.iter().zip(&known);
+            match sources.position(|(source, known)| !known && source.has_key(catalog, &equal, ordered)) {
+                Some(at) => known[at] = true,
+                None => return known,
+            }
+        }
     }
 
     /// Whether one row at most of the first source is changed.
     pub(super) fn changes_one(&self, catalog: &Catalog) -> bool {
-        self.sources.first().is_some_and(|target| target.has_key(catalog, &self.equalities()[..1], &[]))
+        self.determined(catalog, &[], 0).first() == Some(&true)
     }
 
     /// Whether each row of the first source has one match at most in the others.
     pub(super) fn matches_one(&self, catalog: &Catalog) -> bool {
-        self.sources.iter().skip(1).all(|source| source.has_key(catalog, &self.equalities(), &[]))
+        !self.determined(catalog, &[], 1).contains(&false)
     }
 
     /// Whether the order of a window has a key of this table, whatever alias its columns have.
@@ -140,19 +194,18 @@ impl Rows {
 
     /// Whether its rows may come in another order on another server.
     pub(super) fn is_unordered(&self, catalog: &Catalog) -> bool {
-        if self.sources.is_empty() || self.aggregates && self.grouped.is_empty() {
-            return false;
-        }
         let is_ordered = |column: &Column| self.ordered.iter().any(|ordered| ordered.name == column.name);
-        if !self.grouped.is_empty() && self.grouped.iter().all(is_ordered) {
+        let is_grouped = self.aggregates || !self.grouped.is_empty();
+        if is_grouped && !self.unites && self.grouped.iter().all(is_ordered) {
             return false;
         }
-        let has_key = |source: &Source, equal| source.has_key(catalog, equal, &self.ordered);
-        let equal = self.equalities();
-        // One source gives the order, and each of the others has one row for a place in it.
-        !(self.sources.iter().any(|source| has_key(source, &equal[..1]))
-            && self.sources.iter().all(|source| has_key(source, &equal)))
+        self.determined(catalog, &self.ordered, 0).contains(&false)
     }
+}
+
+fn alias(words: &Words<'_>, at: usize) -> Option<String> {
+    let at = at + usize::from(words.is(at, "as"));
+    (words.is_name(at) && !words.is_one_of(at, AFTER_TABLE)).then(|| name(words.text(at)))
 }
 
 /// Whether a column of a table that is not known has the name of a key. `order_id` is one in `orders`, and in other tables it refers to one.

@@ -24,6 +24,12 @@ fn rows_without_an_order_are_warned_of_by_name() {
         ("INSERT INTO t VALUES (current_setting('port'))", "'port'"),
         ("INSERT INTO t VALUES (current_database())", "current_database"),
         ("UPDATE t SET a = (SELECT sum(b::float8) FROM u)", "floating-point"),
+        ("UPDATE t SET v = c.v FROM t c WHERE c.parent = t.id", "UPDATE … FROM"),
+        ("UPDATE t SET v = (SELECT c.v FROM t c WHERE c.parent = t.id LIMIT 1)", "LIMIT"),
+        ("UPDATE t SET v = a.id FROM u a, u b WHERE a.id = b.id AND a.parent = t.v", "UPDATE … FROM"),
+        ("UPDATE t SET v = random() WHERE id = parent", "random"),
+        ("INSERT INTO t SELECT a FROM u UNION ALL SELECT max(a) FROM v", "INSERT"),
+        ("INSERT INTO t SELECT count(*) FILTER (WHERE a > 0) OVER () FROM u", "INSERT"),
         ("UPDATE t SET token = DEFAULT", "DEFAULT"),
         ("UPDATE t SET a = (SELECT jsonb_object_agg(a, b) FROM u)", "string_agg"),
         ("ALTER TABLE t ADD COLUMN number bigserial", "numbers"),
@@ -79,6 +85,10 @@ fn what_is_the_same_everywhere_is_not() {
         "UPDATE t SET a = u.a FROM u WHERE u.id = t.b",
         "UPDATE t SET a = v.n FROM (SELECT b, count(*) AS n FROM u GROUP BY b) v WHERE t.b = v.b",
         "CREATE EXTENSION pg_stat_statements",
+        "UPDATE t SET v = random() WHERE id IN (1)",
+        "UPDATE t SET v = random() WHERE 1 = id",
+        "UPDATE t SET v = p.v FROM t p WHERE p.id = t.parent",
+        "UPDATE t SET v = (SELECT u.v FROM u WHERE t.parent = u.id LIMIT 1)",
         ") (",
     ] {
         assert_eq!(warning(&Words::of(sql), &Catalog::default(), false), None, "{sql}");
@@ -109,4 +119,12 @@ fn bodies_are_warned_of_for_their_loops_and_variables() {
         assert_eq!(found.is_some(), name.is_some(), "{body}: {found:?}");
         assert!(found.as_deref().unwrap_or_default().contains(name.unwrap_or_default()), "{body}: {found:?}");
     }
+}
+
+#[test]
+fn parentheses_are_followed_to_a_stated_depth() {
+    let nested = |depth| format!("DELETE FROM t WHERE {}true{}", "(".repeat(depth), ")".repeat(depth));
+    let found = |depth| warning(&Words::of(&nested(depth)), &Catalog::default(), false);
+    assert_eq!(found(MAX_DEPTH), None);
+    assert!(found(MAX_DEPTH + 1).is_some_and(|found| found.contains("cannot be checked")));
 }

@@ -1,0 +1,55 @@
+//! The bodies of functions and of `DO`, as far as they are SQL or PL/pgSQL.
+
+use std::borrow::Cow;
+
+use squawk_lexer::{LiteralKind, TokenKind};
+
+use super::{Words, name};
+
+/// A body without its quotes.
+pub(super) struct Body<'a> {
+    quote: &'a str,
+    pub(super) text: Cow<'a, str>,
+}
+
+impl Body<'_> {
+    /// Another text in the quotes of this body.
+    pub(super) fn quoted(&self, text: &str) -> String {
+        let quote = self.quote;
+        if quote == "'" { format!("'{}'", text.replace('\'', "''")) } else { format!("{quote}{text}{quote}") }
+    }
+}
+
+/// The bodies of a statement, each with the index of its word. One that has escapes, or is made of several literals, is `None`.
+pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
+    let is_function =
+        words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));
+    if !is_function && !words.is(0, "do") {
+        return Vec::new();
+    }
+    // A parameter may be called `language`, and stands before the clause.
+    let clause = (0..words.len()).rev().find(|&at| words.is(at, "language"));
+    let language = clause.map(|at| name(words.text(at + 1).trim_matches('\'')));
+    if language.is_some_and(|language| language != "sql" && language != "plpgsql") {
+        return Vec::new();
+    }
+    let is_literal = |at| matches!(words.kind(at), TokenKind::Literal { .. });
+    let is_body = |&at: &usize| {
+        is_literal(at)
+            && if is_function { words.follows(at, &["as"]) } else { !words.follows(at, &["language"]) }
+    };
+    (0..words.len()).filter(is_body).map(|at| (at, body(words, at).filter(|_| !is_literal(at + 1)))).collect()
+}
+
+fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
+    let whole = words.text(at);
+    let quote = match words.kind(at) {
+        TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } } => {
+            &whole[..whole[1..].find('$')? + 2]
+        }
+        TokenKind::Literal { kind: LiteralKind::Str { terminated: true } } => "'",
+        _ => return None,
+    };
+    let text = whole.get(quote.len()..whole.len() - quote.len())?;
+    Some(Body { quote, text: if quote == "'" { text.replace("''", "'").into() } else { text.into() } })
+}
