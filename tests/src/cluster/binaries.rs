@@ -102,11 +102,22 @@ fn build_with(names: &[&str], options: &[&str]) -> Result<PathBuf, ClusterError>
     let mut command = Command::new(cargo);
     // As a part of the workspace: by itself, a package has its dependencies with other features, and most would be compiled again.
     command.args(["build", "--quiet", "--workspace", "--profile", &place.profile]).args(options);
+    // Dependencies of tests add features too, and count only if a test is among the targets. This one is small.
+    if place.profile == "dev" {
+        command.args(["--test", "golden"]);
+    }
     command.args(names.iter().flat_map(|name| ["--bin", name]));
     command.arg("--target-dir").arg(&place.target).stdin(Stdio::null());
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    // `.ci/test-runner` sets it for the test alone; to cargo it says that all is to be compiled again.
-    command.env_remove("RUSTC_BOOTSTRAP");
+    // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be compiled again.
+    let is_of_test = |name: &str| {
+        ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR", "RUSTC_BOOTSTRAP"]
+            .iter()
+            .any(|start| name.starts_with(start))
+    };
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_of_test)) {
+        command.env_remove(name);
+    }
     let output =
         command.output().map_err(|source| ClusterError::Io { action: format!("run {command:?}"), source })?;
     if !output.status.success() {
