@@ -59,7 +59,7 @@ impl Copy {
             }
         };
         copied.await.map_err(|error| CommandError::Other(format!(
-"{error}\nA login goes into --from postgres://USER:PASSWORD@HOST:PORT/NAME. Requests are kept for {}: if you give up, run `sequeld forget`", self.name)))?;
+"{error}\nThe server of --from has to serve (`sequeld status`), and a login goes into postgres://USER:PASSWORD@HOST:PORT/NAME. Requests are kept for {}: if you give up, run `sequeld forget`", self.name)))?;
         if about.outvoted || about.difference.is_some() {
             let connect = connect_string(&self.zookeeper)?;
             let session = session(&connect).await?;

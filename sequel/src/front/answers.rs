@@ -15,6 +15,19 @@ pub(super) fn misunderstood(error: WireError) -> Message {
     }
 }
 
+/// What a client is told that writes in a transaction which goes on after its message.
+pub(super) fn held_open() -> Message {
+    Message::error("0A000", "a transaction that is held open between messages can only read").hint(
+        "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
+    )
+}
+
+/// What a client is told that writes, and undoes it in the same message.
+pub(super) fn rolled_back() -> Message {
+    Message::error("0A000", "a transaction that writes cannot end with ROLLBACK here; nothing was executed")
+        .hint("With PostgreSQL, a savepoint tries a write out: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.")
+}
+
 /// Passes on what a statement has returned, without the notices that the client has got already. In the simple protocol, nothing is said of
 /// a statement that returns no rows.
 pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: &mut BytesMut) {

@@ -194,3 +194,17 @@ fn who_asks_for_the_last_number_is_told_where_it_is() {
     assert_eq!(wire::error_field(told.body(), b'C'), Some("55000"));
     assert!(wire::error_field(told.body(), b'H').is_some_and(|hint| hint.contains("RETURNING")));
 }
+
+#[test]
+fn a_batch_with_two_transactions_is_refused_whole() {
+    let mut talk = Talk::new();
+    talk.client(|out| {
+        for sql in ["BEGIN", "INSERT INTO t VALUES ($1)", "COMMIT", "DELETE FROM t"] {
+            frontend::parse("", sql, [], out).expect("a statement");
+            bind("", "", out);
+            frontend::execute("", 0, out).expect("a portal");
+        }
+        frontend::sync(out);
+    });
+    assert_eq!((talk.ordered().len(), talk.client_got().as_str()), (0, "EZ"));
+}

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::answers::{held_open, rolled_back};
 use super::statements::{Bound, Statements, Taught};
 use crate::sql::{Dialect, Kind};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
@@ -146,10 +147,34 @@ impl Group {
     /// Whether it can go into the log: it writes, and ends each transaction that it begins.
     pub(super) fn is_for_the_log(&self) -> bool {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
-        self.open() == 0
-            && !self.asks
-            && kinds().any(|kind| matches!(kind, Kind::Write))
-            && !kinds().any(|kind| matches!(kind, Kind::Rollback | Kind::Copy))
+        self.open() == 0 && !self.asks && kinds().any(|kind| matches!(kind, Kind::Write)) && !self.copies()
+    }
+
+    /// Why it cannot be one request, which is committed whole or not at all.
+    pub(super) fn not_one_transaction(&self) -> Option<Message> {
+        let (mut has_work, mut has_committed, mut is_open) = (false, false, false);
+        for Bound { statement, .. } in &self.executed {
+            match statement.kind {
+                Kind::Rollback => return Some(rolled_back()),
+                Kind::Begin => is_open = true,
+                Kind::Commit => (has_committed, is_open) = (has_work, statement.chains()),
+                Kind::Read | Kind::Write if has_committed => {
+                    let error = Message::error(
+                        "0A000",
+                        "a batch that writes has several transactions; nothing was executed",
+                    );
+                    return Some(error.hint("Send each transaction by itself."));
+                }
+                Kind::Read | Kind::Write => has_work = true,
+                Kind::Setting | Kind::Session | Kind::Copy | Kind::Refused(_) => {}
+            }
+        }
+        is_open.then(held_open)
+    }
+
+    /// Whether it undoes a transaction.
+    pub(super) fn rolls_back(&self) -> bool {
+        self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Rollback))
     }
 
     /// Whether it depends on what the database holds: also for a `Parse`, all tables have to be there.

@@ -33,6 +33,9 @@ pub enum UsersError {
         /// The system's error.
         source: std::io::Error,
     },
+    /// It names nobody.
+    #[error("--users {0} names nobody, so nobody could log in: add a line \"NAME\" \"PASSWORD\"")]
+    Empty(String),
     /// A line is wrong.
     #[error("--users {path}, line {line}: {reason}")]
     Line {
@@ -78,6 +81,9 @@ impl Users {
             let verifier =
                 Verifier::parse(&text).ok_or_else(|| failed("the SCRAM-SHA-256 verifier is not whole"))?;
             users.insert(user, verifier);
+        }
+        if users.is_empty() {
+            return Err(UsersError::Empty(name));
         }
         Ok(Self(users))
     }

@@ -6,6 +6,7 @@ mod connection;
 mod driver_tests;
 mod group;
 mod login;
+mod ordering;
 mod permission;
 mod relay;
 mod session;

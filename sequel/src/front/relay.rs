@@ -2,6 +2,7 @@
 
 use bytes::BufMut;
 
+use super::answers::{held_open, rolled_back};
 use super::group::{End, Group};
 use super::session::{Session, State};
 use crate::sql::Dialect;
@@ -89,11 +90,8 @@ impl Relay {
                     "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), CALL or DO.",
                 ))
             }
-            READ_ONLY => Some(
-                Message::error("0A000", "a transaction that is held open between messages can only read").hint(
-                    "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
-                ),
-            ),
+            READ_ONLY if self.group.rolls_back() => Some(rolled_back()),
+            READ_ONLY => Some(held_open()),
             _ => None,
         }
     }
@@ -177,7 +175,7 @@ impl Session {
                 return;
             }
             b'Z' => {
-                self.to_client.put_slice(message.bytes());
+                self.put_ready();
                 return;
             }
             b'A' => self.to_client.put_slice(message.bytes()),
@@ -197,6 +195,7 @@ impl Session {
                         Some(error) => error.put(&mut self.to_client),
                         None => self.to_client.put_slice(message.bytes()),
                     }
+                    self.later_transactions.clear();
                     self.skipping = !relay.group.simple;
                     is_last = true;
                 }

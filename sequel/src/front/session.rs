@@ -3,22 +3,19 @@
 //! The database's transactions may only read. What is likely to write is ordered at once. What the database refuses because it writes is
 //! ordered then, and the client notices nothing.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use super::answers::{is_notices, misunderstood, put_result, refusal};
-use super::group::{End, Group, Item, query};
+use super::answers::misunderstood;
+use super::group::{End, Group, query};
 use super::relay::Relay;
 use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
-use crate::core::{Answer, Reply};
-use crate::request::{MAX_BATCH, Request, Work};
-use crate::sql::{Catalog, Dialect, Kind, warning_of_parameters};
-use crate::wire::{Bind, Frame, MAX_FRAME, Message, WireError, empty, ready};
-
-/// The longest name of a request.
-const MAX_NAME: usize = 200;
+use crate::request::Request;
+use crate::sql::{Catalog, Dialect, Kind, transactions};
+use crate::wire::{Bind, Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -37,6 +34,8 @@ pub(super) struct Session {
     waiting: usize,
     /// A `Query` that has come after such messages.
     held: Option<Frame>,
+    /// The rest of a `Query` that has several transactions. Each is a request of its own, and an error ends them.
+    pub(super) later_transactions: VecDeque<Frame>,
     pub(super) state: State,
     /// Whether the database has got messages of the extended protocol and no `Sync` after them.
     pub(super) unsynced: bool,
@@ -44,7 +43,7 @@ pub(super) struct Session {
     pub(super) skipping: bool,
     /// Whether this session does, because the log has answered with an error.
     discarding: bool,
-    order: Option<Request>,
+    pub(super) order: Option<Request>,
     ended: bool,
     pub(super) to_client: BytesMut,
     pub(super) to_database: BytesMut,
@@ -82,6 +81,7 @@ impl Session {
             messages: Vec::new(),
             waiting: 0,
             held: None,
+            later_transactions: VecDeque::new(),
             state: State::Idle,
             unsynced: false,
             skipping: false,
@@ -118,8 +118,8 @@ impl Session {
     }
 
     /// A message that the client has sent, and that waits for the end of those before it.
-    pub(super) const fn take_held(&mut self) -> Option<Frame> {
-        self.held.take()
+    pub(super) fn take_held(&mut self) -> Option<Frame> {
+        self.held.take().or_else(|| self.later_transactions.pop_front())
     }
 
     /// What the client has set when it connected.
@@ -143,10 +143,7 @@ impl Session {
                     self.on_end(flush);
                 }
             }
-            b'Q' => match Group::simple(message, &mut self.statements) {
-                Ok(group) => self.begin(group),
-                Err(error) => self.on_unreadable(b'Q', error),
-            },
+            b'Q' => self.on_query(message),
             b'P' | b'B' | b'D' | b'E' | b'C' => {
                 self.waiting += message.bytes().len();
                 if self.waiting > MAX_FRAME {
@@ -165,6 +162,16 @@ impl Session {
                     .put(&mut self.to_client);
                 ready(&mut self.to_client, self.transaction);
             }
+        }
+    }
+
+    fn on_query(&mut self, message: Frame) {
+        let parts = transactions(Body(message.body()).text().unwrap_or_default());
+        self.later_transactions.extend(parts.iter().skip(1).map(|part| query(part)));
+        let first = parts.first().map(|part| query(part));
+        match Group::simple(first.unwrap_or(message), &mut self.statements) {
+            Ok(group) => self.begin(group),
+            Err(error) => self.on_unreadable(b'Q', error),
         }
     }
 
@@ -217,7 +224,7 @@ impl Session {
     }
 
     /// Has the database answer.
-    fn relay(&mut self, group: Group) {
+    pub(super) fn relay(&mut self, group: Group) {
         group.executed.iter().for_each(|bound| self.changes(bound));
         for frame in &group.frames {
             self.to_database.put_slice(frame.bytes());
@@ -236,7 +243,7 @@ impl Session {
     }
 
     /// Notes what a statement changes in the session.
-    fn changes(&mut self, bound: &Bound) {
+    pub(super) fn changes(&mut self, bound: &Bound) {
         let sql = &bound.statement.sql;
         let is_setting = matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         if is_setting || bound.statement.may_set {
@@ -257,148 +264,10 @@ impl Session {
         }
     }
 
-    /// Has a group ordered, when everything that it needs is known.
-    pub(super) fn prepare(&mut self, group: Group) {
-        if self.unsynced {
-            empty(&mut self.to_database, b'S');
-            self.state = State::Closing(group);
-            return;
-        }
-        if self.settings.unusual.is_none() && self.dialect == Dialect::Postgres {
-            self.settings.question(&mut self.to_database);
-            self.statements.withhold_unnamed();
-            self.state = State::Asking(group, None);
-            return;
-        }
-        let group = group.for_log(self.dialect);
-        if self.catalog.is_some() && group.executed.iter().any(|bound| bound.statement.needs_catalog) {
-            self.state = State::AwaitingCatalog(group);
-        } else {
-            self.submit(group);
-        }
-    }
-
-    /// Whether a write waits for [`Self::on_catalog`].
-    pub(super) const fn awaits_catalog(&self) -> bool {
-        matches!(self.state, State::AwaitingCatalog(_))
-    }
-
-    /// Takes in the definitions as they are now.
-    pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
-        self.catalog = Some(catalog);
-        match std::mem::replace(&mut self.state, State::Idle) {
-            State::AwaitingCatalog(group) => self.submit(group),
-            other => self.state = other,
-        }
-    }
-
-    fn submit(&mut self, group: Group) {
-        match self.request(&group) {
-            Ok(request) => {
-                self.order = Some(request);
-                self.state = State::Ordered(group);
-            }
-            Err(message) => self.fail(&group, &message.bytes()),
-        }
-    }
-
-    fn request(&mut self, group: &Group) -> Result<Request, Message> {
-        // A text that cannot be ordered is not searched for warnings first.
-        check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum())?;
-        let mut statements = Vec::with_capacity(group.executed.len());
-        let catalog = self.catalog.clone().unwrap_or_default();
-        for bound in &group.executed {
-            let (statement, warning) = bound.order(self.dialect, &catalog)?;
-            let is_refused = warning.is_some() && self.settings.is_strict();
-            // A value is never refused, since it may be any text that somebody has typed.
-            let of_value = warning_of_parameters(&statement.types, &statement.values)
-                .filter(|_| self.dialect == Dialect::Postgres);
-            if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
-                if is_refused {
-                    return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
-                }
-                let code = "01000".to_owned();
-                Message { severity: "WARNING", code, message, ..Message::default() }.put(&mut self.to_client);
-            }
-            statements.push(statement);
-        }
-        let name = self.settings.request.take();
-        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
-            return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
-        }
-        let mut request = Request {
-            name,
-            settings: self.settings.unusual.clone().unwrap_or_default(),
-            work: Work::Statements(statements),
-        };
-        if self.settings.is_strict() && request.redefines() {
-            request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
-        }
-        check_size(request.size())?;
-        Ok(request)
-    }
-
-    /// Takes in the answer of the log.
-    pub(super) fn on_answer(&mut self, answer: Answer) {
-        match std::mem::replace(&mut self.state, State::Idle) {
-            State::Ordered(group) => match answer {
-                Answer::Reply(reply) => {
-                    self.put_reply(&group, &reply);
-                    if reply.failed {
-                        self.fail(&group, &[]);
-                    } else {
-                        self.repeat(&group);
-                    }
-                }
-                other => self.fail(&group, &refusal(other).bytes()),
-            },
-            State::Syncing(group) => match answer {
-                Answer::Reply(_) => self.relay(group),
-                other => self.fail(&group, &refusal(other).bytes()),
-            },
-            other => self.state = other,
-        }
-    }
-
-    /// Passes on the results of statements, and the error at their end if there is one.
-    fn put_reply(&mut self, group: &Group, reply: &Reply) {
-        let (results, error) = match reply.frames.split_last() {
-            Some((error, results)) if reply.failed => (results, Some(error)),
-            _ => (&reply.frames[..], None),
-        };
-        let mut results = results.iter().skip(group.repeated);
-        let mut notices = group.notices;
-        for item in &group.items {
-            match item {
-                Item::Frames(frames) => self.to_client.put_slice(frames),
-                Item::Result => match results.next() {
-                    Some(frames) => put_result(frames, group.simple, &mut notices, &mut self.to_client),
-                    None => break,
-                },
-            }
-        }
-        // Warnings about the whole request come after its statements.
-        results.filter(|frames| is_notices(frames)).for_each(|frames| self.to_client.put_slice(frames));
-        if let Some(error) = error {
-            put_result(error, group.simple, &mut notices, &mut self.to_client);
-        }
-    }
-
-    /// Has the session's own database do what concerns only the session.
-    fn repeat(&mut self, group: &Group) {
-        group.after.iter().for_each(|bound| self.changes(bound));
-        if group.after.is_empty() {
-            self.finish(group.end);
-        } else {
-            let texts: Vec<&str> = group.after.iter().map(|bound| bound.statement.sql.as_str()).collect();
-            self.to_database.put_slice(query(&texts.join(";")).bytes());
-            self.state = State::Repeating(group.end);
-        }
-    }
-
     /// Ends a group with an error.
     pub(super) fn fail(&mut self, group: &Group, error: &[u8]) {
         self.to_client.put_slice(error);
+        self.later_transactions.clear();
         self.discarding = group.end == End::Flush;
         self.finish(group.end);
     }
@@ -406,16 +275,15 @@ impl Session {
     /// The client can go on.
     pub(super) fn finish(&mut self, end: End) {
         if end == End::Ready {
-            ready(&mut self.to_client, self.transaction);
+            self.put_ready();
         }
         self.statements.end_portals();
     }
-}
 
-fn check_size(bytes: usize) -> Result<(), Message> {
-    if bytes > MAX_BATCH {
-        let message = format!("a write of {bytes} bytes: the most are {MAX_BATCH}");
-        return Err(Message::error("54000", message).hint("Send it in parts."));
+    /// Says that a message is answered, unless more of it is to come.
+    pub(super) fn put_ready(&mut self) {
+        if self.later_transactions.is_empty() {
+            ready(&mut self.to_client, self.transaction);
+        }
     }
-    Ok(())
 }

@@ -109,6 +109,12 @@ impl Prepared {
         Words::of(&self.sql).is(1, "local")
     }
 
+    /// Whether it is a `COMMIT AND CHAIN`, which begins another transaction.
+    pub(super) fn chains(&self) -> bool {
+        let words = Words::of(&self.sql);
+        words.have(&["chain"]) && !words.have(&["no"])
+    }
+
     /// Whether it sets a time limit or the mode of a transaction. A request has neither: a limit would strike the slower servers only, and
     /// requests are executed one after the other in transactions that they share.
     pub(super) fn is_limit(&self) -> bool {

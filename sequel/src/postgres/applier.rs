@@ -231,6 +231,8 @@ impl Applier {
             Some("exec_stmt_raise") => "P0001",
             // A policy refuses a row with the code of a missing right, and that follows from the data.
             Some("ExecWithCheckOptions") => "44000",
+            // The transaction has begun with READ WRITE, so a request has made it read-only.
+            _ if code == "25006" => "25000",
             _ => code,
         };
         Failure::Error {

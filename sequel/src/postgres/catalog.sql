@@ -30,9 +30,10 @@ SELECT json_build_object('tables', ARRAY(
                     LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
                 WHERE a.attrelid = c.oid AND NOT a.attisdropped AND a.attgenerated = ''
                     AND (a.attidentity <> '' OR a.atthasdef OR y.typdefaultbin IS NOT NULL)),
-        -- The bits of tgtype: 1 for each row, 4 on insert, 8 on delete, 16 on update. Partitions may have triggers of their own.
+        -- The bits of tgtype: 1 for each row, 2 before, 4 on insert, 8 on delete, 16 on update. Partitions may have triggers of their own.
         'triggers', ARRAY(
-            SELECT json_build_object('name', t.tgname, 'function', p.proname, 'for_each_row', t.tgtype & 1 = 1, 'on', ARRAY(
+            SELECT json_build_object('name', t.tgname, 'function', p.proname, 'for_each_row', t.tgtype & 1 = 1,
+                    'is_before', t.tgtype & 2 = 2, 'on', ARRAY(
                     SELECT verb FROM (VALUES (4, 'insert'), (8, 'delete'), (16, 'update')) v (bit, verb) WHERE t.tgtype & v.bit <> 0))
                 FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
                 WHERE NOT t.tgisinternal AND t.tgenabled <> 'D' AND t.tgrelid = ANY (ARRAY(
@@ -46,10 +47,10 @@ SELECT json_build_object('tables', ARRAY(
                 WHERE t.tgrelid = c.oid AND k.confrelid = c.oid AND k.confdeltype IN ('c', 'n', 'd')))
         FROM pg_class c WHERE c.relkind IN ('r', 'p') AND c.relnamespace IN (TABLE own)
 ), 'functions', ARRAY(
-    SELECT json_build_object('name', p.proname, 'body', json_build_object(
-            'text', coalesce(pg_get_function_sqlbody(p.oid), p.prosrc),
+    SELECT json_build_object('name', p.proname, 'is_stable', p.provolatile <> 'v', 'body', json_build_object(
+            'text', CASE l.lanname WHEN 'c' THEN p.prosrc || '()' ELSE coalesce(pg_get_function_sqlbody(p.oid), p.prosrc) END,
             'has_own_path', p.prosqlbody IS NOT NULL OR EXISTS (
                 SELECT FROM unnest(p.proconfig) setting WHERE setting LIKE 'search_path=%' AND setting !~ '\msequel\M.*pg_catalog')))
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
-        WHERE l.lanname IN ('sql', 'plpgsql') AND p.pronamespace IN (TABLE own)
+        WHERE (l.lanname IN ('sql', 'plpgsql') OR p.prosrc = 'moddatetime') AND p.pronamespace IN (TABLE own)
 ))

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::pipeline::{Kept, Pipeline, Source};
 use crate::request::Statement;
-use crate::sql::begins_with;
+use crate::sql::{Words, begins_with};
 
 /// Statements that PostgreSQL keeps prepared. Then all are forgotten.
 const MAX_PREPARED: usize = 500;
@@ -36,6 +36,12 @@ impl Prepared {
         settings: &[(String, String)],
         kept: Kept,
     ) {
+        if ends_transaction(&statement.sql) {
+            // No session of this version orders it. It would undo the requests before it, and the error is the same everywhere.
+            let sql = "DO $$BEGIN RAISE invalid_transaction_termination USING MESSAGE = 'a write cannot end its transaction'; END$$";
+            let refusal = Statement { sql: sql.to_owned(), ..Statement::default() };
+            return pipeline.execute_for_client(Source::New(""), &refusal, kept);
+        }
         if !is_plain(&statement.sql) {
             self.redefined = true;
             self.forget_all();
@@ -73,6 +79,10 @@ impl Prepared {
             pipeline.forget(&name);
         }
     }
+}
+
+fn ends_transaction(sql: &str) -> bool {
+    begins_with(sql, &["abort", "commit", "end", "rollback"]) && !Words::of(sql).have(&["to"])
 }
 
 /// Whether a statement only reads and writes rows, so that it changes no definition.

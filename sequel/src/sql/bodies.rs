@@ -41,6 +41,17 @@ pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     (0..words.len()).filter(is_body).map(|at| (at, body(words, at).filter(|_| !is_literal(at + 1)))).collect()
 }
 
+/// Whether a statement defines a function of SQL that returns one row of its query.
+pub(super) fn is_scalar(words: &Words<'_>) -> bool {
+    let has = |first, second| {
+        (0..words.len())
+            .any(|at| words.is(at, first) && name(words.text(at + 1).trim_matches('\'')) == second)
+    };
+    has("language", "sql")
+        && words.have(&["returns"])
+        && !["setof", "table", "void"].into_iter().any(|set| has("returns", set))
+}
+
 fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
     let whole = words.text(at);
     let quote = match words.kind(at) {

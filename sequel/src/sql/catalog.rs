@@ -27,6 +27,9 @@ pub struct Definitions {
 struct Function {
     name: String,
     body: Code,
+    /// Whether it sees the database as it was before the statement that calls it.
+    #[serde(default)]
+    is_stable: bool,
 }
 
 #[derive(Deserialize, Debug, Default)]
@@ -52,11 +55,13 @@ struct ColumnDefault {
 }
 
 #[derive(Deserialize, Debug)]
-struct Trigger {
-    name: String,
+pub(super) struct Trigger {
+    pub(super) name: String,
     function: String,
     on: Vec<Verb>,
     for_each_row: bool,
+    /// Whether it runs between the rows, and not after all of them.
+    is_before: bool,
 }
 
 impl Catalog {
@@ -73,8 +78,9 @@ impl Catalog {
         // Effects only grow, so this ends, also with functions that call each other.
         let mut changed = true;
         while std::mem::take(&mut changed) {
-            for Function { name, body } in &functions {
-                let effects = catalog.effects(body);
+            for Function { name, body, is_stable } in &functions {
+                let mut effects = catalog.effects(body);
+                effects.reads.retain(|table| !is_stable && catalog.tables.contains_key(table));
                 changed |= catalog.functions.entry(name.clone()).or_default().add(&effects);
             }
         }
@@ -110,23 +116,24 @@ impl Catalog {
         used.map(|default| (default.column.as_str(), self.effects(&default.expression)))
     }
 
-    /// The triggers that a write fires, each with its name and with whether it runs for each row.
+    /// The triggers that a write fires, each with what its function does.
     pub(super) fn triggers<'a>(
         &'a self,
         table: &'a Table,
         verb: Verb,
-    ) -> impl Iterator<Item = (&'a str, bool, &'a Effects)> {
+    ) -> impl Iterator<Item = (&'a Trigger, &'a Effects)> {
         let fired =
             table.triggers.iter().filter(move |trigger| verb == Verb::Merge || trigger.on.contains(&verb));
-        fired.filter_map(|trigger| {
-            Some((trigger.name.as_str(), trigger.for_each_row, self.function(&trigger.function)?))
-        })
+        fired.filter_map(|trigger| Some((trigger, self.function(&trigger.function)?)))
     }
 
     /// A trigger whose result has the order of its rows, and which this write fires.
     pub(super) fn ordering_trigger<'a>(&'a self, table: &'a Table, verb: Verb) -> Option<&'a str> {
-        let mut triggers = self.triggers(table, verb);
-        triggers.find_map(|(name, for_each_row, effects)| (for_each_row && effects.has_order).then_some(name))
+        self.triggers(table, verb).find_map(|(trigger, effects)| {
+            let sees_earlier_rows = trigger.is_before && effects.reads.contains(&table.name);
+            (trigger.for_each_row && (effects.has_order || sees_earlier_rows))
+                .then_some(trigger.name.as_str())
+        })
     }
 
     /// Such a trigger of a table in which a delete goes on, through foreign keys.
@@ -151,7 +158,9 @@ impl Catalog {
         }
         for (verb, name) in &code.writes {
             let Some(table) = self.table(name) else { continue };
-            for (_, _, fired) in self.triggers(table, *verb) {
+            effects.has_order |=
+                effects.reads.contains(name) || code.adds.iter().any(|column| table.floats.contains(column));
+            for (_, fired) in self.triggers(table, *verb) {
                 effects.add(fired);
             }
             // An expression writes nothing, so this goes one level deep.
@@ -183,7 +192,8 @@ impl Table {
             (&a.column, &a.expression) == (&b.column, &b.expression)
         });
         unite(&mut self.triggers, other.triggers, |a, b| {
-            (&a.function, &a.on, a.for_each_row) == (&b.function, &b.on, b.for_each_row)
+            (&a.function, &a.on, a.for_each_row, a.is_before)
+                == (&b.function, &b.on, b.for_each_row, b.is_before)
         });
     }
 }

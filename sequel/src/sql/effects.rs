@@ -1,5 +1,7 @@
 //! What the text of a function or a default does that can make databases differ.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use squawk_lexer::TokenKind;
 
@@ -21,10 +23,13 @@ pub(super) enum Verb {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Effects {
-    /// Whether the order of several calls shows in the data: they draw numbers or random values, or the last one wins.
+    /// Whether the order of several calls shows in the data: they draw numbers or random values, the first or the last one wins, or one
+    /// sees what another has written.
     pub(super) has_order: bool,
     /// What it uses that has another value on every server.
     pub(super) differs: Option<String>,
+    /// The tables in which it sees what the statement that calls it has written so far.
+    pub(super) reads: BTreeSet<String>,
 }
 
 /// A text, as far as it is known without the other definitions.
@@ -34,6 +39,8 @@ pub(super) struct Code {
     pub(super) effects: Effects,
     pub(super) calls: Vec<String>,
     pub(super) writes: Vec<(Verb, String)>,
+    /// Columns that it adds to. The order shows if they have floating-point numbers.
+    pub(super) adds: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -70,6 +77,8 @@ impl Effects {
     /// Returns whether something was new.
     pub(super) fn add(&mut self, other: &Self) -> bool {
         let is_new = other.has_order && !self.has_order || other.differs.is_some() && self.differs.is_none();
+        let is_new = is_new || !other.reads.is_subset(&self.reads);
+        self.reads.extend(other.reads.iter().cloned());
         self.has_order |= other.has_order;
         self.differs = self.differs.take().or_else(|| other.differs.clone());
         is_new
@@ -96,6 +105,12 @@ impl From<Source> for Code {
                 code.calls.push(name(words.text(at)));
             }
             code.writes.extend(Verb::at(&words, at).map(|(verb, table)| (verb, name(words.text(table)))));
+            if words.follows(at, &["from", "join"]) && !words.follows(at - 1, &["delete", "distinct"]) {
+                code.effects.reads.insert(name(words.text(words.last_part(at))));
+            }
+            // The first row wins, or a counter returns how far it is.
+            code.effects.has_order |= words.is(at, "nothing") && words.follows(at, &["do"])
+                || words.is(at, "returning") && !code.adds.is_empty();
             match words.kind(at) {
                 TokenKind::OpenParen => depth += usize::from(assigns),
                 TokenKind::CloseParen if depth > 0 => depth -= 1,
@@ -103,7 +118,8 @@ impl From<Source> for Code {
                 _ if depth > 0 => {}
                 _ if words.is(at, "set") => assigns = !code.writes.is_empty(),
                 _ if words.is_one_of(at, &["from", "returning", "where"]) => assigns = false,
-                TokenKind::Eq if assigns => code.effects.has_order |= !commutes(&words, at),
+                TokenKind::Eq if assigns && adds(&words, at) => code.adds.push(name(words.text(at - 1))),
+                TokenKind::Eq if assigns => code.effects.has_order |= !words.is_constant(at + 1),
                 _ => {}
             }
         }
@@ -111,10 +127,8 @@ impl From<Source> for Code {
     }
 }
 
-/// Whether the assignment at this `=` gives the same in any order of rows: it adds to its column, or has one value for the whole request.
-fn commutes(words: &Words<'_>, at: usize) -> bool {
+/// Whether the assignment at this `=` adds to its column, or takes from it.
+fn adds(words: &Words<'_>, at: usize) -> bool {
     let value = words.last_part(at + 1);
-    let adds =
-        name(words.text(value)) == name(words.text(at - 1)) && matches!(words.text(value + 1), "+" | "-");
-    adds || words.is_constant(at + 1) || words.is_one_of(value, OF_REQUEST)
+    name(words.text(value)) == name(words.text(at - 1)) && matches!(words.text(value + 1), "+" | "-")
 }

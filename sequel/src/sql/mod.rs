@@ -49,6 +49,30 @@ pub fn split(sql: &str) -> Vec<&str> {
     statements
 }
 
+/// The parts of a text that each end with the end of a transaction, and the rest. Nothing if the text is one such part.
+#[must_use]
+pub fn transactions(sql: &str) -> Vec<&str> {
+    if !sql.trim_end().trim_end_matches(';').contains(';') {
+        return Vec::new();
+    }
+    let words = Words::of(sql);
+    let (mut parts, mut start, mut first, mut has_ended) = (Vec::new(), 0, 0, false);
+    while first < words.len() {
+        let end = end_of_statement(&words, first);
+        if end > first {
+            if has_ended {
+                parts.push(&sql[start..words.range(first).start]);
+                start = words.range(first).start;
+            }
+            has_ended = words.is_one_of(first, &["abort", "commit", "end", "rollback"])
+                && !(first..end).any(|at| words.is(at, "to"));
+        }
+        first = end + 1;
+    }
+    parts.extend((start > 0).then(|| &sql[start..]));
+    parts
+}
+
 /// The index of the semicolon that ends the statement, or the number of words.
 ///
 /// Functions and triggers may have statements in them, from `BEGIN` to `END`, and rules have theirs in parentheses.
@@ -78,6 +102,19 @@ fn end_of_statement(words: &Words<'_>, first: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_text_is_cut_where_a_transaction_ends() {
+        let none: [&str; 0] = [];
+        assert_eq!(
+            transactions("BEGIN; DELETE FROM t; ROLLBACK TO a; SELECT 'commit;'; COMMIT; -- done;"),
+            none
+        );
+        assert_eq!(
+            transactions("DELETE FROM t; END;; BEGIN; ABORT; TABLE t"),
+            ["DELETE FROM t; END;; ", "BEGIN; ABORT; ", "TABLE t"]
+        );
+    }
 
     #[test]
     fn statements_end_where_the_database_sees_their_end() {

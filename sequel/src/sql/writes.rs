@@ -1,9 +1,11 @@
 //! Makes a statement that writes the same everywhere, or says why that is not possible.
 
+use std::cell::OnceCell;
+
 use squawk_lexer::TokenKind;
 
-use super::bodies::{Body, bodies};
-use super::warnings::warning;
+use super::bodies::{Body, bodies, is_scalar};
+use super::warnings::{Text, warning};
 use super::{Catalog, Dialect, Words};
 use crate::wire::Message;
 
@@ -30,6 +32,7 @@ const DIFFERENT: &[&str] = &[
     "lo_create",
     "lo_from_bytea",
     "lo_import",
+    "moddatetime",
     "pg_backend_pid",
     "pg_blocking_pids",
     "pg_conf_load_time",
@@ -92,8 +95,10 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
     }
     let words = Words::of(sql);
     check(&words)?;
-    let mut found = warning(&words, catalog, false);
-    for (_, body) in bodies(&words) {
+    let mut found = warning(&words, catalog, Text::Statement);
+    let bodies = bodies(&words);
+    let kind = if !bodies.is_empty() && is_scalar(&words) { Text::Scalar } else { Text::Body };
+    for (_, body) in bodies {
         let Some(Body { text, .. }) = body else {
             found = Some("a body with escapes or in parts cannot be checked, and may differ on every server: quote it with $$".to_owned());
             continue;
@@ -103,7 +108,7 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             Err(error) if words.is(0, "do") => return Err(error),
             // A function may be meant for reads.
             Err(error) => found = Some(format!("{}: call this function in reads only", error.message)),
-            Ok(()) => found = found.or_else(|| warning(&inner, catalog, true)),
+            Ok(()) => found = found.or_else(|| warning(&inner, catalog, kind)),
         }
     }
     Ok(Write { sql: with_time_of_request(sql, &words, 0), warning: found })
@@ -121,13 +126,19 @@ pub fn needs_catalog(words: &Words<'_>) -> bool {
 
 /// The first function or column in a text that is never the same on two servers.
 pub(super) fn differing(words: &Words<'_>) -> Option<String> {
+    let upsert = OnceCell::new();
+    let is_upsert = || *upsert.get_or_init(|| words.have(&["conflict"]));
     (0..words.len()).filter(|&at| words.kind(at) == TokenKind::Ident).find_map(|at| {
         let word = words.text(at);
         if words.kind(at + 1) != TokenKind::OpenParen {
-            return words.is_one_of(at, SYSTEM_COLUMNS).then(|| word.to_owned());
+            // After an upsert, this says whether the row is new, which is the same everywhere.
+            let is_new =
+                words.is(at, "xmax") && (words.text(at + 1), words.text(at + 2)) == ("=", "0") && is_upsert();
+            return (words.is_one_of(at, SYSTEM_COLUMNS) && !is_new).then(|| word.to_owned());
         }
         let first = words.qualified(at);
         let is_table = words.follows(first, &["exists", "into", "references", "table", "view"])
+            || words.is(0, "drop")
             || words.follows(first, &["on"]) && (words.is(1, "index") || words.is(2, "index"));
         let differs = words.is_one_of(at, DIFFERENT) || words.begins_with_one_of(at, DIFFERENT_FAMILIES);
         (differs && !is_table).then(|| format!("{word}()"))
@@ -141,7 +152,9 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
             .hint("Declare it in a message of its own."));
     }
     if let Some(name) = differing(words) {
-        let hint = if name.ends_with("()") {
+        let hint = if name.eq_ignore_ascii_case("moddatetime()") {
+            "Write a trigger function that sets the column to now()."
+        } else if name.ends_with("()") {
             "Ask for the value first, and send it with the statement; for random identifiers there is gen_random_uuid()."
         } else {
             "Name rows by a key."
@@ -152,6 +165,10 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
         let is_inside = words.is(at, "sequel")
             && words.kind(at + 1) == TokenKind::Dot
             && !words.is_one_of(at + 2, OF_REQUEST);
+        if words.is(at, "sequel") && words.is_one_of(0, &["release", "rollback", "savepoint"]) {
+            return Err(Message::error("42939", "the savepoint sequel belongs to sequeld")
+                .hint("Choose another name."));
+        }
         if is_inside || words.is(at, "schema") && words.is(at + 1, "sequel") {
             return Err(Message::error("42501", "the schema sequel belongs to sequeld")
                 .hint("It holds the position of this database in the log."));
@@ -270,6 +287,11 @@ mod tests {
             ("DO 'BEGIN INSERT INTO t VALUES (txid_current()); END'", "txid_current"),
             ("DELETE FROM t WHERE pg_try_advisory_xact_lock(id)", "pg_try_advisory_xact_lock"),
             ("DELETE FROM t USING u JOIN v ON pg_backend_pid() = u.a", "pg_backend_pid"),
+            (
+                "CREATE TRIGGER a BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION moddatetime(at)",
+                "moddatetime",
+            ),
+            ("DELETE FROM t WHERE xmax = 0", "xmax"),
             ("UPDATE sequel.applied SET position = 0", "sequel"),
             ("INSERT INTO t VALUES (VERSION())", "VERSION"),
         ] {
@@ -279,6 +301,7 @@ mod tests {
         for text in [
             "INSERT INTO t (version) VALUES (1)",
             "CREATE TABLE version (n int)",
+            "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = 1 RETURNING xmax = 0",
             "CREATE INDEX ON version (n)",
             "CREATE FUNCTION f() RETURNS text LANGUAGE plpython3u AS 'return localtime()'",
             "INSERT INTO t SELECT u.localtime AS localtime FROM u",

@@ -13,4 +13,5 @@ mod long_writes;
 mod operator;
 mod sameness;
 mod support;
+mod transactions;
 mod warnings;

@@ -30,6 +30,14 @@ const SHOP: &str = "
     CREATE TABLE events (id int) PARTITION BY RANGE (id);
     CREATE TABLE all_events PARTITION OF events DEFAULT;
     CREATE TRIGGER of_partition AFTER DELETE ON all_events FOR EACH ROW EXECUTE FUNCTION audit();
+    CREATE FUNCTION counter() RETURNS int LANGUAGE sql AS 'UPDATE bins SET total = total + 1 WHERE id = 1 RETURNING total';
+    CREATE FUNCTION first_wins(text) RETURNS void LANGUAGE sql AS 'INSERT INTO items (sku) VALUES ($1) ON CONFLICT DO NOTHING';
+    CREATE FUNCTION weigh(int) RETURNS void LANGUAGE sql AS 'UPDATE items SET weight = weight + $1 / 7.0';
+    CREATE FUNCTION highest() RETURNS numeric LANGUAGE sql AS 'SELECT max(price) FROM archive';
+    CREATE FUNCTION highest_before() RETURNS numeric LANGUAGE sql STABLE AS 'SELECT max(price) FROM archive';
+    CREATE TABLE list (id int PRIMARY KEY, place int);
+    CREATE FUNCTION append() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN NEW.place := (SELECT count(*) FROM list); RETURN NEW; END$$;
+    CREATE TRIGGER appended BEFORE INSERT ON list FOR EACH ROW EXECUTE FUNCTION append();
     CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$;
     CREATE FUNCTION asker() RETURNS int RETURN who()";
 
@@ -60,6 +68,19 @@ const UNSAFE: &[(&str, &str)] = &[
         "MERGE",
     ),
     ("ALTER TABLE archive ADD asked int DEFAULT who()", "who() uses pg_backend_pid()"),
+    (
+        "MERGE INTO tickets t USING items i ON t.sku = i.sku WHEN NOT MATCHED THEN INSERT (sku) VALUES (i.sku)",
+        "MERGE",
+    ),
+    ("UPDATE archive SET price = counter()", "from a function"),
+    ("UPDATE archive SET price = highest() + 1", "from a function"),
+    ("SELECT first_wins(sku) FROM archive; DELETE FROM queue", "from a function"),
+    ("SELECT weigh(rank) FROM queue; DELETE FROM queue", "from a function"),
+    ("INSERT INTO list SELECT id FROM queue", "INSERT … SELECT"),
+    (
+        "CREATE FUNCTION any_item() RETURNS text LANGUAGE sql AS 'SELECT sku FROM items;'",
+        "the first of its rows",
+    ),
     ("UPDATE latest SET n = id", "the trigger kept"),
     ("INSERT INTO archive (price) VALUES (asker())", "asker() uses pg_backend_pid()"),
     ("INSERT INTO old (at) VALUES (DEFAULT)", "the default of at"),
@@ -71,6 +92,8 @@ const SAFE: &[&str] = &[
     "UPDATE items SET place = place + 1 WHERE sku = 'a'",
     "UPDATE items SET place = NULL, note = note || 'x'",
     "UPDATE users SET deleted = now() WHERE org = 1",
+    "UPDATE archive SET price = highest_before() + 1",
+    "CREATE FUNCTION note_of(wanted text) RETURNS text LANGUAGE sql AS 'SELECT note FROM items WHERE sku = wanted'",
     "UPDATE queue SET rank = rank + 1",
     "INSERT INTO archive (price) SELECT sum(weight::numeric) + sum(price) FROM items",
     "INSERT INTO archive SELECT sku, price FROM items",

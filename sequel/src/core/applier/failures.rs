@@ -98,6 +98,8 @@ impl Applier {
     ) {
         self.trouble = Some(reason);
         self.suspect = transaction.end.position;
+        // A request may have left the transaction read-only, which the end of its savepoint undoes.
+        self.careful = self.careful.max(1);
         let later = self.after_pause(now);
         self.undo(later, transaction, outputs);
     }

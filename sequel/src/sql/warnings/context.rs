@@ -1,27 +1,68 @@
 //! The text that is searched for warnings, with the definitions that it refers to.
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 
 use squawk_lexer::TokenKind;
 
 use super::rows::MAX_NOTED;
 use crate::sql::catalog::Catalog;
-use crate::sql::effects::Effects;
+use crate::sql::effects::{Effects, Verb};
 use crate::sql::{Words, name};
+
+/// What a text is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::sql) enum Text {
+    Statement,
+    /// The body of a function or of a `DO`.
+    Body,
+    /// The body of a function that returns the first row of its last query.
+    Scalar,
+}
 
 pub(super) struct Context<'a> {
     pub(super) words: &'a Words<'a>,
     pub(super) catalog: &'a Catalog,
-    /// Whether it is the body of a function or of a `DO`.
-    pub(super) is_body: bool,
-    /// All tables that it names. Aggregates and windows need them, since they stand before their `FROM`.
+    pub(super) text: Text,
+    /// All tables that it names. Sums need them, since they stand before their `FROM`.
     named: OnceCell<BTreeSet<String>>,
+    /// The tables that it writes.
+    written: OnceCell<BTreeSet<String>>,
+    /// The queries of `WITH` so far whose rows have the same order everywhere.
+    ordered: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Context<'a> {
-    pub(super) const fn new(words: &'a Words<'a>, catalog: &'a Catalog, is_body: bool) -> Self {
-        Self { words, catalog, is_body, named: OnceCell::new() }
+    pub(super) const fn new(words: &'a Words<'a>, catalog: &'a Catalog, text: Text) -> Self {
+        Self {
+            words,
+            catalog,
+            text,
+            named: OnceCell::new(),
+            written: OnceCell::new(),
+            ordered: RefCell::new(BTreeSet::new()),
+        }
+    }
+
+    pub(super) fn is_body(&self) -> bool {
+        self.text != Text::Statement
+    }
+
+    pub(super) fn note_ordered(&self, at: usize) {
+        self.ordered.borrow_mut().insert(name(self.words.text(at)));
+    }
+
+    pub(super) fn is_ordered(&self, at: usize) -> bool {
+        self.ordered.borrow().contains(&name(self.words.text(at)))
+    }
+
+    /// Whether a function sees the rows that this text has written before it calls the function.
+    pub(super) fn sees_own_write(&self, called: &Effects) -> bool {
+        let written = self.written.get_or_init(|| {
+            let writes = (0..self.words.len()).filter_map(|at| Verb::at(self.words, at));
+            writes.map(|(_, table)| name(self.words.text(table))).collect()
+        });
+        !called.reads.is_disjoint(written)
     }
 
     /// What the function at this word does, unless it is only named there.
@@ -35,7 +76,7 @@ impl<'a> Context<'a> {
         self.catalog.function(&name(words.text(at)))
     }
 
-    pub(super) fn named(&self) -> &BTreeSet<String> {
+    fn named(&self) -> &BTreeSet<String> {
         self.named.get_or_init(|| {
             let names = (0..self.words.len())
                 .filter(|&at| self.words.is_name(at))
@@ -59,6 +100,6 @@ impl<'a> Context<'a> {
         let is_for = words.follows(at, &["in"])
             && (words.is(at.wrapping_sub(3), "for")
                 || words.text(at.wrapping_sub(3)) == "," && words.is(at.wrapping_sub(5), "for"));
-        self.is_body && (is_for || words.follows(at, &["for"]))
+        self.is_body() && (is_for || words.follows(at, &["for"]))
     }
 }

@@ -14,6 +14,7 @@ use squawk_lexer::TokenKind;
 use super::catalog::Catalog;
 use super::{Words, name};
 use context::Context;
+pub(super) use context::Text;
 use level::Level;
 
 /// Texts that PostgreSQL takes for a moment of its own clock, if a time is wanted.
@@ -51,8 +52,18 @@ pub fn warning_of_parameters(types: &[u32], values: &[Option<Vec<u8>>]) -> Optio
         .find_map(|(_, value)| warning_of_value(value.as_ref()?))
 }
 
-/// A time of day may follow the word, as in `tomorrow 08:00`.
+/// A range has two values, as in `[now,)`.
 fn warning_of_value(value: &[u8]) -> Option<&'static str> {
+    match value {
+        [b'[' | b'(', bounds @ .., b']' | b')'] => {
+            bounds.splitn(2, |byte| *byte == b',').find_map(warning_of_moment)
+        }
+        _ => warning_of_moment(value),
+    }
+}
+
+/// A time of day may follow the word, as in `tomorrow 08:00`.
+fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
     let is_moment = |moment: &&str| {
         value.trim_ascii().split_at_checked(moment.len()).is_some_and(|(word, rest)| {
             word.eq_ignore_ascii_case(moment.as_bytes())
@@ -63,8 +74,8 @@ fn warning_of_value(value: &[u8]) -> Option<&'static str> {
 }
 
 /// What a client is warned of in a statement, or in the body of a function.
-pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, is_body: bool) -> Option<String> {
-    let context = Context::new(words, catalog, is_body);
+pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Option<String> {
+    let context = Context::new(words, catalog, text);
     let (mut outer, mut level) = (Vec::new(), Level::default());
     // The word after the last one ends the statement.
     for at in 0..=words.len() {
@@ -79,13 +90,15 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, is_body: bool) -> Op
             }
             TokenKind::CloseParen => {
                 let inner = std::mem::replace(&mut level, outer.pop()?);
-                let found = inner.warning(&context);
+                let found = inner.warning(&context, false);
                 level.take_in(&context, at, inner);
                 found
             }
-            TokenKind::Semi | TokenKind::Eof => std::mem::take(&mut level).warning(&context),
-            TokenKind::Ident if is_body && outer.is_empty() && words.is(at, "loop") => {
-                std::mem::take(&mut level).warning(&context)
+            TokenKind::Semi | TokenKind::Eof => {
+                std::mem::take(&mut level).warning(&context, at + 1 >= words.len())
+            }
+            TokenKind::Ident if context.is_body() && outer.is_empty() && words.is(at, "loop") => {
+                std::mem::take(&mut level).warning(&context, false)
             }
             kind => {
                 level.note(&context, at);
@@ -124,7 +137,7 @@ fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
             "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
         } else if words.is(at, "tablesample") {
             "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
-        } else if context.is_body
+        } else if context.is_body()
             && words.is(at, "execute")
             && !words.is_one_of(at + 1, &["function", "on", "procedure"])
         {

@@ -38,7 +38,7 @@ const AFTER_TABLE: &[&str] = &[
 ];
 
 /// A table or a subquery that rows come from.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Source {
     /// Empty for a subquery.
     table: String,
@@ -48,7 +48,7 @@ pub(super) struct Source {
     grouped: Vec<String>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Column {
     qualifier: String,
     name: String,
@@ -185,21 +185,24 @@ impl Rows {
         !self.determined(catalog, &[], 1).contains(&false)
     }
 
-    /// Whether the order of a window has a key of this table, whatever alias its columns have.
-    pub(super) fn orders(&self, catalog: &Catalog, table: &str) -> bool {
-        let bare = |column: &Column| Column { qualifier: String::new(), name: column.name.clone() };
-        let ordered: Vec<Column> = self.ordered.iter().map(bare).collect();
-        Source { table: table.to_owned(), ..Source::default() }.has_key(catalog, &[], &ordered)
-    }
-
     /// Whether its rows may come in another order on another server.
     pub(super) fn is_unordered(&self, catalog: &Catalog) -> bool {
-        let is_ordered = |column: &Column| self.ordered.iter().any(|ordered| ordered.name == column.name);
+        self.ties(catalog, &self.ordered)
+    }
+
+    /// Whether two of its rows may be equal in this order.
+    pub(super) fn ties(&self, catalog: &Catalog, order: &[Column]) -> bool {
+        let is_ordered = |column: &Column| order.iter().any(|ordered| ordered.name == column.name);
         let is_grouped = self.aggregates || !self.grouped.is_empty();
         if is_grouped && !self.unites && self.grouped.iter().all(is_ordered) {
             return false;
         }
-        self.determined(catalog, &self.ordered, 0).contains(&false)
+        self.determined(catalog, order, 0).contains(&false)
+    }
+
+    /// The same for the rows that one call of an aggregate gets.
+    pub(super) fn ties_in_group(&self, catalog: &Catalog, order: &[Column]) -> bool {
+        self.determined(catalog, &[order, &self.grouped].concat(), 0).contains(&false)
     }
 }
 

@@ -30,6 +30,15 @@ fn rows_without_an_order_are_warned_of_by_name() {
         ("UPDATE t SET v = random() WHERE id = parent", "random"),
         ("INSERT INTO t SELECT a FROM u UNION ALL SELECT max(a) FROM v", "INSERT"),
         ("INSERT INTO t SELECT count(*) FILTER (WHERE a > 0) OVER () FROM u", "INSERT"),
+        ("UPDATE t SET a = (SELECT jsonb_agg(u.note ORDER BY u.rank) FROM u WHERE u.t = t.id)", "array_agg"),
+        (
+            "INSERT INTO t SELECT (row_number() OVER w) FROM u WINDOW w AS (ORDER BY rank) ORDER BY id",
+            "row_number",
+        ),
+        ("INSERT INTO t SELECT sum(a) OVER (ORDER BY rank ROWS 2 PRECEDING) FROM u ORDER BY id", "ROWS"),
+        ("UPDATE t SET a = (SELECT avg(sqrt(b)) FROM u)", "floating-point"),
+        ("UPDATE t SET valid = '[now,)' WHERE id = 7", "'now'"),
+        ("WITH a AS (SELECT 1), b AS (SELECT x FROM u) INSERT INTO t SELECT x FROM b", "INSERT"),
         ("UPDATE t SET token = DEFAULT", "DEFAULT"),
         ("UPDATE t SET a = (SELECT jsonb_object_agg(a, b) FROM u)", "string_agg"),
         ("ALTER TABLE t ADD COLUMN number bigserial", "numbers"),
@@ -44,7 +53,7 @@ fn rows_without_an_order_are_warned_of_by_name() {
         ("DELETE FROM t WHERE id IN (SELECT id FROM t TABLESAMPLE SYSTEM (1))", "TABLESAMPLE"),
         ("BEGIN DELETE FROM v; INSERT INTO t SELECT a FROM u; END", "INSERT"),
     ] {
-        let found = warning(&Words::of(sql), &Catalog::default(), false);
+        let found = warning(&Words::of(sql), &Catalog::default(), Text::Statement);
         assert!(found.as_ref().is_some_and(|found| found.contains(name)), "{sql}: {found:?}");
     }
 }
@@ -89,9 +98,14 @@ fn what_is_the_same_everywhere_is_not() {
         "UPDATE t SET v = random() WHERE 1 = id",
         "UPDATE t SET v = p.v FROM t p WHERE p.id = t.parent",
         "UPDATE t SET v = (SELECT u.v FROM u WHERE t.parent = u.id LIMIT 1)",
+        "WITH new AS (INSERT INTO u VALUES (1) RETURNING a) INSERT INTO t SELECT a FROM new",
+        "UPDATE t SET a = (SELECT jsonb_object_agg(key, value) FROM jsonb_each(b))",
+        "UPDATE t SET a = (SELECT string_agg(b, ',' ORDER BY b) || string_agg(DISTINCT c, '') FROM u)",
+        "UPDATE t SET a = (SELECT array_agg(b ORDER BY rank, u.id) FROM u)",
+        "INSERT INTO t SELECT sum(a) OVER (ORDER BY rank), lag(a) OVER w FROM u WINDOW w AS (ORDER BY id) ORDER BY id",
         ") (",
     ] {
-        assert_eq!(warning(&Words::of(sql), &Catalog::default(), false), None, "{sql}");
+        assert_eq!(warning(&Words::of(sql), &Catalog::default(), Text::Statement), None, "{sql}");
     }
 }
 
@@ -115,7 +129,7 @@ fn bodies_are_warned_of_for_their_loops_and_variables() {
             None,
         ),
     ] {
-        let found = warning(&Words::of(body), &Catalog::default(), true);
+        let found = warning(&Words::of(body), &Catalog::default(), Text::Body);
         assert_eq!(found.is_some(), name.is_some(), "{body}: {found:?}");
         assert!(found.as_deref().unwrap_or_default().contains(name.unwrap_or_default()), "{body}: {found:?}");
     }
@@ -124,7 +138,7 @@ fn bodies_are_warned_of_for_their_loops_and_variables() {
 #[test]
 fn parentheses_are_followed_to_a_stated_depth() {
     let nested = |depth| format!("DELETE FROM t WHERE {}true{}", "(".repeat(depth), ")".repeat(depth));
-    let found = |depth| warning(&Words::of(&nested(depth)), &Catalog::default(), false);
+    let found = |depth| warning(&Words::of(&nested(depth)), &Catalog::default(), Text::Statement);
     assert_eq!(found(MAX_DEPTH), None);
     assert!(found(MAX_DEPTH + 1).is_some_and(|found| found.contains("cannot be checked")));
 }

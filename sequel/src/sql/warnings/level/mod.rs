@@ -1,4 +1,6 @@
-//! What stands in a statement or in one pair of its parentheses, and what its client is warned of.
+//! What stands in a statement or in one pair of its parentheses. `findings` says what its client is warned of.
+
+mod findings;
 
 use squawk_lexer::TokenKind;
 
@@ -20,7 +22,9 @@ const SUMS: &[&str] =
 
 const OTHER_AGGREGATES: &[&str] = &["bool_and", "bool_or", "count", "every", "max", "min"];
 
-const FLOATS: &[&str] = &["double", "float", "float4", "float8", "real"];
+/// Types of floating-point numbers, and functions that return one.
+const FLOATS: &[&str] =
+    &["date_part", "double", "exp", "float", "float4", "float8", "ln", "log", "pow", "power", "real", "sqrt"];
 
 /// Window functions whose result depends on the place of a row.
 const PLACES: &[&str] = &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
@@ -42,11 +46,6 @@ const SERIES: &[&str] = &[
     "unnest",
 ];
 
-const DRAWN: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may be another one on every \
-    server: fill them one by one";
-const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: \
-    ORDER BY …, id";
-
 /// What a pair of parentheses belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Owner {
@@ -57,8 +56,10 @@ enum Owner {
     OtherAggregate,
     /// `ARRAY(SELECT …)`.
     Array,
-    /// The window of a function that depends on the place of a row.
-    Window,
+    /// A window, with whether its function depends on the place of a row.
+    Window(bool),
+    /// A query of `WITH`, with where its name stands.
+    Named(usize),
     /// `FROM`, `JOIN` or `USING`.
     Source,
     /// `EXISTS`, for which one row is as good as another.
@@ -85,6 +86,7 @@ enum Clause {
     Condition,
     GroupBy,
     OrderBy,
+    Windows,
     /// `VALUES`, `HAVING`, `LIMIT` or `RETURNING`.
     Rest,
     /// `ON CONFLICT`, and all that follows it.
@@ -117,6 +119,10 @@ pub(super) struct Level {
     /// Whether it stands within the parentheses of one of `SUMS`.
     is_summed: bool,
     has_floats: bool,
+    /// Whether it is a list whose order does not show: one of distinct values, or of the column that it is sorted by.
+    is_sorted: bool,
+    /// The orders of its lists and windows. They stand before the `FROM`, by which they are judged.
+    orders: Vec<(Owner, Vec<Column>)>,
     /// Whether it returns an OID.
     has_oid: bool,
 }
@@ -138,8 +144,17 @@ impl Level {
         let is_query = words.is_one_of(at + 1, &["select", "with"]);
         let table =
             self.write.filter(|(verb, _)| *verb == Verb::Insert && !self.selects).map(|(_, table)| table);
-        let owner = if words.follows(at, &["over"]) && std::mem::take(&mut self.places) {
-            Owner::Window
+        let owner = if words.follows(at, &["over"]) {
+            Owner::Window(std::mem::take(&mut self.places))
+        } else if words.follows(at, &["as"])
+            && (words.is(at.wrapping_sub(3), "window") || self.clause == Clause::Windows)
+        {
+            self.clause = Clause::Windows;
+            Owner::Window(self.places)
+        } else if words.follows(at, &["as"])
+            && (words.is(at.wrapping_sub(3), "with") || words.text(at.wrapping_sub(3)) == ",")
+        {
+            Owner::Named(at - 2)
         } else if is_query && self.clause == Clause::Other && table.is_some()
             || self.clause == Clause::From && words.text(at - 1) == ","
         {
@@ -158,16 +173,30 @@ impl Level {
                 .find(|(those, _)| words.follows(at, those))
                 .map_or(Owner::Other, |(_, owner)| owner)
         };
-        Self { owner, is_summed: !is_query && (self.is_summed || owner == Owner::Sum), ..Self::default() }
+        let is_summed = !is_query && (self.is_summed || owner == Owner::Sum);
+        Self {
+            owner,
+            is_summed,
+            is_sorted: owner == Owner::List && is_sorted(words, at + 1),
+            ..Self::default()
+        }
     }
 
     /// Takes in the parentheses that close at this word.
-    pub(super) fn take_in(&mut self, context: &Context<'_>, at: usize, inner: Self) {
+    pub(super) fn take_in(&mut self, context: &Context<'_>, at: usize, mut inner: Self) {
         self.draws |= inner.draws;
         self.has_default |= inner.has_default;
         self.has_floats |= inner.has_floats && !context.words.is_one_of(at + 3, &["decimal", "numeric"]);
         self.has_oid |= inner.has_oid && self.clause != Clause::Condition && inner.owner != Owner::Exists;
+        if !inner.selects {
+            self.places |= inner.places;
+            inner.orders.drain(..).for_each(|order| push(&mut self.orders, order));
+        }
+        if inner.owner == Owner::Window(true) || inner.owner == Owner::List && !inner.is_sorted {
+            push(&mut self.orders, (inner.owner, std::mem::take(&mut inner.rows.ordered)));
+        }
         match inner.owner {
+            Owner::Named(name) if !inner.rows.is_unordered(context.catalog) => context.note_ordered(name),
             Owner::List | Owner::Sum | Owner::OtherAggregate => {
                 self.rows.aggregates |= !context.words.is(at + 1, "over");
             }
@@ -200,7 +229,7 @@ impl Level {
             }
         }
         if self.begins_condition(words, at) {
-            self.rows.note_condition(words, at, context.is_body);
+            self.rows.note_condition(words, at, context.is_body());
         }
         if !words.is_name(at) {
             return;
@@ -210,15 +239,16 @@ impl Level {
         {
             self.columns.push(name(words.text(at)));
         } else if self.clause == Clause::From && begins_item {
-            self.note_source(words, at);
+            self.note_source(context, at);
         }
         self.note_keyword(context, at);
         self.note_value(context, at);
     }
 
-    fn note_source(&mut self, words: &Words<'_>, first: usize) {
+    fn note_source(&mut self, context: &Context<'_>, first: usize) {
+        let words = context.words;
         let at = words.last_part(first + usize::from(words.is(first, "lateral")));
-        if words.is_name(at) && !words.is_one_of(at, SERIES) {
+        if words.is_name(at) && !words.is_one_of(at, SERIES) && !context.is_ordered(at) {
             push(&mut self.rows.sources, Source::at(words, at));
         }
     }
@@ -238,7 +268,12 @@ impl Level {
             || words.is(at, "using") && matches!(verb, Some(Verb::Merge | Verb::Delete))
         {
             self.clause = Clause::From;
-            self.note_source(words, at + 1);
+            self.note_source(context, at + 1);
+        } else if verb == Some(Verb::Merge) && words.is(at, "on") {
+            // Each row of the source is looked at, whatever it has to equal.
+            self.clause = Clause::Rest;
+        } else if words.is(at, "rows") && self.owner == Owner::Window(false) {
+            self.owner = Owner::Window(true);
         } else if words.is(at, "where") || words.is(at, "on") && self.clause == Clause::From {
             self.clause = if words.is(at + 1, "conflict") { Clause::Conflict } else { Clause::Condition };
         } else if words.is(at, "conflict") && words.follows(at, &["on"]) {
@@ -261,7 +296,7 @@ impl Level {
         }
         self.chooses |= words.is_one_of(at, &["fetch", "limit", "offset"])
             || words.is(at, "on") && words.follows(at, &["distinct"]);
-        self.takes_first |= context.is_body
+        self.takes_first |= context.is_body()
             && self.selects
             && verb.is_none()
             && words.is(at, "into")
@@ -284,7 +319,7 @@ impl Level {
         self.draws |= self.alters && is_type && words.is_one_of(at, SERIALS)
             || words.kind(at + 1) == TokenKind::OpenParen && words.is_one_of(at, DRAWS)
             || matches!(self.write, Some((Verb::Update, _))) && words.is(at, "default")
-            || context.called(at).is_some_and(|called| called.has_order);
+            || context.called(at).is_some_and(|called| called.has_order || context.sees_own_write(called));
         let is_exact = words.text(at + 1) == ":" && words.is_one_of(at + 3, &["decimal", "numeric"]);
         if self.is_summed && !is_exact {
             self.has_floats |= words.is_one_of(at, FLOATS) || context.is_float(&name(words.text(at)));
@@ -295,91 +330,11 @@ impl Level {
         let is_cast = words.text(at.wrapping_sub(1)) == ":" && self.clause != Clause::Condition;
         self.has_oid |= words.is(at, "oid") && (is_returned || is_cast);
     }
+}
 
-    pub(super) fn warning(&self, context: &Context<'_>) -> Option<String> {
-        self.warning_of_query(context).map(ToOwned::to_owned).or_else(|| self.warning_of_write(context))
-    }
-
-    fn warning_of_query(&self, context: &Context<'_>) -> Option<&'static str> {
-        let is_unordered = || self.selects && self.rows.is_unordered(context.catalog);
-        let has_key = |table: &str| self.rows.orders(context.catalog, table);
-        let has_no_order = self.clause != Clause::OrderBy;
-        Some(if self.chooses && self.owner != Owner::Exists && is_unordered() {
-            "LIMIT, OFFSET and DISTINCT ON may choose other rows on every server, unless the order ends with a key: ORDER BY …, id"
-        } else if self.takes_first && is_unordered() {
-            "SELECT … INTO takes the first of its rows, which may be another one on every server: write INTO STRICT, or ORDER BY …, id"
-        } else if self.owner == Owner::Loop && is_unordered() {
-            "a loop or cursor may meet its rows in another order on every server, unless the order ends with a key: ORDER BY …, id"
-        } else if self.owner == Owner::Window
-            && !has_key("")
-            && !context.named().iter().any(|name| has_key(name))
-        {
-            "row_number(), lag() and the like may differ on every server, unless the order ends with a key: OVER (ORDER BY …, id)"
-        } else if self.owner == Owner::List && has_no_order || self.owner == Owner::Array && is_unordered() {
-            "array_agg(), string_agg() and the like may have another order on every server: write array_agg(x ORDER BY id)"
-        } else if self.owner == Owner::Sum && self.has_floats && has_no_order {
-            "a sum of floating-point numbers may be rounded differently on every server: write sum(x::numeric) or sum(x ORDER BY x)"
-        } else if self.draws && (self.alters || is_unordered()) {
-            DRAWN
-        } else if self.has_oid
-            && (self.write.is_some() || context.words.is(0, "create") && context.words.is(1, "table"))
-        {
-            "an OID is another number on every server: store the name"
-        } else {
-            return None;
-        })
-    }
-
-    fn warning_of_write(&self, context: &Context<'_>) -> Option<String> {
-        let (catalog, (verb, at)) = (context.catalog, self.write?);
-        let table = catalog.table(&name(context.words.text(at)));
-        let listed = if self.has_default { &[] } else { &self.columns[..] };
-        let defaults = || table.into_iter().flat_map(|table| catalog.defaults(table, listed));
-        let mut triggers = table.into_iter().flat_map(|table| catalog.triggers(table, verb));
-        if let Some((trigger, differs)) =
-            triggers.find_map(|(name, _, fired)| Some((name, fired.differs.as_ref()?)))
-        {
-            return Some(format!(
-                "the trigger {trigger} uses {differs}, which has another value on every server: `sequeld check` says what to do"
-            ));
-        }
-        let trigger = table.and_then(|table| catalog.ordering_trigger(table, verb));
-        if matches!(verb, Verb::Insert | Verb::Merge) {
-            if let Some((column, differs)) =
-                defaults().find_map(|(column, default)| Some((column, default.differs?)))
-            {
-                return Some(format!(
-                    "the default of {column} uses {differs}, which has another value on every server: `sequeld check` says what to do"
-                ));
-            }
-            let has_order = || {
-                table.is_none()
-                    || self.draws
-                    || trigger.is_some()
-                    || self.clause == Clause::Conflict
-                    || defaults().any(|(_, default)| default.has_order)
-            };
-            return (self.rows.is_unordered(catalog) && has_order()).then(|| INSERTED.to_owned());
-        }
-        let changes_many = !self.rows.changes_one(catalog);
-        let cascading =
-            || table.filter(|_| verb == Verb::Delete).and_then(|table| catalog.cascading_trigger(table));
-        let is_unique = |column: &&String| table.is_some_and(|table| table.unique.contains(column));
-        Some(if changes_many && self.draws {
-            DRAWN.to_owned()
-        } else if let Some(trigger) = trigger.filter(|_| changes_many).or_else(cascading) {
-            format!(
-                "the trigger {trigger} draws numbers or overwrites rows, and may get its rows in another order on every server: change them one by one"
-            )
-        } else if let Some(column) = self.columns.iter().find(is_unique).filter(|_| changes_many) {
-            format!(
-                "{column} is unique, and checked after each row, so this may fail on some servers only: make the constraint DEFERRABLE, or change rows one by one"
-            )
-        } else if verb == Verb::Update && !self.rows.matches_one(catalog) {
-            "UPDATE … FROM may take another match on every server, if a row has several: join by a key, or write SET x = (SELECT …)"
-                .to_owned()
-        } else {
-            return None;
-        })
-    }
+/// Whether the arguments that begin at this word are `DISTINCT …`, or `x [, separator] ORDER BY x`.
+fn is_sorted(words: &Words<'_>, first: usize) -> bool {
+    let (listed, next) = Column::at(words, first);
+    let order = if words.text(next) == "," && words.is_constant(next + 1) { next + 2 } else { next };
+    words.is(first, "distinct") || words.is(order, "order") && Column::at(words, order + 2).0 == listed
 }

@@ -1,0 +1,168 @@
+//! How a session makes a request of what its client writes, and what the client gets for it.
+
+use std::sync::Arc;
+
+use bytes::BufMut;
+
+use super::answers::{is_notices, put_result, refusal};
+use super::group::{Group, Item, query};
+use super::session::{Session, State};
+use crate::core::{Answer, Reply};
+use crate::request::{MAX_BATCH, Request, Work};
+use crate::sql::{Catalog, Dialect, warning_of_parameters};
+use crate::wire::{Message, empty};
+
+/// The longest name of a request.
+const MAX_NAME: usize = 200;
+
+impl Session {
+    /// Has a group ordered, when everything that it needs is known.
+    pub(super) fn prepare(&mut self, group: Group) {
+        if self.unsynced {
+            empty(&mut self.to_database, b'S');
+            self.state = State::Closing(group);
+            return;
+        }
+        if let Some(refusal) = group.not_one_transaction() {
+            return self.fail(&group, &refusal.bytes());
+        }
+        if self.settings.unusual.is_none() && self.dialect == Dialect::Postgres {
+            self.settings.question(&mut self.to_database);
+            self.statements.withhold_unnamed();
+            self.state = State::Asking(group, None);
+            return;
+        }
+        let group = group.for_log(self.dialect);
+        if self.catalog.is_some() && group.executed.iter().any(|bound| bound.statement.needs_catalog) {
+            self.state = State::AwaitingCatalog(group);
+        } else {
+            self.submit(group);
+        }
+    }
+
+    /// Whether a write waits for [`Self::on_catalog`].
+    pub(super) const fn awaits_catalog(&self) -> bool {
+        matches!(self.state, State::AwaitingCatalog(_))
+    }
+
+    /// Takes in the definitions as they are now.
+    pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.catalog = Some(catalog);
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::AwaitingCatalog(group) => self.submit(group),
+            other => self.state = other,
+        }
+    }
+
+    fn submit(&mut self, group: Group) {
+        match self.request(&group) {
+            Ok(request) => {
+                self.order = Some(request);
+                self.state = State::Ordered(group);
+            }
+            Err(message) => self.fail(&group, &message.bytes()),
+        }
+    }
+
+    fn request(&mut self, group: &Group) -> Result<Request, Message> {
+        // A text that cannot be ordered is not searched for warnings first.
+        check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum())?;
+        let mut statements = Vec::with_capacity(group.executed.len());
+        let catalog = self.catalog.clone().unwrap_or_default();
+        for bound in &group.executed {
+            let (statement, warning) = bound.order(self.dialect, &catalog)?;
+            let is_refused = warning.is_some() && self.settings.is_strict();
+            // A value is never refused, since it may be any text that somebody has typed.
+            let of_value = warning_of_parameters(&statement.types, &statement.values)
+                .filter(|_| self.dialect == Dialect::Postgres);
+            if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
+                if is_refused {
+                    return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
+                }
+                let code = "01000".to_owned();
+                Message { severity: "WARNING", code, message, ..Message::default() }.put(&mut self.to_client);
+            }
+            statements.push(statement);
+        }
+        let name = self.settings.request.take();
+        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
+            return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
+        }
+        let mut request = Request {
+            name,
+            settings: self.settings.unusual.clone().unwrap_or_default(),
+            work: Work::Statements(statements),
+        };
+        if self.settings.is_strict() && request.redefines() {
+            request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
+        }
+        check_size(request.size())?;
+        Ok(request)
+    }
+
+    /// Takes in the answer of the log.
+    pub(super) fn on_answer(&mut self, answer: Answer) {
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::Ordered(group) => match answer {
+                Answer::Reply(reply) => {
+                    self.put_reply(&group, &reply);
+                    if reply.failed {
+                        self.fail(&group, &[]);
+                    } else {
+                        self.repeat(&group);
+                    }
+                }
+                other => self.fail(&group, &refusal(other).bytes()),
+            },
+            State::Syncing(group) => match answer {
+                Answer::Reply(_) => self.relay(group),
+                other => self.fail(&group, &refusal(other).bytes()),
+            },
+            other => self.state = other,
+        }
+    }
+
+    /// Passes on the results of statements, and the error at their end if there is one.
+    fn put_reply(&mut self, group: &Group, reply: &Reply) {
+        let (results, error) = match reply.frames.split_last() {
+            Some((error, results)) if reply.failed => (results, Some(error)),
+            _ => (&reply.frames[..], None),
+        };
+        let mut results = results.iter().skip(group.repeated);
+        let mut notices = group.notices;
+        for item in &group.items {
+            match item {
+                Item::Frames(frames) => self.to_client.put_slice(frames),
+                Item::Result => match results.next() {
+                    Some(frames) => put_result(frames, group.simple, &mut notices, &mut self.to_client),
+                    None => break,
+                },
+            }
+        }
+        // Warnings about the whole request come after its statements.
+        results.filter(|frames| is_notices(frames)).for_each(|frames| self.to_client.put_slice(frames));
+        if let Some(error) = error {
+            put_result(error, group.simple, &mut notices, &mut self.to_client);
+        }
+    }
+
+    /// Has the session's own database do what concerns only the session.
+    fn repeat(&mut self, group: &Group) {
+        group.after.iter().for_each(|bound| self.changes(bound));
+        if group.after.is_empty() {
+            self.finish(group.end);
+        } else {
+            let texts: Vec<&str> = group.after.iter().map(|bound| bound.statement.sql.as_str()).collect();
+            self.to_database.put_slice(query(&texts.join(";")).bytes());
+            self.state = State::Repeating(group.end);
+        }
+    }
+}
+
+fn check_size(bytes: usize) -> Result<(), Message> {
+    if bytes > MAX_BATCH {
+        let message = format!("a write of {bytes} bytes: the most are {MAX_BATCH}");
+        return Err(Message::error("54000", message).hint("Send it in parts."));
+    }
+    Ok(())
+}
