@@ -32,6 +32,9 @@ const REPLAY_WAIT: Duration = Duration::from_secs(30);
 /// What a client may have sent without waiting for answers.
 const READ_AHEAD: usize = 64 * 1024;
 
+const CLIENT_BUFFER: usize = 8 * 1024;
+const DATABASE_BUFFER: usize = 16 * 1024;
+
 /// Where clients' sessions read.
 #[derive(Clone, Debug)]
 pub enum Backend {
@@ -136,7 +139,7 @@ async fn greeted(mut stream: Stream) -> io::Result<Connected> {
 impl Front {
     /// Serves a client until it goes.
     pub async fn serve(self: Arc<Self>, mut client: TcpStream) {
-        let mut buffer = BytesMut::with_capacity(8 * 1024);
+        let mut buffer = BytesMut::with_capacity(CLIENT_BUFFER);
         let begun = timeout(LOGIN_TIMEOUT, self.begin(&mut client, &mut buffer)).await;
         let (connected, session, _place) = match begun {
             Ok(Ok(Some(begun))) => begun,
@@ -235,13 +238,16 @@ impl Front {
                 session.on_database(&frame);
             }
         }
-        let mut answers = BytesMut::with_capacity(16 * 1024);
+        let mut answers = BytesMut::with_capacity(DATABASE_BUFFER);
         loop {
             let mut ordered = None;
+            // The status is shared between the cores, so it is read once for messages that have come together.
+            let mut serves = false;
             while session.is_idle()
                 && let Some(message) = next(&mut client, &mut received, &mut session).await?
             {
-                if session.is_between_transactions() && !self.orderer.is_serving() {
+                serves = serves || self.orderer.is_serving();
+                if session.is_between_transactions() && !serves {
                     client.write_all_buf(&mut session.to_client).await?;
                     // The database has gone back: what it shows may be older than what this client has seen.
                     if let Err(reason) = self.orderer.served_within(REPLAY_WAIT).await {
@@ -269,9 +275,18 @@ impl Front {
                 session.on_answer(ordered.await);
                 continue;
             }
+            rewind(&mut received, CLIENT_BUFFER);
+            rewind(&mut answers, DATABASE_BUFFER);
             tokio::select! {
+                // A query leaves at once, before anything else is looked at.
+                biased;
                 // The database may have to send answers before it can take in the rest.
-                written = database.write.write_buf(&mut session.to_database), if session.to_database.has_remaining() => drop(written?),
+                written = database.write.write(&session.to_database), if session.to_database.has_remaining() => {
+                    match written? {
+                        all if all == session.to_database.len() => session.to_database.clear(),
+                        some => session.to_database.advance(some),
+                    }
+                }
                 read = client.read_buf(&mut received), if received.len() < READ_AHEAD || session.is_idle() => {
                     if read? == 0 {
                         return Ok(());
@@ -289,6 +304,14 @@ impl Front {
                 }
             }
         }
+    }
+}
+
+/// Has an empty buffer begin at its start again, which is more likely to be in the processor's cache than its next bytes.
+fn rewind(buffer: &mut BytesMut, size: usize) {
+    if buffer.is_empty() {
+        // Frames that are still in use keep it where it is.
+        let _ = buffer.try_reclaim(size);
     }
 }
 

@@ -5,6 +5,7 @@ mod audit;
 mod ballots;
 mod begin;
 mod database;
+mod listener;
 pub(crate) mod log;
 mod owner;
 pub mod servers;
@@ -18,13 +19,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorumkv_zookeeper::{ConnectString, Session};
-use socket2::SockRef;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::warn;
 
 use crate::core::{Answer, Hold, Input};
 use crate::database::Installation;
@@ -32,12 +31,12 @@ use crate::front::{Backend, Front, Users};
 use crate::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
 use crate::request::Request;
 use crate::sqlite::{self, Sessions};
-use crate::stream::keepalive;
 
 use admin::Admin;
 use audit::Auditor;
 pub use audit::Finding;
 use database::{DatabaseTask, Surroundings};
+use listener::accept;
 use log::Log;
 use owner::Owner;
 use sums::Summer;
@@ -412,30 +411,4 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Server
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     Ok((listener, address))
-}
-
-/// Accepts clients.
-async fn accept(listener: TcpListener, front: Arc<Front>) -> Option<String> {
-    let mut clients = JoinSet::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((client, _)) => {
-                    // Without the first, small answers wait for each other; without the other, clients that vanish keep their places.
-                    let _ = client.set_nodelay(true);
-                    let _ = SockRef::from(&client).set_tcp_keepalive(&keepalive());
-                    clients.spawn(Arc::clone(&front).serve(client));
-                }
-                Err(error) => {
-                    warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            },
-            Some(ended) = clients.join_next() => {
-                if let Err(error) = ended {
-                    warn!(%error, "the connection of a client has ended by a fault of sequeld");
-                }
-            }
-        }
-    }
 }
