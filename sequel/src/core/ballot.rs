@@ -17,6 +17,8 @@ pub struct Question {
     pub time: i64,
     /// The process that has ordered it.
     pub sender: u64,
+    /// Whether the error is a result only if a majority of all known servers has it.
+    pub needs_majority: bool,
 }
 
 /// The servers on which one request has failed.
@@ -55,6 +57,12 @@ pub enum Count<'a> {
 }
 
 impl Ballot {
+    /// Whether most of the known servers have the error.
+    #[must_use]
+    pub fn has_majority(&self, voters: &[Voter<'_>]) -> bool {
+        voters.iter().filter(|voter| self.failed.contains(voter.name)).count() > voters.len() / 2
+    }
+
     /// Counts the votes for a request at this position. Nobody waits for a server that is away or replays, since a misspelt statement would
     /// stop all others until it is back. One that is slow or stuck is waited for until the ballot `is_overdue`. After that only those count
     /// that serve, and of them only the sender, if a majority has voted.
@@ -66,10 +74,10 @@ impl Ballot {
         if let Some(voter) = voters.iter().find(|voter| voter.position > position) {
             return Count::Passed(voter.name);
         }
-        let votes = voters.iter().filter(|voter| self.failed.contains(voter.name)).count();
+        let has_majority = self.has_majority(voters);
         let is_awaited = |voter: &&Voter<'_>| {
             if is_overdue {
-                voter.serves && (voter.is_sender || votes <= voters.len() / 2)
+                voter.serves && (voter.is_sender || !has_majority)
             } else {
                 voter.serves || voter.position == position
             }

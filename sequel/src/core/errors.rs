@@ -11,8 +11,9 @@ pub fn is_result(code: &str) -> bool {
         "55P03" => false,
         // A read-only database is one that was configured so.
         "25006" => false,
-        // Text that is not UTF-8, and the like.
-        "22021" => true,
+        // The request has too few or too many values for its parameters.
+        "08P01" => true,
+        _ if needs_majority(code) => true,
         _ => {
             matches!(
                 code.get(..2),
@@ -58,6 +59,13 @@ pub fn is_result(code: &str) -> bool {
 pub(super) fn needs_ballot(code: &str) -> bool {
     matches!(code.get(..2), Some("0A" | "28" | "38" | "39" | "3D" | "3F" | "42"))
         || matches!(code, "22023" | "22P05" | "54001")
+        || needs_majority(code)
+}
+
+/// Whether a damaged server gives this error as well as an ordinary mistake does: a missing file, a foreign table, or the code that
+/// extensions have for everything. The word of one server is not enough for it, even if all others are away.
+pub(super) fn needs_majority(code: &str) -> bool {
+    matches!(code.get(..2), Some("F0" | "HV")) || matches!(code, "58P01" | "XX000")
 }
 
 /// Whether an earlier request of the same transaction may have caused this error, from within a function: by a new value of an enum, by a
@@ -80,13 +88,19 @@ mod tests {
 
     #[test]
     fn errors_of_one_server_are_no_results() {
-        for code in ["23505", "22012", "42601", "42P01", "P0001", "54000", "0A000", "55000", "U1234", "2D000"]
-        {
+        for code in [
+            "23505", "22012", "42601", "42P01", "P0001", "54000", "0A000", "55000", "U1234", "2D000", "08P01",
+        ] {
             assert!(is_result(code), "{code} is the same everywhere");
         }
+        assert!(
+            ["XX000", "58P01"]
+                .into_iter()
+                .all(|code| is_result(code) && needs_ballot(code) && needs_majority(code))
+        );
         for code in [
-            "53100", "53200", "57014", "57P01", "58030", "08006", "40001", "40P01", "XX000", "XX001",
-            "25006", "55P03", "00", "",
+            "53100", "53200", "57014", "57P01", "58030", "08006", "40001", "40P01", "XX001", "25006",
+            "55P03", "00", "",
         ] {
             assert!(!is_result(code), "{code} is one server's");
         }

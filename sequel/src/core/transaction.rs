@@ -185,11 +185,11 @@ impl Transaction {
     }
 
     /// Names the first request that has no result yet.
-    pub(super) fn question(&self) -> Option<Question> {
+    pub(super) fn question(&self, needs_majority: bool) -> Option<Question> {
         let Moment { position, time, .. } =
             self.jobs.iter().skip(self.done).find(|job| job.reply.is_none())?.moment;
         let (entry, _) = self.entries.iter().find(|(entry, _)| entry.position == position)?;
-        Some(Question { position, time, sender: entry.batch.as_ref()?.sender })
+        Some(Question { position, time, sender: entry.batch.as_ref()?.sender, needs_majority })
     }
 
     /// A request has failed by itself: that is its result.

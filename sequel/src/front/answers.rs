@@ -15,6 +15,10 @@ pub(super) fn misunderstood(error: WireError) -> Message {
     }
 }
 
+pub(super) fn warning(message: String) -> Message {
+    Message { severity: "WARNING", code: "01000".to_owned(), message, ..Message::default() }
+}
+
 /// What a client is told that writes in a transaction which goes on after its message.
 pub(super) fn held_open() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(

@@ -208,3 +208,29 @@ fn a_batch_with_two_transactions_is_refused_whole() {
     });
     assert_eq!((talk.ordered().len(), talk.client_got().as_str()), (0, "EZ"));
 }
+
+#[test]
+fn a_portal_that_writes_is_not_executed_twice_or_undone_after_a_flush() {
+    let write = |out: &mut BytesMut| {
+        frontend::parse("", "INSERT INTO t VALUES ($1) RETURNING a", [], out).expect("a statement");
+        bind("", "", out);
+        frontend::execute("", 1, out).expect("a portal");
+    };
+    let mut talk = Talk::new();
+    talk.client(|out| {
+        write(out);
+        frontend::execute("", 1, out).expect("a portal");
+        frontend::sync(out);
+    });
+    assert_eq!((talk.ordered().len(), talk.client_got().as_str()), (0, "EZ"));
+
+    talk.client(|out| {
+        write(out);
+        frontend::flush(out);
+    });
+    assert_eq!(talk.ordered().len(), 1);
+    talk.answer(false, &["DC"]);
+    assert_eq!(talk.client_got(), "12DC");
+    talk.query("ROLLBACK");
+    assert_eq!((talk.database_got().as_str(), talk.client_got().as_str()), ("", "ENZ"));
+}

@@ -1,5 +1,7 @@
 //! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to a `Sync` or a `Flush`.
 
+use std::collections::HashSet;
+
 use bytes::{Bytes, BytesMut};
 
 use super::answers::{held_open, rolled_back};
@@ -40,10 +42,14 @@ pub(super) struct Group {
     pub(super) taught: Vec<Taught>,
     /// Whether the client asks what a statement needs, which only the database can say.
     asks: bool,
+    /// Why the log cannot execute its portals.
+    flaw: Option<Message>,
     /// So many of the first statements are executed again, and the client has got their results already.
     pub(super) repeated: usize,
     /// So many notices of the next statement has the client got already.
     pub(super) notices: usize,
+    /// What gives its request a name.
+    pub(super) naming: Option<Bound>,
     /// What the session's own database does when the log has done the rest.
     pub(super) after: Vec<Bound>,
 }
@@ -58,6 +64,8 @@ impl Group {
             simple,
             taught: Vec::new(),
             asks: false,
+            flaw: None,
+            naming: None,
             repeated: 0,
             notices: 0,
             after: Vec::new(),
@@ -85,6 +93,8 @@ impl Group {
     pub(super) fn extended(messages: Vec<Frame>, statements: &mut Statements) -> Result<Self, WireError> {
         let mut group = Self::new(false, End::Flush);
         let mut described: Option<String> = None;
+        // The log executes a portal whole, so only the database can go on with one.
+        let mut has_executed = HashSet::new();
         for message in messages {
             let mut body = Body(message.body());
             match message.tag() {
@@ -96,7 +106,7 @@ impl Group {
                     continue;
                 }
                 b'B' => {
-                    let _portal = body.text()?;
+                    has_executed.remove(body.text()?);
                     group.introduce(body.text()?, statements, true);
                     statements.bind(&message)?;
                     group.items.push(Item::Frames(complete(b'2')));
@@ -114,6 +124,18 @@ impl Group {
                         let describe = described.take().is_some_and(|described| described == portal);
                         group.executed.push(Bound { describe, ..bound.clone() });
                         group.items.push(Item::Result);
+                        if !has_executed.insert(portal.to_owned()) {
+                            let error = Message::error(
+                                "0A000",
+                                "a batch that writes cannot fetch rows in parts; nothing was executed",
+                            );
+                            group.flaw = Some(error.hint("Execute each portal once."));
+                        }
+                    } else {
+                        group.flaw = Some(Message::error(
+                            "34000",
+                            format!("portal {portal:?} does not exist, or its statement does not"),
+                        ));
                     }
                 }
                 b'C' => {
@@ -152,13 +174,16 @@ impl Group {
 
     /// Why it cannot be one request, which is committed whole or not at all.
     pub(super) fn not_one_transaction(&self) -> Option<Message> {
+        if self.flaw.is_some() {
+            return self.flaw.clone();
+        }
         let (mut has_work, mut has_committed, mut is_open) = (false, false, false);
         for Bound { statement, .. } in &self.executed {
             match statement.kind {
                 Kind::Rollback => return Some(rolled_back()),
                 Kind::Begin => is_open = true,
                 Kind::Commit => (has_committed, is_open) = (has_work, statement.chains()),
-                Kind::Read | Kind::Write if has_committed => {
+                Kind::Read | Kind::Write | Kind::Setting if has_committed => {
                     let error = Message::error(
                         "0A000",
                         "a batch that writes has several transactions; nothing was executed",
@@ -239,10 +264,15 @@ impl Group {
             let (stays, is_for_session) = match statement.kind {
                 Kind::Begin | Kind::Commit => (false, false),
                 Kind::Session => (false, true),
-                // SQLite has no settings that a request could need.
-                Kind::Setting => {
-                    (dialect == Dialect::Postgres && !statement.is_limit(), !statement.is_local())
-                }
+                Kind::Setting => match statement.own_setting().as_deref() {
+                    Some("request") => {
+                        self.naming = Some(bound.clone());
+                        (false, false)
+                    }
+                    Some(_) => (false, !statement.is_local()),
+                    // SQLite has no settings that a request could need.
+                    None => (dialect == Dialect::Postgres && !statement.is_limit(), !statement.is_local()),
+                },
                 _ => (true, false),
             };
             if is_for_session {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::answers::{is_notices, put_result, refusal};
+use super::answers::{self, is_notices, put_result, refusal};
 use super::group::{Group, Item, query};
 use super::session::{Session, State};
 use crate::core::{Answer, Reply};
@@ -79,11 +79,11 @@ impl Session {
                 if is_refused {
                     return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
                 }
-                let code = "01000".to_owned();
-                Message { severity: "WARNING", code, message, ..Message::default() }.put(&mut self.to_client);
+                answers::warning(message).put(&mut self.to_client);
             }
             statements.push(statement);
         }
+        group.naming.iter().for_each(|bound| self.changes(bound));
         let name = self.settings.request.take();
         if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
@@ -109,7 +109,7 @@ impl Session {
                     if reply.failed {
                         self.fail(&group, &[]);
                     } else {
-                        self.repeat(&group);
+                        self.repeat(group);
                     }
                 }
                 other => self.fail(&group, &refusal(other).bytes()),
@@ -132,6 +132,8 @@ impl Session {
         let mut notices = group.notices;
         for item in &group.items {
             match item {
+                // A deferred constraint fails after the last statement.
+                Item::Frames(frames) if reply.failed && frames.ends_with(b"COMMIT\0") => break,
                 Item::Frames(frames) => self.to_client.put_slice(frames),
                 Item::Result => match results.next() {
                     Some(frames) => put_result(frames, group.simple, &mut notices, &mut self.to_client),
@@ -147,14 +149,15 @@ impl Session {
     }
 
     /// Has the session's own database do what concerns only the session.
-    fn repeat(&mut self, group: &Group) {
+    fn repeat(&mut self, group: Group) {
+        self.has_flushed_write = true;
         group.after.iter().for_each(|bound| self.changes(bound));
         if group.after.is_empty() {
             self.finish(group.end);
         } else {
             let texts: Vec<&str> = group.after.iter().map(|bound| bound.statement.sql.as_str()).collect();
             self.to_database.put_slice(query(&texts.join(";")).bytes());
-            self.state = State::Repeating(group.end);
+            self.state = State::Repeating(group);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! gets what it wants.
 
 use super::settings::unquoted;
-use crate::sql::{Kind, Words};
+use crate::sql::{Kind, Words, name};
 
 const SETTINGS: &[&str] = &["transaction_read_only", "default_transaction_read_only"];
 
@@ -20,9 +20,12 @@ impl Wish {
         if !matches!(kind, Kind::Begin | Kind::Setting) {
             return None;
         }
-        if let Some(at) = (1..4).find(|&at| words.is_one_of(at, SETTINGS)) {
+        if let Some(at) = (1..4).find(|&at| is_setting(words, at)) {
             let only_reads = words.is(0, "set") && is_on(&unquoted(words.text(at + 2)));
-            return Some(Self { of_session: words.is(at, SETTINGS[1]), only_reads });
+            return Some(Self {
+                of_session: name(words.text(at)).eq_ignore_ascii_case(SETTINGS[1]),
+                only_reads,
+            });
         }
         let at = mode(words)?;
         Some(Self { of_session: words.is(2, "characteristics"), only_reads: words.is(at, "only") })
@@ -34,9 +37,14 @@ pub(super) fn is_on(value: &str) -> bool {
     ["on", "true", "yes", "1", "t", "y"].iter().any(|on| value.eq_ignore_ascii_case(on))
 }
 
-/// The word after `READ` in `READ ONLY` and `READ WRITE`.
+/// PostgreSQL takes the name of a setting in any case, also in quotes.
+fn is_setting(words: &Words<'_>, at: usize) -> bool {
+    SETTINGS.contains(&name(words.text(at)).to_ascii_lowercase().as_str())
+}
+
+/// The word after `READ` in the last `READ ONLY` or `READ WRITE`, which is the one that counts.
 fn mode(words: &Words<'_>) -> Option<usize> {
-    (2..words.len()).find(|&at| words.is(at - 1, "read") && words.is_one_of(at, &["only", "write"]))
+    (2..words.len()).rfind(|&at| words.is(at - 1, "read") && words.is_one_of(at, &["only", "write"]))
 }
 
 /// A statement with which a session would begin to write into its own database, without that. `None` if it can stay as it is.
@@ -48,12 +56,13 @@ pub(super) fn without_writing(kind: &Kind, sql: &str, words: &Words<'_>, only_re
         }
         Kind::Read => {
             let at = (0..words.len()).find(|&at| {
-                words.is(at, "set_config") && SETTINGS.contains(&unquoted(words.text(at + 2)).as_str())
+                words.is(at, "set_config")
+                    && SETTINGS.contains(&unquoted(words.text(at + 2)).to_ascii_lowercase().as_str())
             })?;
             let range = words.range(at + 2);
             Some(format!("{}'sequel.ignored'{}", &sql[..range.start], &sql[range.end..]))
         }
-        Kind::Begin | Kind::Setting if (1..4).any(|at| words.is_one_of(at, SETTINGS)) => {
+        Kind::Begin | Kind::Setting if (1..4).any(|at| is_setting(words, at)) => {
             Some("SET sequel.ignored = ''".to_owned())
         }
         Kind::Begin | Kind::Setting => {
@@ -88,6 +97,8 @@ mod tests {
                 "SELECT set_config('transaction_read_only', 'off', true)",
                 Some("SELECT set_config('sequel.ignored', 'off', true)"),
             ),
+            ("BEGIN READ ONLY, READ WRITE", Some("BEGIN READ ONLY, READ ONLY")),
+            ("SET \"Transaction_read_only\" = off", Some("SET sequel.ignored = ''")),
             ("BEGIN", None),
             ("BEGIN READ ONLY", None),
             ("BEGIN ISOLATION LEVEL READ COMMITTED", None),

@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::answers::{held_open, rolled_back};
+use super::answers::{held_open, rolled_back, warning};
 use super::group::{End, Group};
 use super::session::{Session, State};
 use crate::sql::Dialect;
@@ -116,7 +116,15 @@ impl Session {
             State::Relaying(relay) => self.on_relayed(relay, message),
             State::Closing(group) if message.tag() == b'Z' => self.prepare(group),
             State::Asking(group, error) => self.on_settings(group, error, message),
-            State::Repeating(end) if message.tag() == b'Z' => self.finish(end),
+            State::Repeating(group) if message.tag() == b'Z' => self.finish(group.end),
+            State::Repeating(group) if message.tag() == b'E' => {
+                let reason = error_field(message.body(), b'M').unwrap_or_default();
+                let text =
+                    format!("the write is committed, and what concerns the session has failed: {reason}");
+                warning(text).put(&mut self.to_client);
+                self.statements.not_executed(&group.after);
+                self.state = State::Repeating(group);
+            }
             other => {
                 let is_expected = matches!(other, State::Closing(_) | State::Repeating(_));
                 if matches!(message.tag(), b'A' | b'N' | b'E') && !is_expected {
@@ -195,7 +203,8 @@ impl Session {
                         Some(error) => error.put(&mut self.to_client),
                         None => self.to_client.put_slice(message.bytes()),
                     }
-                    self.later_transactions.clear();
+                    self.statements.not_executed(relay.group.executed.get(relay.done..).unwrap_or_default());
+                    self.on_error();
                     self.skipping = !relay.group.simple;
                     is_last = true;
                 }

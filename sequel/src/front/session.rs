@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use super::answers::misunderstood;
+use super::answers::{held_open, misunderstood, warning};
 use super::group::{End, Group, query};
 use super::relay::Relay;
 use super::settings::{Reads, Settings};
@@ -43,6 +43,8 @@ pub(super) struct Session {
     pub(super) skipping: bool,
     /// Whether this session does, because the log has answered with an error.
     discarding: bool,
+    /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next `Sync`.
+    pub(super) has_flushed_write: bool,
     pub(super) order: Option<Request>,
     ended: bool,
     pub(super) to_client: BytesMut,
@@ -66,7 +68,7 @@ pub(super) enum State {
     /// Everything before this is being executed.
     Syncing(Group),
     /// The database does what concerns only the session, after the log has done the rest.
-    Repeating(End),
+    Repeating(Group),
 }
 
 impl Session {
@@ -86,6 +88,7 @@ impl Session {
             unsynced: false,
             skipping: false,
             discarding: false,
+            has_flushed_write: false,
             order: None,
             ended: false,
             to_client: BytesMut::new(),
@@ -212,9 +215,18 @@ impl Session {
             let error = message.bytes();
             self.statements.withhold(&group.taught);
             self.fail(&group, &error);
+        } else if self.has_flushed_write && group.rolls_back() {
+            self.statements.withhold(&group.taught);
+            self.fail(
+                &group,
+                &Message::error("0A000", "ROLLBACK cannot undo a write whose result was fetched").bytes(),
+            );
         } else if outside && group.is_for_the_log() && !group.only_reads(self.settings.only_reads) {
             self.statements.withhold(&group.taught);
             self.prepare(group);
+        } else if !self.skipping && group.executed.iter().any(|bound| bound.statement.writes_anyway) {
+            self.statements.withhold(&group.taught);
+            self.fail(&group, &held_open().bytes());
         } else if outside && self.settings.reads == Reads::Synced && group.looks() {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
@@ -267,9 +279,20 @@ impl Session {
     /// Ends a group with an error.
     pub(super) fn fail(&mut self, group: &Group, error: &[u8]) {
         self.to_client.put_slice(error);
-        self.later_transactions.clear();
+        self.statements.not_executed(&group.executed);
+        self.statements.not_executed(&group.after);
+        self.on_error();
         self.discarding = group.end == End::Flush;
         self.finish(group.end);
+    }
+
+    /// The client has got an error, which in PostgreSQL undoes all since the last `Sync`.
+    pub(super) fn on_error(&mut self) {
+        self.later_transactions.clear();
+        if std::mem::take(&mut self.has_flushed_write) {
+            let text = "the writes whose results were fetched before this error stay committed";
+            warning(text.to_owned()).put(&mut self.to_client);
+        }
     }
 
     /// The client can go on.
@@ -282,6 +305,7 @@ impl Session {
 
     /// Says that a message is answered, unless more of it is to come.
     pub(super) fn put_ready(&mut self) {
+        self.has_flushed_write = false;
         if self.later_transactions.is_empty() {
             ready(&mut self.to_client, self.transaction);
         }

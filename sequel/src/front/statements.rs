@@ -1,13 +1,16 @@
 //! What a client has prepared, and what it executes.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::{BufMut, BytesMut};
 use squawk_lexer::TokenKind;
 
 use crate::request::Statement;
-use crate::sql::{Catalog, Dialect, Kind, Template, Words, Write, kind, name, needs_catalog, split, write};
+use crate::sql::{
+    Catalog, Dialect, Kind, Template, Words, Write, kind, name, needs_catalog, split, write, writes_anyway,
+};
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
 
 use super::permission::{Wish, without_writing};
@@ -24,6 +27,10 @@ pub(super) struct Prepared {
     pub(super) may_set: bool,
     /// Whether its warnings need the definitions as they are now.
     pub(super) needs_catalog: bool,
+    /// Whether the session's own database would do what it writes.
+    pub(super) writes_anyway: bool,
+    /// The name that it has given to a template, if it is a `PREPARE`.
+    defines: Option<String>,
     /// What the log gets in its place: an `EXECUTE` names what only this session knows.
     filled: Option<String>,
     /// What the log has got for it, since a prepared statement comes again and again.
@@ -88,6 +95,8 @@ impl Prepared {
             wish: None,
             may_set: false,
             needs_catalog: false,
+            writes_anyway: false,
+            defines: None,
             filled: None,
             written: Mutex::default(),
             parse,
@@ -109,6 +118,13 @@ impl Prepared {
         Words::of(&self.sql).is(1, "local")
     }
 
+    /// What it sets, if that is a setting of this program.
+    pub(super) fn own_setting(&self) -> Option<String> {
+        let words = Words::of(&self.sql);
+        let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        (words.is(at, "sequel") && words.text(at + 1) == ".").then(|| name(words.text(at + 2)))
+    }
+
     /// Whether it is a `COMMIT AND CHAIN`, which begins another transaction.
     pub(super) fn chains(&self) -> bool {
         let words = Words::of(&self.sql);
@@ -120,7 +136,7 @@ impl Prepared {
     pub(super) fn is_limit(&self) -> bool {
         let words = Words::of(&self.sql);
         let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-        words.is(at, "transaction")
+        words.is_one_of(at, &["exit_on_error", "transaction"])
             || (name(words.text(at)).ends_with("_timeout") && words.text(at + 1) != ".")
     }
 
@@ -256,14 +272,21 @@ impl Statements {
             wish,
             may_set: calls_unknown(&words),
             needs_catalog: needs_catalog(&words),
+            writes_anyway: its_kind == Kind::Write && writes_anyway(&words),
             ..Prepared::new(its_kind, called, text, types)
         };
         if let Some((name, template)) = Template::of(sql, &words) {
-            self.templates.insert(name, template);
+            // The database refuses a name that is taken.
+            if let Entry::Vacant(free) = self.templates.entry(name) {
+                prepared.defines = Some(free.key().clone());
+                free.insert(template);
+            }
         } else if words.is(0, "execute")
             && let Some(template) = self.templates.get(&name(words.text(1)))
         {
-            prepared.kind = kind(self.dialect, &Words::of(template.sql()));
+            let own = Words::of(template.sql());
+            prepared.kind = kind(self.dialect, &own);
+            prepared.writes_anyway = prepared.kind == Kind::Write && writes_anyway(&own);
             prepared.filled = Some(template.fill(sql, &words));
         } else if words.is(0, "deallocate") {
             let name = name(words.text(if words.is(1, "prepare") { 2 } else { 1 }));
@@ -319,6 +342,13 @@ impl Statements {
             if let Some((_, known)) = self.prepared.get_mut(name) {
                 *known = false;
             }
+        }
+    }
+
+    /// The database has not executed these, so it has nothing that they prepare.
+    pub(super) fn not_executed(&mut self, statements: &[Bound]) {
+        for name in statements.iter().filter_map(|bound| bound.statement.defines.as_ref()) {
+            self.templates.remove(name);
         }
     }
 

@@ -8,15 +8,13 @@ use tokio::time::{Instant, sleep};
 use super::connect::{Address, cancel};
 use super::pipeline::{Answers, Kept, Link, Pipeline, PipelineError};
 use super::prepared::Prepared;
+use super::schema::{EDITION, SCHEMA, edition, functions};
 use super::session::{OWN, open};
 use super::values::{array, explain, first_value, hex, time_text};
 use crate::core::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
 use crate::database::{Database, DatabaseError, Identity, Interrupter, Summing, recall, remember};
 use crate::request::{Request, Work};
 use crate::wire::{Frame, error_field};
-
-const SCHEMA: &str = include_str!("schema.sql");
-const FUNCTIONS: &str = include_str!("functions.sql");
 
 /// How long a dead server's connection may keep the database.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,6 +38,10 @@ pub struct Applier {
     prepared: Prepared,
     /// Whether there are constraints that are checked only at the end.
     deferred: bool,
+    /// Whether a commit has failed since the last one that has not. A request may have broken a constraint that it has made itself.
+    has_failed_late: bool,
+    /// Whether a statement was cancelled. A request may have set a time limit, which is then taken away after each of its statements.
+    was_cancelled: bool,
     durable: bool,
     /// Whether each request of the transaction has a savepoint.
     savepoints: bool,
@@ -56,6 +58,8 @@ impl Applier {
             has_schema: false,
             prepared: Prepared::default(),
             deferred: false,
+            has_failed_late: false,
+            was_cancelled: false,
             durable: false,
             savepoints: true,
         }
@@ -163,13 +167,16 @@ impl Applier {
                 }
                 for statement in statements {
                     self.prepared.execute(pipeline, statement, &request.settings, kept);
+                    if self.was_cancelled {
+                        pipeline.execute("unlimited", &[], Kept::Nothing);
+                    }
                 }
                 if redefines {
                     pipeline.execute("warn", &[], Kept::Notices);
                 }
             }
         }
-        if self.deferred {
+        if self.deferred || self.has_failed_late {
             pipeline.execute("immediate", &[], Kept::Nothing);
         }
         if self.savepoints {
@@ -210,19 +217,18 @@ impl Applier {
                 }
             }
         });
+        self.has_failed_late &= failure.is_some() || steps.last() != Some(&Step::Commit);
         Outcome { steps: whole, results, failure }
     }
 
     /// `frames` is what the client gets: the results of the request's statements before, and the error with its notices.
     fn refused(&mut self, frame: &Frame, step: Option<&Step>, frames: Vec<Bytes>) -> Failure {
         let code = error_field(frame.body(), b'C').unwrap_or_default();
-        if code == "XXSEQ" {
+        if code == "XXSEQ" && matches!(step, Some(Step::Finish { .. })) {
             return Failure::Misplaced;
         }
-        if matches!(step, Some(Step::Commit)) {
-            // A constraint that was to be checked earlier: it is from now on.
-            self.deferred = true;
-        }
+        self.has_failed_late |= matches!(step, Some(Step::Commit));
+        self.was_cancelled |= code == "57014";
         // The function of PostgreSQL that has found the error.
         let code = match error_field(frame.body(), b'R') {
             // A prepared statement that no longer fits is this server's affair.
@@ -276,8 +282,9 @@ impl Database for Applier {
     async fn adopt(&mut self, log: &str) -> Result<(), DatabaseError> {
         let log = log.replace('\'', "''");
         let schema = if self.has_schema { "" } else { SCHEMA };
+        let functions = functions();
         let sql = format!(
-            "BEGIN; {schema} {FUNCTIONS} TRUNCATE sequel.applied, sequel.senders, sequel.named, sequel.sequences; \
+            "BEGIN; {schema} {functions} TRUNCATE sequel.applied, sequel.senders, sequel.named, sequel.sequences; \
              INSERT INTO sequel.applied VALUES ('{log}', 0, 0); SELECT sequel.save(seqrelid) FROM pg_catalog.pg_sequence; \
              SET LOCAL synchronous_commit = on; COMMIT;"
         );
@@ -301,7 +308,9 @@ impl Database for Applier {
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
         let link = self.link()?;
-        if let Some(failure) = link.query(FUNCTIONS).await {
+        // Definitions fire the event triggers of this one database, so they are made only if they are new.
+        let is_current = link.ask(&[EDITION]).await?.concat() == [Some(edition())];
+        if !is_current && let Some(failure) = link.query(&functions()).await {
             return Err(failure.into());
         }
         let mut pipeline = Pipeline::default();

@@ -1,4 +1,4 @@
--- The functions of sequeld. A server replaces them whenever it connects, so a copy from another version gets those of this one.
+-- The functions of sequeld. A server replaces them when it finds others, so a copy from another version gets those of this one.
 
 -- The time of a request, and the usual one outside of requests.
 CREATE OR REPLACE FUNCTION sequel.now() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE

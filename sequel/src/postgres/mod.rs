@@ -11,6 +11,7 @@ mod connect;
 pub(crate) mod hazards;
 mod pipeline;
 mod prepared;
+mod schema;
 mod session;
 mod values;
 

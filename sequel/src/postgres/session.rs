@@ -22,6 +22,7 @@ pub(super) const OWN: &[(&str, &str)] = &[
     ("warn", concat!("SELECT sequel.warn(ARRAY(", include_str!("numbering.sql"), "))")),
     ("defer", "SELECT sequel.defer()"),
     ("immediate", "SET CONSTRAINTS ALL IMMEDIATE"),
+    ("unlimited", "RESET statement_timeout"),
     ("release", "RELEASE SAVEPOINT sequel"),
     ("undo", "ROLLBACK TO SAVEPOINT sequel"),
     ("recall", "SELECT reply FROM sequel.named WHERE name = $1 AND position >= $2"),
@@ -49,6 +50,8 @@ pub(crate) const USUAL: &[(&str, &str)] = &[
     ("check_function_bodies", "on"),
     ("session_replication_role", "origin"),
     ("search_path", "\"$user\", public"),
+    // This comes last, since the role may not be permitted to set the others.
+    ("role", "none"),
 ];
 
 /// Settings of the connection itself. A request is never interrupted by a time limit, which would strike only some servers, unless it waits
@@ -82,7 +85,7 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
         USUAL.iter().chain(SESSION).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     // PostgreSQL refuses an ordinary role that names the replication role, even with its usual value.
     settings.retain(|(name, _)| {
-        !matches!(name.as_str(), "search_path" | "application_name" | "session_replication_role")
+        !matches!(name.as_str(), "search_path" | "application_name" | "role" | "session_replication_role")
     });
     settings.push(("search_path".to_owned(), search_path("\"$user\", public")));
     settings.push(("application_name".to_owned(), name.to_owned()));

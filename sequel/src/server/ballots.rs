@@ -49,7 +49,8 @@ pub(super) async fn consult(
         }
         let is_new = ballot.failed.insert(name.to_owned());
         let count = ballot.count(question.position, &voters, begun.elapsed() >= OVERDUE);
-        ballot.agreed = count == Count::Agreed;
+        let is_enough = !question.needs_majority || ballot.has_majority(&voters);
+        ballot.agreed = count == Count::Agreed && is_enough;
         if is_new || ballot.agreed {
             let data = serde_json::to_vec(&ballots).unwrap_or_default();
             let is_stored = match stored {
@@ -61,7 +62,10 @@ pub(super) async fn consult(
             }
         }
         match count {
-            Count::Agreed => return Ok(Ok(())),
+            Count::Agreed if is_enough => return Ok(Ok(())),
+            Count::Agreed => {
+                return Ok(Err("this may be damage, and too few other servers run to tell".to_owned()));
+            }
             Count::Passed(other) => {
                 return Ok(Err(format!(
                     "{other} has no such error, so give this database the packages, roles and rights that it had before this write"

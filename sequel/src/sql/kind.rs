@@ -45,6 +45,16 @@ pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
         "create" | "drop" => definition(dialect, words),
         "alter" if words.is(1, "system") => by_hand("ALTER SYSTEM"),
         "copy" => copy(words),
+        "explain" | "with" if writes_anyway(words) => Kind::Write,
+        "set"
+            if (1..3).any(|at| words.is(at, "session") && words.is(at + 1, "authorization"))
+                && !words.have(&["default"]) =>
+        {
+            refused(
+                "SET SESSION AUTHORIZATION would not hold for writes, which another session executes",
+                "Use SET ROLE.",
+            )
+        }
         "insert" | "update" | "delete" | "merge" | "alter" | "truncate" | "comment" | "grant" | "revoke"
         | "notify" | "call" | "do" | "refresh" | "import" | "security" | "reassign" | "replace" => {
             Kind::Write
@@ -71,23 +81,38 @@ fn select(words: &Words<'_>) -> Kind {
     if (0..words.len()).any(|at| words.is(at, "into") && words.is_one_of(at + 1, TEMPORARY)) {
         return temporary();
     }
-    if words.have(&["into"]) || words.call(WRITERS).is_some() { Kind::Write } else { Kind::Read }
+    if words.have(&["into"]) || words.call(&["nextval", "setval"]).is_some() || writes_anyway(words) {
+        Kind::Write
+    } else {
+        Kind::Read
+    }
 }
 
-/// Functions that PostgreSQL permits where nothing may be written. `NOTIFY` would reach only the listeners of this server.
-const WRITERS: &[&str] = &[
-    "lo_creat",
-    "lo_create",
-    "lo_from_bytea",
-    "lo_import",
-    "lo_put",
-    "lo_truncate",
-    "lo_unlink",
-    "lowrite",
-    "nextval",
-    "pg_notify",
-    "setval",
-];
+/// Functions that write, and that PostgreSQL permits where nothing may be written.
+pub(super) const LARGE_OBJECTS: &[&str] =
+    &["lo_creat", "lo_create", "lo_from_bytea", "lo_import", "lo_put", "lo_truncate", "lo_unlink", "lowrite"];
+
+/// Whether PostgreSQL would do this write in a transaction that may only read, so that the session's own database must never get it. A
+/// notification would reach only the listeners of this server.
+#[must_use]
+pub fn writes_anyway(words: &Words<'_>) -> bool {
+    words.is(0, "notify")
+        || words.call(&["pg_notify"]).or_else(|| words.call(LARGE_OBJECTS)).is_some()
+        || explains_definition(words)
+        || words.is(0, "do")
+            && (1..words.len())
+                .any(|at| words.text(at).to_ascii_lowercase().contains("transaction_read_only"))
+}
+
+/// Whether it is an `EXPLAIN ANALYZE` that makes a table.
+fn explains_definition(words: &Words<'_>) -> bool {
+    words.is(0, "explain")
+        && words.have(&["analyse", "analyze"])
+        && (0..words.len()).any(|at| {
+            words.is_one_of(at, &["create", "refresh"])
+                || words.is(at, "into") && !words.follows(at, &["insert", "merge"])
+        })
+}
 
 const TEMPORARY: &[&str] = &["temp", "temporary"];
 
@@ -190,6 +215,9 @@ mod tests {
             ("WITH a AS (DELETE FROM t RETURNING *) SELECT * FROM a", "write"),
             ("-- a comment\ninsert into t values (1)", "write"),
             ("EXPLAIN INSERT INTO t VALUES (1)", "read"),
+            ("EXPLAIN (ANALYZE) CREATE TABLE u AS SELECT 1", "write"),
+            ("EXPLAIN ANALYZE SELECT 1 INTO u", "write"),
+            ("SET SESSION AUTHORIZATION ann", "refused"),
             ("begin isolation level serializable", "begin"),
             ("START TRANSACTION READ ONLY", "begin"),
             ("END", "commit"),

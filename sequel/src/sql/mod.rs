@@ -17,7 +17,7 @@ use std::ops::Range;
 use squawk_lexer::TokenKind;
 
 pub use catalog::{Catalog, Definitions};
-pub use kind::{Kind, kind};
+pub use kind::{Kind, kind, writes_anyway};
 pub use template::{Template, name};
 pub use warnings::warning_of_parameters;
 pub use words::{Words, begins_with};

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use squawk_lexer::TokenKind;
 
 use super::bodies::{Body, bodies, is_scalar};
+use super::kind::LARGE_OBJECTS;
 use super::warnings::{Text, warning};
 use super::{Catalog, Dialect, Words};
 use crate::wire::Message;
@@ -68,6 +69,14 @@ const DIFFERENT_FAMILIES: &[&str] = &[
     "txid_",
 ];
 
+const SESSION_LOCKS: &[&str] = &[
+    "pg_advisory_lock",
+    "pg_advisory_lock_shared",
+    "pg_advisory_unlock",
+    "pg_advisory_unlock_all",
+    "pg_advisory_unlock_shared",
+];
+
 /// Columns that say where a row stands in one database.
 const SYSTEM_COLUMNS: &[&str] = &["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
@@ -104,6 +113,12 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             continue;
         };
         let inner = Words::of(&text);
+        if let Some(name) = inner.call(LARGE_OBJECTS) {
+            let message = format!(
+                "a function cannot call {name}(), which would change large objects on one server only"
+            );
+            return Err(Message::error("0A000", message).hint("Keep the data in a column of the type bytea."));
+        }
         match check(&inner) {
             Err(error) if words.is(0, "do") => return Err(error),
             // A function may be meant for reads.
@@ -161,15 +176,35 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
         };
         return Err(Message::error("0A000", format!("{name} has another value on every server")).hint(hint));
     }
+    if words.is(0, "execute") {
+        let message = format!("this session has no statement {} from PREPARE", words.text(1));
+        return Err(Message::error("26000", message));
+    }
+    if let Some(name) = words.call(SESSION_LOCKS) {
+        return Err(Message::error(
+            "0A000",
+            format!("{name}() cannot be part of a write, which another session executes"),
+        )
+        .hint("Call it in a message of its own."));
+    }
+    let is_own = |at| words.is(at, "sequel") || words.text(at) == "\"sequel\"";
     for at in 0..words.len() {
-        let is_inside = words.is(at, "sequel")
-            && words.kind(at + 1) == TokenKind::Dot
-            && !words.is_one_of(at + 2, OF_REQUEST);
-        if words.is(at, "sequel") && words.is_one_of(0, &["release", "rollback", "savepoint"]) {
+        if words.is(at, "deallocate")
+            && words.is_name(at + 1)
+            && (words.follows(at, &["begin", "else", "then"]) || words.text(at.wrapping_sub(1)) == ";")
+        {
+            return Err(Message::error(
+                "0A000",
+                "DEALLOCATE cannot be part of a write, which another session executes",
+            ));
+        }
+        if is_own(at) && words.is_one_of(0, &["release", "rollback", "savepoint"]) {
             return Err(Message::error("42939", "the savepoint sequel belongs to sequeld")
                 .hint("Choose another name."));
         }
-        if is_inside || words.is(at, "schema") && words.is(at + 1, "sequel") {
+        let is_inside =
+            is_own(at) && words.kind(at + 1) == TokenKind::Dot && !words.is_one_of(at + 2, OF_REQUEST);
+        if is_inside || words.is(at, "schema") && is_own(at + 1) {
             return Err(Message::error("42501", "the schema sequel belongs to sequeld")
                 .hint("It holds the position of this database in the log."));
         }

@@ -5,7 +5,7 @@
 use quorumkv_mutants::mutant;
 
 use super::{Applier, State};
-use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot};
+use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot, needs_majority};
 use crate::core::transaction::Transaction;
 use crate::core::{Failure, Output, Reply, Step};
 
@@ -34,7 +34,7 @@ impl Applier {
                 let reason = format!("{message} ({code})");
                 let is_result = transaction.was_executing(steps)
                     && mutant!(ServerErrorIsResult => true, else is_result(&code));
-                match transaction.question().filter(|_| is_result) {
+                match transaction.question(needs_majority(&code)).filter(|_| is_result) {
                     Some(question) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
                         outputs.push(Output::Consult(question));
                         self.state = State::Consulting { transaction, reason, reply };

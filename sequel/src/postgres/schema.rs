@@ -1,0 +1,22 @@
+//! The schema `sequel`, which this program keeps in each database.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+pub(super) const SCHEMA: &str = include_str!("schema.sql");
+const FUNCTIONS: &str = include_str!("functions.sql");
+
+/// Asks which functions a database has. The answer is that of [`edition`] if they are those of this version.
+pub(super) const EDITION: &str =
+    "SELECT prosrc FROM pg_catalog.pg_proc WHERE oid = to_regprocedure('sequel.edition()')";
+
+pub(super) fn edition() -> String {
+    format!("SELECT '{:016x}'", xxh3_64(FUNCTIONS.as_bytes()))
+}
+
+/// The statements that make or replace the functions.
+pub(super) fn functions() -> String {
+    format!(
+        "{FUNCTIONS} CREATE OR REPLACE FUNCTION sequel.edition() RETURNS text LANGUAGE sql AS $${}$$;",
+        edition()
+    )
+}
