@@ -269,7 +269,7 @@ fn an_overdue_transaction_is_split_to_name_the_batch_that_takes_long() {
     assert!(interrupts(wait(&mut core, 10)));
     assert_eq!(steps(&fails(&mut core, 2, error("57014"))), "rollback");
     done(&mut core, Vec::new());
-    assert_eq!(steps(&wait(&mut core, 1)), "begin, a, finish 1-2 with 0 names, commit");
+    assert_eq!(steps(&wait(&mut core, 1)), "begin with care, a, finish 1-2 with 0 names, commit");
     done(&mut core, vec![Done::Executed(reply("1 row"))]);
     assert!(!interrupts(wait(&mut core, 600)), "a write may take as long as it likes");
     assert!(

@@ -1,7 +1,5 @@
 //! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to a `Sync` or a `Flush`.
 
-use std::collections::HashSet;
-
 use bytes::{Bytes, BytesMut};
 
 use super::answers::{held_open, rolled_back};
@@ -93,8 +91,6 @@ impl Group {
     pub(super) fn extended(messages: Vec<Frame>, statements: &mut Statements) -> Result<Self, WireError> {
         let mut group = Self::new(false, End::Flush);
         let mut described: Option<String> = None;
-        // The log executes a portal whole, so only the database can go on with one.
-        let mut has_executed = HashSet::new();
         for message in messages {
             let mut body = Body(message.body());
             match message.tag() {
@@ -106,7 +102,7 @@ impl Group {
                     continue;
                 }
                 b'B' => {
-                    has_executed.remove(body.text()?);
+                    let _portal = body.text()?;
                     group.introduce(body.text()?, statements, true);
                     statements.bind(&message)?;
                     group.items.push(Item::Frames(complete(b'2')));
@@ -120,11 +116,12 @@ impl Group {
                 },
                 b'E' => {
                     let portal = body.text()?;
-                    if let Some(bound) = statements.portal(portal) {
+                    if let Some((bound, was_executed)) = statements.execute(portal) {
                         let describe = described.take().is_some_and(|described| described == portal);
                         group.executed.push(Bound { describe, ..bound.clone() });
                         group.items.push(Item::Result);
-                        if !has_executed.insert(portal.to_owned()) {
+                        // The log executes a portal whole, so only the database can go on with one.
+                        if was_executed {
                             let error = Message::error(
                                 "0A000",
                                 "a batch that writes cannot fetch rows in parts; nothing was executed",

@@ -70,7 +70,8 @@ pub(super) struct Statements {
     dialect: Dialect,
     /// Each with whether the database knows it.
     prepared: HashMap<String, (Arc<Prepared>, bool)>,
-    portals: HashMap<String, Bound>,
+    /// Each with whether it was executed.
+    portals: HashMap<String, (Bound, bool)>,
     /// Those of `PREPARE`.
     templates: HashMap<String, Template>,
     /// Whether transactions may only read, as the client has it.
@@ -308,7 +309,7 @@ impl Statements {
             Some((prepared, _)) => {
                 let bound =
                     Bound { statement: Arc::clone(prepared), bind: Some(frame.clone()), describe: false };
-                self.portals.insert(portal.to_owned(), bound);
+                self.portals.insert(portal.to_owned(), (bound, false));
             }
             // The database says that there is none.
             None => drop(self.portals.remove(portal)),
@@ -326,8 +327,10 @@ impl Statements {
         Ok(())
     }
 
-    pub(super) fn portal(&self, name: &str) -> Option<&Bound> {
-        self.portals.get(name)
+    /// An `Execute`. Returns the portal, and whether it was executed before.
+    pub(super) fn execute(&mut self, name: &str) -> Option<(&Bound, bool)> {
+        let (bound, is_executed) = self.portals.get_mut(name)?;
+        Some((bound, std::mem::replace(is_executed, true)))
     }
 
     /// The `Parse` that the database needs before it can use a statement, if it does not know it yet. It does from now on.

@@ -63,12 +63,12 @@ fn code(code: ErrorCode, extended: i32, text: &str) -> &'static str {
         ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => "55P03",
         ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase => "XX001",
         ErrorCode::ReadOnly => "25006",
-        ErrorCode::CannotOpen => "58P01",
+        ErrorCode::CannotOpen => "58030",
         ErrorCode::Unknown => {
             TEXTS.iter().find(|(part, _)| text.contains(part)).map_or("42000", |(_, code)| code)
         }
         // What is left concerns this process or this file, and no statement.
-        _ => "XX000",
+        _ => "58000",
     }
 }
 
@@ -106,10 +106,10 @@ mod tests {
             (ffi::SQLITE_CORRUPT, "XX001"),
             (ffi::SQLITE_NOTADB, "XX001"),
             (ffi::SQLITE_READONLY, "25006"),
-            (ffi::SQLITE_CANTOPEN, "58P01"),
+            (ffi::SQLITE_CANTOPEN, "58030"),
             (ffi::SQLITE_INTERRUPT, "57014"),
-            (ffi::SQLITE_INTERNAL, "XX000"),
-            (ffi::SQLITE_PROTOCOL, "XX000"),
+            (ffi::SQLITE_INTERNAL, "58000"),
+            (ffi::SQLITE_PROTOCOL, "58000"),
         ] {
             assert_eq!(code(sqlite), postgres);
             assert!(!is_result(postgres), "{postgres}");
