@@ -22,7 +22,11 @@ SELECT json_build_object('tables', ARRAY(
                         SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = i.indexrelid
                             AND refobjid = c.oid AND refobjsubid = a.attnum))),
         'floats', ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND atttypid IN ('float4'::regtype, 'float8'::regtype)),
+        -- A view has no keys here, and may pass its rows on to a table that numbers them.
         'defaults', ARRAY(
+            SELECT json_build_object('column', '', 'expression', json_build_object('text', 'nextval()', 'has_own_path', true))
+                WHERE c.relkind = 'v'
+            UNION ALL
             SELECT json_build_object('column', a.attname, 'expression',
                     json_build_object('text', coalesce(pg_get_expr(d.adbin, d.adrelid), pg_get_expr(y.typdefaultbin, 0), 'nextval()'),
                         'has_own_path', true))
@@ -45,7 +49,7 @@ SELECT json_build_object('tables', ARRAY(
             SELECT DISTINCT child.relname FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
                     JOIN pg_class child ON child.oid = k.conrelid
                 WHERE t.tgrelid = c.oid AND k.confrelid = c.oid AND k.confdeltype IN ('c', 'n', 'd')))
-        FROM pg_class c WHERE c.relkind IN ('r', 'p') AND c.relnamespace IN (TABLE own)
+        FROM pg_class c WHERE c.relkind IN ('r', 'p', 'v', 'm') AND c.relnamespace IN (TABLE own)
 ), 'functions', ARRAY(
     SELECT json_build_object('name', p.proname, 'is_stable', p.provolatile <> 'v', 'body', json_build_object(
             'text', CASE l.lanname WHEN 'c' THEN p.prosrc || '()' ELSE coalesce(pg_get_function_sqlbody(p.oid), p.prosrc) END,

@@ -38,6 +38,8 @@ const SHOP: &str = "
     CREATE TABLE list (id int PRIMARY KEY, place int);
     CREATE FUNCTION append() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN NEW.place := (SELECT count(*) FROM list); RETURN NEW; END$$;
     CREATE TRIGGER appended BEFORE INSERT ON list FOR EACH ROW EXECUTE FUNCTION append();
+    CREATE VIEW sold AS SELECT t.id, l.bill FROM tickets t JOIN lines l USING (sku);
+    CREATE VIEW open_tickets AS TABLE tickets;
     CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$;
     CREATE FUNCTION asker() RETURNS int RETURN who()";
 
@@ -81,6 +83,9 @@ const UNSAFE: &[(&str, &str)] = &[
         "CREATE FUNCTION any_item() RETURNS text LANGUAGE sql AS 'SELECT sku FROM items;'",
         "the first of its rows",
     ),
+    ("INSERT INTO archive (price) SELECT bill FROM sold ORDER BY id LIMIT 1", "LIMIT"),
+    ("INSERT INTO open_tickets (sku) SELECT sku FROM items", "INSERT … SELECT"),
+    ("CREATE RULE noted AS ON UPDATE TO queue DO ALSO INSERT INTO tickets DEFAULT VALUES", "a rule"),
     ("UPDATE latest SET n = id", "the trigger kept"),
     ("INSERT INTO archive (price) VALUES (asker())", "asker() uses pg_backend_pid()"),
     ("INSERT INTO old (at) VALUES (DEFAULT)", "the default of at"),

@@ -135,6 +135,8 @@ fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
             )
         } else if words.is(at, "query_canceled") {
             "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
+        } else if words.is(at, "rule") && words.is(0, "create") && words.follows(at, &["create", "replace"]) {
+            "what a rule makes of later writes cannot be checked, and may differ on every server: write a trigger".to_owned()
         } else if words.is(at, "tablesample") {
             "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
         } else if context.is_body()
