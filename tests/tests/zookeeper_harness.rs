@@ -7,17 +7,20 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper, ZooKeeperError};
 use zookeeper_client::{Acls, Client, CreateMode, EventType};
 
+/// A client that sees all that was written before, at whichever server.
 async fn connect(zookeeper: &ZooKeeper) -> Result<Client> {
     let connecting = Client::connector().with_session_timeout(Duration::from_secs(2));
-    Ok(connecting.connect(&zookeeper.connect_string()).await?)
+    let client = connecting.connect(&zookeeper.connect_string()).await?;
+    client.sync("/").await?;
+    Ok(client)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_session_takes_its_ephemeral_znode_along() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let owner = connect(&zookeeper).await?;
-    let watcher = connect(&zookeeper).await?;
     owner.create("/leader", b"a", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?;
+    let watcher = connect(&zookeeper).await?;
     let (data, _, gone) = watcher.get_and_watch_data("/leader").await?;
     ensure!(data == b"a");
     drop(owner);

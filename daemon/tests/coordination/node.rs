@@ -136,14 +136,26 @@ impl Observer {
         Self { client, ..self }
     }
 
-    /// The addresses in the election, by sequence.
-    pub(crate) async fn contenders(&self) -> Vec<String> {
-        let path = format!("{}/election", self.place.root);
-        let mut names = match self.client.list_children(&path).await {
+    /// The client, once its server has all that the nodes have written: in an ensemble they may use another.
+    pub(crate) async fn synced(&self) -> &Client {
+        self.client.sync("/").await.expect("sync with the leader of ZooKeeper");
+        &self.client
+    }
+
+    /// The names of the znodes in the election, by sequence.
+    async fn znodes(&self) -> Vec<String> {
+        let folder = format!("{}/election", self.place.root);
+        let mut names = match self.synced().await.list_children(&folder).await {
             Err(zookeeper_client::Error::NoNode) => Vec::new(),
             names => names.expect("list the election"),
         };
         names.sort_by_key(|name| name.rsplit('_').next().map(str::to_owned));
+        names
+    }
+
+    /// The addresses in the election, by sequence.
+    pub(crate) async fn contenders(&self) -> Vec<String> {
+        let names = self.znodes().await;
         names.iter().filter_map(|name| name.rsplit_once('_')).map(|(address, _)| address.to_owned()).collect()
     }
 
@@ -162,9 +174,6 @@ impl Observer {
 
     /// Full path of the lowest contender.
     pub(crate) async fn lowest(&self) -> String {
-        let folder = format!("{}/election", self.place.root);
-        let mut names = self.client.list_children(&folder).await.expect("list the election");
-        names.sort_by_key(|name| name.rsplit('_').next().map(str::to_owned));
-        format!("{folder}/{}", names.first().expect("a contender"))
+        format!("{}/election/{}", self.place.root, self.znodes().await.first().expect("a contender"))
     }
 }

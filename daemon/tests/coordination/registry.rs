@@ -68,7 +68,7 @@ async fn an_epoch_is_above_what_is_asked_and_what_is_stored() {
     assert_eq!(node.coordinator.allocate_epoch(0, PATIENCE).await, Ok(2));
     assert_eq!(node.coordinator.allocate_epoch(41, PATIENCE).await, Ok(42));
     assert_eq!(node.coordinator.allocate_epoch(7, PATIENCE).await, Ok(43));
-    assert_eq!(observer.client.get_data(&path).await.expect("read").0, b"43");
+    assert_eq!(observer.synced().await.get_data(&path).await.expect("read").0, b"43");
 
     let exhausted = Err(AllocateEpochError::Exhausted(u64::MAX));
     assert_eq!(node.coordinator.allocate_epoch(u64::MAX, PATIENCE).await, exhausted);

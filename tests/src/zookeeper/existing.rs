@@ -53,6 +53,8 @@ async fn create(addresses: &str, path: &str) -> Result<(), Error> {
 /// Deletes a path and all below it, children before their parents.
 async fn delete(addresses: &str, path: &str) -> Result<(), Error> {
     let client = Client::connect(addresses).await?;
+    // In an ensemble, this server may not have the test's last znodes yet.
+    client.sync(path).await?;
     let mut found = vec![path.to_owned()];
     let mut next = 0;
     while let Some(parent) = found.get(next).cloned() {
