@@ -46,7 +46,6 @@ mod replication;
 pub mod requests;
 mod rounds;
 mod samples;
-mod status;
 mod time;
 mod waiting;
 #[cfg(feature = "mutants")]
@@ -60,6 +59,5 @@ pub use input::{Election, Input, Recovered, Settings};
 pub use kv::{Keyed, StateView};
 pub use log::{Log, footprint};
 pub use machine::{Machine, Request, Unreadable};
-pub use replica::Replica;
-pub use status::{Load, Membership, PeerProgress, Status};
+pub use replica::{Load, Membership, PeerProgress, Replica, Status};
 pub use time::Timestamp;

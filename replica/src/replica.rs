@@ -30,6 +30,9 @@ mod entries;
 mod epochs;
 mod membership;
 mod restoring;
+mod status;
+
+pub use status::{Load, Membership, PeerProgress, Status};
 
 /// A replica of a machine: told what happened, it says what to do.
 ///
@@ -37,21 +40,21 @@ mod restoring;
 /// once, so that all that came together goes out together: one append for many writes, one sample for many
 /// reads.
 pub struct Replica<M: Machine> {
-    pub(crate) core: Core<M>,
-    pub(crate) role: Role,
+    core: Core<M>,
+    role: Role,
     /// What this node knows as a follower. Some of it outlasts other roles.
-    pub(crate) follower: Follower,
+    follower: Follower,
     detector: FailureDetector,
     candidacy: Candidacy,
-    pub(crate) puller: Puller,
-    pub(crate) reader: Reader,
-    pub(crate) samples: Samples,
+    puller: Puller,
+    reader: Reader,
+    samples: Samples,
 }
 
 /// What the replica is doing about the epoch in `promise`.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a replica has only one")]
-pub(crate) enum Role {
+enum Role {
     Follower,
     Contender(Contender),
     Leader(Leader),

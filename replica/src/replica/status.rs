@@ -4,9 +4,9 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
+use super::{Replica, Role};
 use crate::machine::Machine;
 use crate::progress::{Phase, Progress};
-use crate::replica::{Replica, Role};
 use crate::time::Timestamp;
 
 /// A replica's account of itself, for the shell.
