@@ -2,18 +2,20 @@
 //!
 //! | Module | What it does |
 //! |---|---|
+//! | `program`, `command_line` | the commands of `kvd`, and its exit codes |
 //! | `config`, `data_dir`, `files` | the settings, the identity and the directory of the node, its open files |
 //! | `shell` | the owner of the replica; start and end of a node |
-//! | `serve` | the listener, clients, links to the other members, forwarding |
+//! | `serve` | the listener, clients, forwarding to the leader |
 //! | `node` | what all tasks of a node share, and the messages to the owner |
-//! | `net` | framing of connections, answers, queues of the links |
-//! | `storage`, `state` | the threads that write the log and the state; the state itself |
+//! | `net` | the queue of answers of a connection |
+//! | `storage`, `state` | the thread that writes the state; the state itself |
 //! | `coordination` | ZooKeeper |
 //! | `admin`, `metrics` | health and metrics |
 //! | `dev` | `kvd dev`: a whole cluster on one machine |
 //! | `recover` | `kvd recover`: a new cluster from what is left of an old one |
 
 mod admin;
+pub mod command_line;
 pub mod config;
 pub mod coordination;
 pub mod data_dir;

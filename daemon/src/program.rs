@@ -1,4 +1,4 @@
-//! The program `kvd`: its command line, and how it ends.
+//! The program `kvd`: runs the command that its command line names, and turns errors into exit codes.
 
 use std::process::ExitCode;
 
@@ -7,8 +7,8 @@ use quorumkv_keeper::process::{
     USAGE, arguments, fail, frugal_runtime, log_to_stderr, runtime, warn_of_variables,
 };
 
+use crate::command_line::{Command, CommandLine};
 use crate::config::Config;
-use crate::config::flags::{Command, CommandLine};
 use crate::dev::DevFlags;
 use crate::files;
 use crate::recover::RecoverFlags;
@@ -59,7 +59,7 @@ fn run_node(matches: &ArgMatches, stop_with_stdin: bool) -> Result<ExitCode, Exi
     }
     let runtime = frugal_runtime(NAME)?;
     // As a spawned task, the node gets its turn like the others, even if all share one thread.
-    let ended = runtime.block_on(async { tokio::spawn(crate::run(config)).await });
+    let ended = runtime.block_on(async { tokio::spawn(crate::shell::run(config)).await });
     // Work that is still under way has nothing to lose. The lookup of a name may last half a minute.
     runtime.shutdown_background();
     let ended = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));

@@ -4,57 +4,10 @@
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 use quorumkv_keeper::config::settings::Time;
 use quorumkv_keeper::process::LogFormat;
 use serde::Deserialize;
-
-use crate::dev::DevFlags;
-use crate::recover::RecoverFlags;
-
-/// A node of a replicated key-value store: ZooKeeper names the leader, a quorum decides, any node answers.
-///
-/// Every flag has a variable (KVD_PORT for --port) and a key in the file of --config (port = 5000). Flags win
-/// over variables, and variables over the file. For a whole cluster on this machine: kvd dev
-#[derive(Parser, Debug)]
-#[command(
-    name = "kvd",
-    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("COMMIT"), ")"),
-    max_term_width = 110,
-    after_help = EXAMPLE,
-    args_conflicts_with_subcommands = true,
-    disable_help_subcommand = true
-)]
-pub struct CommandLine {
-    /// A command other than running one node.
-    #[command(subcommand)]
-    pub command: Option<Command>,
-    /// The settings of a node.
-    #[command(flatten)]
-    pub node: Flags,
-    /// Stop the node when its standard input is closed, which means that the process that started it has
-    /// ended.
-    #[arg(long, hide = true)]
-    pub stop_with_stdin: bool,
-}
-
-/// The commands of `kvd` besides running a node.
-#[derive(Subcommand, Debug)]
-pub enum Command {
-    /// Run a whole cluster on this machine, to try out and develop with. It has its own keeper in place of
-    /// ZooKeeper
-    ///
-    /// Starts a keeper in this process and every node as a process of its own. Prints where they are, and
-    /// what happens to them. Nodes can be killed and started again, by hand or with --restart. Ctrl-C stops
-    /// everything.
-    Dev(DevFlags),
-    /// Make a new cluster from what is left of one that has lost its quorum for good
-    ///
-    /// Takes the best of the data directories that are left, as a new leader would, and makes from it the
-    /// directory of a new cluster's first node. Further nodes can join that. Prints which versions are kept,
-    /// and which may be lost.
-    Recover(RecoverFlags),
-}
 
 /// Whether the data of a node outlives its process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, ValueEnum)]
@@ -159,7 +112,3 @@ pub struct Flags {
     #[serde(skip)]
     pub config: Option<PathBuf>,
 }
-
-const EXAMPLE: &str = "Examples: a cluster to try out; a node of a cluster of three on one machine\n  \
-    kvd dev\n  \
-    kvd --port 5000 --zookeeper 127.0.0.1:2181 --cluster-size 3 --data-dir /var/lib/kvd-5000";

@@ -106,7 +106,7 @@ impl Config {
     /// What to change, in one line.
     ///
     /// # Panics
-    /// The matches are not those of [`flags::CommandLine`].
+    /// The matches are not those of a command with [`Flags`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
         Self::from_flags(settings::layered(matches, |flags: &Flags| flags.config.clone())?)
     }

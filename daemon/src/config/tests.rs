@@ -2,8 +2,8 @@ use std::io::Write;
 
 use clap::CommandFactory;
 
-use super::flags::CommandLine;
 use super::{Config, ConfigError};
+use crate::command_line::CommandLine;
 
 fn parse(arguments: &[&str]) -> Result<Config, ConfigError> {
     let matches = CommandLine::command().try_get_matches_from([&["kvd"], arguments].concat());

@@ -7,8 +7,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, channel, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::command_line::CommandLine;
 use crate::config::Config;
-use crate::config::flags::CommandLine;
 use crate::coordination;
 use crate::metrics::Metrics;
 use crate::node::Parts;
