@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One that others are sent stays the newest until nobody has asked for more for so long.
-const HELD: Duration = Duration::from_secs(10);
+const HOLD_FOR_TRANSFER: Duration = Duration::from_secs(10);
 
 /// A state with its files.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -111,7 +111,7 @@ impl Checkpoints {
         }
         let is_due =
             self.logged >= LOGGED_BYTES || (self.logged > 0 && self.begun.elapsed() >= self.interval());
-        let is_wanted = self.sent.is_some_and(|sent| sent.elapsed() < HELD);
+        let is_wanted = self.sent.is_some_and(|sent| sent.elapsed() < HOLD_FOR_TRANSFER);
         if self.running.is_none() && is_due && !is_wanted && state.applied != self.last {
             self.begin(state)?;
         }

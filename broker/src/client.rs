@@ -22,7 +22,7 @@ const PRODUCE: i16 = 9;
 
 /// How long a broker may take to answer, and how long a record may be tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const TRIES: Duration = Duration::from_secs(30);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest answer.
@@ -121,7 +121,7 @@ pub async fn brokers(address: &str, topic: &str) -> io::Result<(Vec<Broker>, Opt
 /// # Errors
 /// [`SendError`].
 pub async fn send(addresses: &[String], topic: &str, batch: &Bytes) -> Result<i64, SendError> {
-    let until = Instant::now() + TRIES;
+    let until = Instant::now() + DELIVERY_TIMEOUT;
     for address in addresses.iter().cycle() {
         if Instant::now() >= until {
             break;

@@ -85,7 +85,7 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 /// Kafka's other settings of topics. They are noted, and change nothing here.
-const NOTED: &[&str] = &[
+const IGNORED_SETTINGS: &[&str] = &[
     "delete.retention.ms",
     "file.delete.delay.ms",
     "flush.messages",
@@ -148,7 +148,7 @@ pub fn problem<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)> + Clon
     settings.into_iter().find_map(|(name, value)| match Setting::named(name) {
         Some(setting) => setting.problem(value),
         // Clients set more than this broker needs, and expect that it is noted.
-        None if NOTED.contains(&name) => None,
+        None if IGNORED_SETTINGS.contains(&name) => None,
         None => Some(format!("there is no setting {name:?} of topics")),
     })
 }

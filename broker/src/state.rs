@@ -12,7 +12,7 @@ use crate::wire::batch::{Batch, advance};
 use crate::wire::codec::Uuid;
 
 /// Batches of each producer that are remembered: as many as clients have in flight at most.
-const REMEMBERED: usize = 5;
+const BATCHES_PER_PRODUCER: usize = 5;
 
 /// Producers that a partition remembers at most. The one that was silent for longest is forgotten first.
 const MAX_PRODUCERS: usize = 1_000;
@@ -115,7 +115,7 @@ impl Partition {
         if producer.epoch != epoch {
             *producer = new();
         }
-        if producer.recent.len() == REMEMBERED {
+        if producer.recent.len() == BATCHES_PER_PRODUCER {
             producer.recent.pop_front();
         }
         let sent = Sent { first: batch.sequence, last: batch.last_sequence(), base: batch.base };

@@ -140,7 +140,7 @@ impl Failure {
     }
 
     /// Prints a problem that does not end the command.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn print_warning(&self) {
         if let Self::Report(report) = self {
             // If stderr is closed, nobody wants to know.
             let _ = writeln!(io::stderr(), "{}", report.line());

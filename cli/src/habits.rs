@@ -1,7 +1,7 @@
 //! Commands of other stores' tools that kvctl does not have, and what to do instead.
 
 /// Names of commands in etcdctl, redis-cli, ZooKeeper's shell and Consul, each with what does the same here.
-const INSTEAD: &[(&[&str], &str)] = &[
+const FOREIGN_COMMANDS: &[(&[&str], &str)] = &[
     (
         &["watch", "subscribe", "psubscribe", "addwatch"],
         "kvd has no watches yet; read again with `kvctl get KEY` or `kvctl scan PREFIX`",
@@ -45,5 +45,5 @@ pub(crate) fn instead_of(command: &str) -> Option<&'static str> {
         return Some("kvctl has its commands in small letters");
     }
     let command = small;
-    INSTEAD.iter().find(|(names, _)| names.contains(&command.as_str())).map(|(_, instead)| *instead)
+    FOREIGN_COMMANDS.iter().find(|(names, _)| names.contains(&command.as_str())).map(|(_, instead)| *instead)
 }

@@ -86,7 +86,7 @@ pub(crate) struct Changing {
     /// The time limit for a node to catch up.
     pub(crate) wait: Duration,
     /// The time limit for other changes to end.
-    pub(crate) patience: Duration,
+    pub(crate) max_wait: Duration,
 }
 
 /// The sources and the target of a recovery.
@@ -269,9 +269,9 @@ fn task(command: Command, timeout: Duration) -> Result<Task, Failure> {
     })
 }
 
-fn member(command: MemberCommand, patience: Duration) -> Result<MemberTask, Failure> {
+fn member(command: MemberCommand, max_wait: Duration) -> Result<MemberTask, Failure> {
     let endpoint = |text: String| text.parse().map_err(|error| usage(format!("{error}")));
-    let how = |ChangeArguments { dry_run, force, wait }| Changing { dry_run, force, wait, patience };
+    let how = |ChangeArguments { dry_run, force, wait }| Changing { dry_run, force, wait, max_wait };
     Ok(match command {
         MemberCommand::List => MemberTask::List,
         MemberCommand::Add { address, learner, change } => {
@@ -282,7 +282,7 @@ fn member(command: MemberCommand, patience: Duration) -> Result<MemberTask, Fail
             MemberTask::Replace { old, new: endpoint(new)?, how: how(change) }
         }
         MemberCommand::Move { node, to, dry_run } => {
-            let how = Changing { dry_run, force: false, wait: Duration::ZERO, patience };
+            let how = Changing { dry_run, force: false, wait: Duration::ZERO, max_wait };
             MemberTask::Move { node, to: endpoint(to)?, how }
         }
         MemberCommand::Promote { node, change } => MemberTask::Promote { node, how: how(change) },

@@ -16,7 +16,7 @@ use tokio::time::{Instant, interval};
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// How long the node takes for a write.
-const WORK: Duration = Duration::from_secs(1);
+const WRITE_TIME: Duration = Duration::from_secs(1);
 
 #[tokio::test]
 async fn a_node_that_is_at_work_is_waited_for() {
@@ -49,7 +49,7 @@ async fn serve(mut stream: TcpStream) {
         if !matches!(body, Request::Write(_)) {
             continue;
         }
-        let (done, mut pulse) = (Instant::now() + WORK, interval(Duration::from_millis(200)));
+        let (done, mut pulse) = (Instant::now() + WRITE_TIME, interval(Duration::from_millis(200)));
         while pulse.tick().await < done {
             stream.write_all(&AT_WORK).await.expect("the client waits");
         }

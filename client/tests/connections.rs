@@ -17,7 +17,7 @@ use quorumkv_client::{
 use quorumkv_protocol::client::{Request, RequestEnvelope, Response};
 use quorumkv_protocol::hello::{HelloReply, Limits, Role, VERSIONS, Welcome};
 
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The failure of the connection by which a read ended.
 async fn failure(client: &Client) -> ConnectionFailure {
@@ -61,7 +61,7 @@ async fn a_refused_handshake_is_final_and_says_why() {
 async fn a_node_that_is_not_ready_for_the_handshake_is_asked_again() {
     let refused = HelloReply::Refused { code: ErrorCode::NotReady, message: "forming".to_owned() };
     let node = FakeNode::start_with(Some(refused), |_| silence()).await;
-    let client = client(&[&node]).with_timeout(SHORT);
+    let client = client(&[&node]).with_timeout(SHORT_DEADLINE);
     assert_eq!(failure(&client).await.code(), Some(ErrorCode::NotReady));
     assert!(node.hellos().len() > 1);
 }
@@ -180,7 +180,7 @@ async fn no_more_requests_are_in_flight_than_the_node_takes() {
 #[tokio::test]
 async fn an_answer_to_nothing_or_a_second_answer_breaks_the_connection() {
     let node = FakeNode::start(|_| Action::Answer(vec![(4711, got(1, "value"))])).await;
-    let failure = failure(&client(&[&node]).with_timeout(SHORT)).await;
+    let failure = failure(&client(&[&node]).with_timeout(SHORT_DEADLINE)).await;
     assert!(matches!(failure, ConnectionFailure::Correlation(4711)), "{failure:?}");
 
     let twice = FakeNode::start(|request| {
@@ -196,7 +196,7 @@ async fn an_answer_to_nothing_or_a_second_answer_breaks_the_connection() {
 async fn bytes_that_are_no_frame_break_the_connection() {
     for bytes in [vec![0, 0, 0, 2, 1, 99], vec![0xff; 8]] {
         let node = FakeNode::start(move |_| Action::Raw(bytes.clone())).await;
-        let client = client(&[&node]).with_timeout(SHORT);
+        let client = client(&[&node]).with_timeout(SHORT_DEADLINE);
         let failure = failure(&client).await;
         assert!(matches!(failure, ConnectionFailure::Frame(_)), "{failure:?}");
         let error = client.put("key", "value").await.unwrap_err();
@@ -208,7 +208,7 @@ async fn bytes_that_are_no_frame_break_the_connection() {
 async fn a_node_that_never_greets_is_given_up() {
     let node = FakeNode::start_with(None, |_| silence()).await;
     let client = builder(&[&node]).connect_timeout(Duration::from_millis(50)).connect().unwrap();
-    let failure = failure(&client.with_timeout(SHORT)).await;
+    let failure = failure(&client.with_timeout(SHORT_DEADLINE)).await;
     assert!(matches!(failure, ConnectionFailure::HelloTimedOut(_)), "{failure:?}");
 }
 

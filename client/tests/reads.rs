@@ -13,7 +13,7 @@ use quorumkv_client::{
 };
 use quorumkv_protocol::client::{Failure, Request, Response};
 
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_DEADLINE: Duration = Duration::from_secs(1);
 
 async fn healthy() -> FakeNode {
     FakeNode::start(|request| answer(request, got(1, "value"))).await
@@ -115,7 +115,7 @@ async fn a_conflict_shows_its_evidence() {
 async fn reads_end_with_what_the_node_said() {
     let of = async |code| {
         let node = FakeNode::start(move |request| answer(request, failed(code, None))).await;
-        client(&[&node]).with_timeout(SHORT).get("key").await.unwrap_err()
+        client(&[&node]).with_timeout(SHORT_DEADLINE).get("key").await.unwrap_err()
     };
     assert!(matches!(of(ErrorCode::ReadTimedOut).await, ReadError::TimedOut { .. }));
     assert!(matches!(of(ErrorCode::Corruption).await, ReadError::Refused(_)));
@@ -126,12 +126,12 @@ async fn reads_end_with_what_the_node_said() {
 
 #[tokio::test]
 async fn reads_without_a_node_or_an_answer_end_at_the_deadline() {
-    let client = Client::builder([fake::nowhere().await]).timeout(SHORT).connect().unwrap();
+    let client = Client::builder([fake::nowhere().await]).timeout(SHORT_DEADLINE).connect().unwrap();
     let error = client.get("key").await.unwrap_err();
     assert!(matches!(error, ReadError::Unreachable(_)), "{error:?}");
 
     let node = FakeNode::start(|_| silence()).await;
-    let error = fake::client(&[&node]).with_timeout(SHORT).get("key").await.unwrap_err();
+    let error = fake::client(&[&node]).with_timeout(SHORT_DEADLINE).get("key").await.unwrap_err();
     assert!(matches!(error, ReadError::TimedOut { .. }), "{error:?}");
 }
 
@@ -140,7 +140,7 @@ async fn a_node_that_falls_silent_is_given_up_and_its_reads_move_on() {
     // It reads everything and answers nothing, like a stopped process.
     let stopped = FakeNode::start(|_| silence()).await;
     let fine = healthy().await;
-    let client = fake::builder(&[&stopped, &fine]).silence_timeout(SHORT).connect().unwrap();
+    let client = fake::builder(&[&stopped, &fine]).silence_timeout(SHORT_DEADLINE).connect().unwrap();
     let results = join_all((0..32).map(|_| client.get("key"))).await;
     assert!(results.iter().all(Result::is_ok));
     assert!(!stopped.seen().is_empty());
@@ -162,7 +162,7 @@ async fn a_node_in_doubt_keeps_its_connection_and_is_asked_again_once_it_is_hear
     .await;
     let fine = healthy().await;
     // Its connection would be given up much later.
-    let client = fake::builder(&[&paused, &fine]).silence_timeout(12 * SHORT).connect().unwrap();
+    let client = fake::builder(&[&paused, &fine]).silence_timeout(12 * SHORT_DEADLINE).connect().unwrap();
     let results = join_all((0..32).map(|_| client.get("key"))).await;
     assert!(results.iter().all(Result::is_ok));
     let asked = paused.seen().len();
@@ -180,7 +180,7 @@ async fn a_node_in_doubt_keeps_its_connection_and_is_asked_again_once_it_is_hear
 #[tokio::test]
 async fn a_node_that_is_cut_off_is_passed_by_and_left_alone() {
     let (cut_off, fine) = (FakeNode::start(fake::alone).await, healthy().await);
-    let client = fake::builder(&[&cut_off, &fine]).silence_timeout(SHORT).connect().unwrap();
+    let client = fake::builder(&[&cut_off, &fine]).silence_timeout(SHORT_DEADLINE).connect().unwrap();
     let results = join_all((0..32).map(|_| client.get("key"))).await;
     assert!(results.iter().all(Result::is_ok));
     let asked = cut_off.seen().len();
@@ -197,7 +197,7 @@ async fn a_node_that_never_greets_holds_up_no_read() {
     let begun = Instant::now();
     let results = join_all((0..32).map(|_| client.get("key"))).await;
     assert!(results.iter().all(Result::is_ok));
-    assert!(begun.elapsed() < 3 * SHORT, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < 3 * SHORT_DEADLINE, "{:?}", begun.elapsed());
 }
 
 #[tokio::test]
@@ -217,7 +217,8 @@ async fn where_all_are_slow_each_is_asked_once() {
     };
     let nodes = [slow().await, slow().await, slow().await];
     // There are six probes in half a second, and a node is waited for alone for a third of one.
-    let client = fake::builder(&[&nodes[0], &nodes[1], &nodes[2]]).silence_timeout(SHORT).connect().unwrap();
+    let client =
+        fake::builder(&[&nodes[0], &nodes[1], &nodes[2]]).silence_timeout(SHORT_DEADLINE).connect().unwrap();
     client.get("key").await.unwrap();
     let asked = nodes.each_ref().map(|node| node.seen().len());
     assert!(asked.iter().sum::<usize>() > 1 && asked.iter().all(|requests| *requests <= 1), "{asked:?}");
@@ -246,7 +247,7 @@ async fn a_node_that_answers_others_of_the_kind_is_waited_for() {
     let long = join_all((0..32).map(|_| client.get("long")));
     let others = async {
         let begun = Instant::now();
-        while begun.elapsed() < 2 * SHORT {
+        while begun.elapsed() < 2 * SHORT_DEADLINE {
             client.get("short").await.unwrap();
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -277,7 +278,7 @@ async fn a_node_that_answers_probes_may_take_its_time() {
         Action::Answer(answers)
     })
     .await;
-    let client = fake::builder(&[&node]).silence_timeout(SHORT).connect().unwrap();
+    let client = fake::builder(&[&node]).silence_timeout(SHORT_DEADLINE).connect().unwrap();
     client.get("key").await.unwrap();
     assert_eq!(node.seen().len(), 1, "the connection was kept");
 }

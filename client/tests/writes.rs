@@ -11,7 +11,7 @@ use quorumkv_client::{Cause, Certainty, Client, ConnectionFailure, ErrorCode, Ve
 use quorumkv_protocol::client::Request;
 
 /// A deadline for tests in which it is to pass.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_DEADLINE: Duration = Duration::from_secs(1);
 
 #[tokio::test]
 async fn a_write_goes_to_the_leader_that_an_answer_named() {
@@ -82,7 +82,7 @@ async fn refusals_after_a_lost_answer_leave_the_outcome_unknown() {
             if requests == 1 { Action::Close } else { answer(request, failed(code, None)) }
         })
         .await;
-        let error = client(&[&node]).with_timeout(SHORT).put("key", "value").await.unwrap_err();
+        let error = client(&[&node]).with_timeout(SHORT_DEADLINE).put("key", "value").await.unwrap_err();
         assert_eq!(error.certainty(), Certainty::Unknown, "{code}: {error}");
         assert!(node.writes().len() > 1);
     }
@@ -102,7 +102,7 @@ async fn a_refusal_of_the_only_attempt_is_not_applied() {
 #[tokio::test]
 async fn a_write_without_an_answer_is_unknown_at_the_deadline() {
     let node = FakeNode::start(|_| silence()).await;
-    let error = client(&[&node]).with_timeout(SHORT).put("key", "value").await.unwrap_err();
+    let error = client(&[&node]).with_timeout(SHORT_DEADLINE).put("key", "value").await.unwrap_err();
     let WriteError::Unknown { cause: Cause::Connection(cause) } = &error else { panic!("{error:?}") };
     assert!(matches!(cause.failure, ConnectionFailure::Silent(_)), "{cause:?}");
     let timeout = node.seen()[0].timeout_ms;
@@ -126,8 +126,10 @@ async fn an_outcome_that_the_leader_does_not_know_is_asked_for_again() {
 
 #[tokio::test]
 async fn with_nobody_there_a_write_is_unreachable_and_not_applied() {
-    let client =
-        Client::builder([fake::nowhere().await, fake::nowhere().await]).timeout(SHORT).connect().unwrap();
+    let client = Client::builder([fake::nowhere().await, fake::nowhere().await])
+        .timeout(SHORT_DEADLINE)
+        .connect()
+        .unwrap();
     let error = client.put("key", "value").await.unwrap_err();
     assert!(matches!(error, WriteError::Unreachable(_)), "{error:?}");
     assert_eq!(error.certainty(), Certainty::NotApplied);
@@ -136,7 +138,7 @@ async fn with_nobody_there_a_write_is_unreachable_and_not_applied() {
 #[tokio::test]
 async fn a_node_that_takes_connections_and_never_greets_leaves_a_write_not_applied() {
     let node = FakeNode::start_with(None, |_| silence()).await;
-    let error = client(&[&node]).with_timeout(SHORT).put("key", "value").await.unwrap_err();
+    let error = client(&[&node]).with_timeout(SHORT_DEADLINE).put("key", "value").await.unwrap_err();
     assert!(matches!(error, WriteError::Unreachable(_)), "{error:?}");
 }
 
@@ -248,7 +250,7 @@ async fn a_dropped_write_is_finished_and_the_floor_moves_past_it() {
 
 /// A client that waits for a node alone for a third of a second.
 fn hasty(nodes: &[&FakeNode]) -> Client {
-    fake::builder(nodes).silence_timeout(SHORT).connect().unwrap()
+    fake::builder(nodes).silence_timeout(SHORT_DEADLINE).connect().unwrap()
 }
 
 #[tokio::test]
@@ -306,7 +308,7 @@ async fn what_a_passed_node_says_in_the_end_decides_whether_the_outcome_is_known
             }
             let mut answers = vec![(request.correlation, status(1))];
             if let (Some(code), Some((correlation, _))) =
-                (last_word, asked.take_if(|(_, at)| at.elapsed() > SHORT))
+                (last_word, asked.take_if(|(_, at)| at.elapsed() > SHORT_DEADLINE))
             {
                 answers.push((correlation, failed(code, None)));
             }
@@ -314,7 +316,7 @@ async fn what_a_passed_node_says_in_the_end_decides_whether_the_outcome_is_known
         })
         .await;
         let full = FakeNode::start(|request| answer(request, failed(ErrorCode::DiskFull, None))).await;
-        let client = hasty(&[&cut_off, &full]).with_timeout(2 * SHORT);
+        let client = hasty(&[&cut_off, &full]).with_timeout(2 * SHORT_DEADLINE);
         let mut errors = Vec::new();
         while cut_off.writes().is_empty() {
             errors.push(client.put("key", "value").await.unwrap_err());

@@ -19,7 +19,7 @@ pub struct Stale {
 }
 
 impl Stale {
-    pub(crate) fn note(&mut self, behind: u64) {
+    pub(crate) fn add_read(&mut self, behind: u64) {
         self.stale += 1;
         self.behind += behind;
         self.furthest_behind = self.furthest_behind.max(behind);

@@ -122,7 +122,7 @@ impl<'a> Passing<'a> {
                     let chain = &self.facts.chains[key];
                     let newest = chain.partition_point(|&l| self.facts.links[l].version <= reached);
                     let newest = self.facts.links[chain[newest - 1]].version;
-                    self.stale.note(newest - self.facts.links[link].version);
+                    self.stale.add_read(newest - self.facts.links[link].version);
                 }
                 Ok(())
             }
@@ -238,7 +238,7 @@ impl<'a> Passing<'a> {
         let newest = facts.links[chain[at - 1]].version;
         let absent = (0..at).rev().find(|&gap| self.deletes.gap(facts, key, gap).is_some());
         let replaced = absent.map_or(1, |gap| facts.links[chain[gap]].version);
-        self.stale.note(newest + 1 - replaced);
+        self.stale.add_read(newest + 1 - replaced);
     }
 
     /// The condition of a write must have held, and a delete must have found something.

@@ -115,7 +115,7 @@ impl AddressBook {
             tokio::select! {
                 reached = select_ok(candidates.into_iter().map(at)) => {
                     let ((reached, found), _) = reached?;
-                    self.note(&found);
+                    self.on_found(&found);
                     return Ok((reached, found));
                 }
                 // The member may be at another address, and this attempt may take long.
@@ -133,7 +133,7 @@ impl AddressBook {
         let _ = self.0.subscribe().wait_for(has_left).await;
     }
 
-    fn note(&self, found: &Member) {
+    fn on_found(&self, found: &Member) {
         self.change(|known| {
             if let Some(places) = known.get_mut(&found.node) {
                 places.is_there = places.registered.as_ref() == Some(&found.address);

@@ -16,7 +16,7 @@ use quorumkv_protocol::peer::{
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
 
 /// Entries in an append, and keys in a sample.
-const MANY: u64 = 100;
+const BATCH_SIZE: u64 = 100;
 
 fn key(number: u64) -> Bytes {
     format!("bench/{number:08}").into()
@@ -48,7 +48,7 @@ fn entry(version: u64) -> Arc<Entry> {
 }
 
 fn append() -> PeerEnvelope {
-    let entries = (1_000_001..=1_000_000 + MANY).map(entry).collect();
+    let entries = (1_000_001..=1_000_000 + BATCH_SIZE).map(entry).collect();
     let (previous, committed) = (id(1_000_000), Version::new(999_900));
     let append = Append { epoch: previous.epoch, previous, entries, committed };
     PeerEnvelope { correlation: 12, body: PeerMessage::Vote(Vote::Write(append)) }
@@ -58,7 +58,8 @@ fn append() -> PeerEnvelope {
 fn sampled() -> PeerEnvelope {
     let answer = |version| KeyAnswer::Present { id: id(version), checksum: 0xdead_beef, value: None };
     let standing = Standing { last: id(1_000_100), promise: id(1).epoch, committed: Version::new(1_000_000) };
-    let reply = ReadSampleReply { configuration: id(1), standing, keys: (1..=MANY).map(answer).collect() };
+    let reply =
+        ReadSampleReply { configuration: id(1), standing, keys: (1..=BATCH_SIZE).map(answer).collect() };
     PeerEnvelope { correlation: 12, body: PeerMessage::ReadSampleReply(reply) }
 }
 
@@ -83,7 +84,7 @@ fn codec(criterion: &mut Criterion) {
         b.iter(|| frame::decode::<RequestEnvelope>(black_box(&request_body)).expect("it is well formed"));
     });
     let (append, append_body) = (append(), body(&append()));
-    group.throughput(Throughput::Elements(MANY));
+    group.throughput(Throughput::Elements(BATCH_SIZE));
     group.bench_function("encode an append", |b| b.iter(|| encode(&|out| frame::encode(&append, out))));
     group.bench_function("decode an append", |b| {
         let decode = |body| frame::decode_shared::<PeerEnvelope>(&body).expect("it is well formed");

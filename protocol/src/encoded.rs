@@ -11,11 +11,11 @@ use crate::frame::{self, FrameError};
 use crate::slices;
 
 /// Memory that values share which are made in a row, and the longest encoding that shares it.
-const SPACE: usize = 64 << 10;
-const SHORT: usize = SPACE / 8;
+const SHARED_BUFFER_BYTES: usize = 64 << 10;
+const MAX_SHARED_BYTES: usize = SHARED_BUFFER_BYTES / 8;
 
 /// Room for most values that have no parts. It grows for a longer one.
-const USUAL: usize = 1 << 10;
+const INITIAL_CAPACITY: usize = 1 << 10;
 
 /// A value whose byte strings can be parts of its own encoding.
 pub trait Parts {
@@ -52,17 +52,17 @@ impl<T: Serialize + Parts> Encoded<T> {
     #[must_use]
     pub fn new(value: T, space: &mut BytesMut) -> Self {
         if !T::ANY {
-            if space.capacity() < USUAL {
-                *space = BytesMut::with_capacity(SPACE);
+            if space.capacity() < INITIAL_CAPACITY {
+                *space = BytesMut::with_capacity(SHARED_BUFFER_BYTES);
             }
             return Self::encode(value, space);
         }
         let length = frame::encoded_length(&value);
-        if length > SHORT {
+        if length > MAX_SHARED_BYTES {
             return Self::encode(value, &mut BytesMut::with_capacity(length));
         }
         if space.capacity() < length {
-            *space = BytesMut::with_capacity(SPACE);
+            *space = BytesMut::with_capacity(SHARED_BUFFER_BYTES);
         }
         Self::encode(value, space)
     }

@@ -21,7 +21,7 @@ use quorumkv_replica::{
 };
 
 /// Requests that are handled together.
-const MANY: u64 = 64;
+const BATCH_SIZE: u64 = 64;
 const NODES: u64 = 3;
 
 /// A state that never changes: what the replica asks of it costs as good as nothing.
@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     fn write(&mut self) {
-        for _ in 0..MANY {
+        for _ in 0..BATCH_SIZE {
             self.tokens += 1;
             let request = RequestId { client: ClientId::new(1), sequence: self.tokens };
             let key = format!("bench/{:08}", self.tokens * 7919 % 10_000).into();
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     fn read(&mut self) {
-        for _ in 0..MANY {
+        for _ in 0..BATCH_SIZE {
             self.tokens += 1;
             let key = format!("bench/{:08}", self.tokens * 7919 % 10_000).into();
             let (token, deadline) = (Token(self.tokens), self.deadline());
@@ -131,14 +131,14 @@ impl Cluster {
 
 fn step(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("step");
-    group.throughput(Throughput::Elements(MANY));
+    group.throughput(Throughput::Elements(BATCH_SIZE));
     let mut cluster = Cluster::new();
     let before = cluster.answers;
     cluster.write();
     cluster.read();
     assert_eq!(
         cluster.answers - before,
-        2 * usize::try_from(MANY).expect("a small number"),
+        2 * usize::try_from(BATCH_SIZE).expect("a small number"),
         "all are answered"
     );
     group.bench_function("writes, on three nodes", |b| {

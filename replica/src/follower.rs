@@ -56,7 +56,7 @@ impl Follower {
     }
 
     /// The leader has said how far its log reaches, and how far it is committed.
-    pub(crate) fn note(&mut self, last: Version, committed: Version, now: Timestamp) {
+    pub(crate) fn on_leader_position(&mut self, last: Version, committed: Version, now: Timestamp) {
         self.last = last;
         self.awaited.get_or_insert((committed, now));
     }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use crate::time::Timestamp;
 
 /// Rounds that are remembered. Who answers later than that is not there.
-const REMEMBERED: usize = 64;
+const MAX_ROUNDS: usize = 64;
 
 /// The last rounds of heartbeats: the first correlation of each, and when it was sent.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct Rounds(VecDeque<(u64, Timestamp)>);
 impl Rounds {
     /// Heartbeats with this correlation and those after it are sent now.
     pub(crate) fn begin(&mut self, first: u64, now: Timestamp) {
-        if self.0.len() == REMEMBERED {
+        if self.0.len() == MAX_ROUNDS {
             self.0.pop_front();
         }
         self.0.push_back((first, now));

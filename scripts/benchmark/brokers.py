@@ -42,7 +42,7 @@ WRITES = (1, 10, 100)
 RATE = 1_000
 BYTES = 256
 RECORD = b"x" * BYTES
-PATIENCE = 60.0
+WAIT_SECONDS = 60.0
 
 # Of the peers.
 PUBLISHERS = 8
@@ -86,8 +86,8 @@ def expect_written(error: object, _record: object) -> None:
 
 def write(client: "Producer", topic: str, value: bytes = RECORD) -> None:
     client.produce(topic, value, on_delivery=expect_written)
-    if client.flush(PATIENCE) != 0:
-        raise RuntimeError(f"a record was not acknowledged within {PATIENCE:.0f} s")
+    if client.flush(WAIT_SECONDS) != 0:
+        raise RuntimeError(f"a record was not acknowledged within {WAIT_SECONDS:.0f} s")
 
 
 def in_a_row(data: str, size: int, rounds: int) -> dict[str, object]:
@@ -125,7 +125,7 @@ def end_to_end(brokers: Brokers, seconds: int) -> dict[str, object]:
 
     def read() -> None:
         while len(took) < total:
-            message = reader.poll(PATIENCE)
+            message = reader.poll(WAIT_SECONDS)
             if message is None or message.error():
                 raise RuntimeError(f"a consumer gets no records: {message and message.error()}")
             sent = float((message.value() or b"0").split()[0])
@@ -140,7 +140,7 @@ def end_to_end(brokers: Brokers, seconds: int) -> dict[str, object]:
         value = f"{time.monotonic()} ".encode().ljust(BYTES, b"x")
         sender.produce(topic, value, on_delivery=expect_written)
         sender.poll(0)
-    sender.flush(PATIENCE)
+    sender.flush(WAIT_SECONDS)
     reading.join()
     reader.close()
     cuts = statistics.quantiles(took, n=100)

@@ -25,7 +25,7 @@ SIZES = (3, 5, 7, 9)
 WRITES = (1, 10, 100)
 OPERATIONS = ("put", "get-local", "get")
 CLIENTS = 256
-PATIENCE = 30.0
+WAIT_SECONDS = 30.0
 
 CREATE, SET_DATA = 1, 5
 
@@ -39,7 +39,7 @@ class Client:
     """A connection to one server, with a session."""
 
     def __init__(self, port: int) -> None:
-        self.stream = socket.create_connection((HOST, port), PATIENCE)
+        self.stream = socket.create_connection((HOST, port), WAIT_SECONDS)
         self.stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.xid = 0
         self.send(struct.pack(">iqiq", 0, 0, 10_000, 0) + text(bytes(16)) + b"\0")

@@ -19,7 +19,7 @@ const FORMAT: u8 = 2;
 
 /// Statements that leave something in their transaction which a later request would notice: a new value of an enum that cannot be used
 /// yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two equal ones once.
-const ALONE: &[&str] =
+const NEED_OWN_TRANSACTION: &[&str] =
     &["alter", "create", "declare", "do", "drop", "notify", "release", "rollback", "savepoint"];
 
 /// Requests that one server has ordered together.
@@ -133,9 +133,9 @@ impl Request {
         match &self.work {
             Work::Nothing => false,
             Work::Compare | Work::Audit => true,
-            Work::Statements(statements) => statements
-                .iter()
-                .any(|statement| begins_with(&statement.sql, ALONE) || statement.sql.contains("pg_notify")),
+            Work::Statements(statements) => statements.iter().any(|statement| {
+                begins_with(&statement.sql, NEED_OWN_TRANSACTION) || statement.sql.contains("pg_notify")
+            }),
         }
     }
 }

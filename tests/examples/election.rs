@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const DELAYS_MS: [u64; 3] = [0, 50, 150];
 
 /// Reads that a proxy holds back at most for one direction of one connection.
-const HELD: usize = 1024;
+const MAX_DELAYED_READS: usize = 1024;
 
 /// Bytes of one of them.
 const CHUNK: usize = 16 << 10;
@@ -103,7 +103,7 @@ async fn far(zookeeper: &ZooKeeper, delay: Duration) -> Result<SocketAddr> {
 
 /// Passes on what comes in, each part of it `delay` later.
 fn hold_back(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
-    let (held, mut due) = mpsc::channel(HELD);
+    let (held, mut due) = mpsc::channel(MAX_DELAYED_READS);
     tokio::spawn(async move {
         loop {
             let mut bytes = BytesMut::with_capacity(CHUNK);

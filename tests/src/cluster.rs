@@ -51,7 +51,7 @@ pub use binaries::{
 pub use builder::ClusterBuilder;
 pub use error::ClusterError;
 pub use slow_disk::SlowDisk;
-pub use wait::{PATIENCE, wait_until};
+pub use wait::{WAIT_TIMEOUT, wait_until};
 
 /// How long one status may take: a node that is paused answers nothing.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -152,7 +152,7 @@ impl Cluster {
     /// It goes on running.
     pub async fn wait_ended(&self, i: usize) -> Result<ExitStatus, ClusterError> {
         let ended = async || self.nodes[i].take_ended()?.ok_or(ClusterError::StillRuns { node: i });
-        wait_until(PATIENCE, &format!("node {i} ends"), ended).await
+        wait_until(WAIT_TIMEOUT, &format!("node {i} ends"), ended).await
     }
 
     /// The process id of node `i`.
@@ -213,7 +213,7 @@ impl Cluster {
                 Err(ClusterError::NotReady { node: i, remarks: status.remarks })
             }
         };
-        wait_until(PATIENCE, &format!("node {i} is ready"), ready).await
+        wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await
     }
 
     /// Waits until one of the running nodes leads an established epoch that no other node has gone beyond.
@@ -246,7 +246,7 @@ impl Cluster {
                 _ => Err(ClusterError::NoLeader),
             }
         };
-        wait_until(PATIENCE, &format!("one of the nodes {nodes:?} leads"), leads).await
+        wait_until(WAIT_TIMEOUT, &format!("one of the nodes {nodes:?} leads"), leads).await
     }
 
     /// Runs `kvctl` with these arguments against this cluster, and waits until it has ended.

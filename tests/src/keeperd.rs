@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::cluster::{ClusterError, PATIENCE, keeperd_binary};
+use crate::cluster::{ClusterError, WAIT_TIMEOUT, keeperd_binary};
 use crate::zookeeper::ReservedPort;
 
 /// How often a server that does not serve yet is asked again.
@@ -287,10 +287,10 @@ impl Keeperd {
             self.check_runs()?;
             match self.ask(word) {
                 Ok(answer) if answer.contains(wanted) => return Ok(()),
-                other if started.elapsed() > PATIENCE => {
+                other if started.elapsed() > WAIT_TIMEOUT => {
                     let last = format!("{other:?}; its log ends with:\n{}", tail(&self.log()));
                     let what = "keeperd serves".to_owned();
-                    return Err(ClusterError::TimedOut { what, waited: PATIENCE, last });
+                    return Err(ClusterError::TimedOut { what, waited: WAIT_TIMEOUT, last });
                 }
                 _ => thread::sleep(POLL),
             }

@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::zookeeper::{ReservedPort, ZooKeeperError};
 
 /// How long a server may take to start, also after a crash.
-const PATIENCE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Why there is no server.
@@ -161,7 +161,7 @@ impl Postgres {
         }
         command.stdin(Stdio::null()).stdout(log).stderr(errors).process_group(0);
         self.process = Some(command.spawn().map_err(io("start PostgreSQL"))?);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         let port = self.port.port().to_string();
         while self.run("pg_isready", &["-q", "-h", "127.0.0.1", "-p", &port]).is_err() {
             // It ends at once while a killed process still has its shared memory.

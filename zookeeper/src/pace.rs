@@ -52,8 +52,8 @@ impl Pace {
     /// request that was given up.
     pub fn limit(&self, at_least: Duration) -> Duration {
         let Measured { usual, given_up } = self.measured();
-        let patience = at_least.max(usual.saturating_mul(4));
-        patience.saturating_mul(1 << given_up.min(10)).min(MAX_WAIT.max(at_least))
+        let max_wait = at_least.max(usual.saturating_mul(4));
+        max_wait.saturating_mul(1 << given_up.min(10)).min(MAX_WAIT.max(at_least))
     }
 
     /// The time limit for getting a session, and the session timeout to ask for: `configured`, or more if a

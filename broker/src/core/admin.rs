@@ -33,7 +33,7 @@ const OF_BROKER: i8 = 4;
 
 /// Where a value comes from, in Kafka's numbers.
 const FROM_TOPIC: i8 = 1;
-const USUAL: i8 = 5;
+const FROM_DEFAULT: i8 = 5;
 
 /// What is done to a setting.
 const SET: i8 = 0;
@@ -71,7 +71,7 @@ impl Core {
                     let shown = described(&all).map(|(name, value, is_own)| CreatableTopicConfigs {
                         name: name.to_owned(),
                         value: Some(value.to_owned()),
-                        config_source: if is_own { FROM_TOPIC } else { USUAL },
+                        config_source: if is_own { FROM_TOPIC } else { FROM_DEFAULT },
                         ..Default::default()
                     });
                     result.configs = Some(shown.collect());
@@ -285,7 +285,7 @@ impl Core {
                     read_only: *resource_type == OF_BROKER
                         || setting.is_some_and(|it| it.kind == Kind::Fixed),
                     is_default: !is_own,
-                    config_source: if is_own { FROM_TOPIC } else { USUAL },
+                    config_source: if is_own { FROM_TOPIC } else { FROM_DEFAULT },
                     documentation: setting.map(|it| it.what.to_owned()),
                     ..Default::default()
                 }

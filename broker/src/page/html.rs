@@ -8,7 +8,7 @@ use crate::records::Record;
 use crate::view::{Topic, View};
 
 /// Characters of a key or a value that are shown.
-const SHOWN: usize = 400;
+const MAX_SHOWN_CHARS: usize = 400;
 
 fn page(view: &View, title: &str, here: &str, content: &Markup) -> Markup {
     let links = [("/", "Cluster"), ("/goals", "Goals")];
@@ -173,9 +173,9 @@ fn address(view: &View) -> String {
 /// Text as it is, and other bytes as numbers.
 fn shown(bytes: &Bytes) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) if text.chars().count() <= SHOWN => text.to_owned(),
+        Ok(text) if text.chars().count() <= MAX_SHOWN_CHARS => text.to_owned(),
         Ok(text) => {
-            text.chars().take(SHOWN).chain(" … ".chars()).collect::<String>()
+            text.chars().take(MAX_SHOWN_CHARS).chain(" … ".chars()).collect::<String>()
                 + &format!("({} bytes)", bytes.len())
         }
         Err(_) => {

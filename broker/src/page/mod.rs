@@ -43,7 +43,7 @@ const READ_BYTES: usize = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// How often a page hears of its broker if nothing changes.
-const ALIVE: Duration = Duration::from_secs(3);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Nothing is loaded from elsewhere, and no text of a record can be a script. The other brokers' pages follow: a page whose broker is gone
 /// asks which of them are there.
@@ -170,6 +170,6 @@ async fn events(State(page): State<Page>) -> impl IntoResponse {
         Some((Ok::<_, Infallible>(Event::default().data("changed")), view))
     });
     // A page that hears nothing takes the broker for dead.
-    let alive = KeepAlive::new().interval(ALIVE).event(Event::default().event("alive").data(""));
+    let alive = KeepAlive::new().interval(KEEPALIVE_INTERVAL).event(Event::default().event("alive").data(""));
     Sse::new(changes).keep_alive(alive)
 }

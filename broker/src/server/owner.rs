@@ -40,13 +40,13 @@ const TICK: Duration = Duration::from_millis(10);
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// How often old records are looked for, and the room on the disk.
-const CARE: Duration = Duration::from_secs(5);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often the leader looks for brokers that are to be members.
-const ARRANGE: Duration = Duration::from_secs(1);
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often it is looked whether people have to see something new.
-const LOOK: Duration = Duration::from_millis(200);
+const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Nothing more is accepted if the disk has less room than this.
 const MIN_FREE: u64 = 256 << 20;
@@ -191,7 +191,8 @@ impl Owner {
             ticker
         };
         let (mut tick, mut heartbeat) = (ticker(TICK), ticker(HEARTBEAT));
-        let (mut care, mut arrange, mut look) = (ticker(CARE), ticker(ARRANGE), ticker(LOOK));
+        let (mut care, mut arrange, mut look) =
+            (ticker(MAINTENANCE_INTERVAL), ticker(MEMBERSHIP_INTERVAL), ticker(VIEW_INTERVAL));
         let mut ready = Some(ready);
         let (mut events, mut messages, mut done) = (Vec::new(), Vec::new(), Vec::new());
         let mut failure = self.failure.subscribe();

@@ -18,7 +18,7 @@ const BUDGET_PER_BYTE: usize = 16;
 const MAX_BUDGET: usize = 64 << 20;
 
 /// Bytes from this length on are sent from where they are.
-const LONG: usize = 4 << 10;
+const MIN_ZERO_COPY_BYTES: usize = 4 << 10;
 
 /// The longest text: in messages that are not flexible there is no longer one.
 const MAX_TEXT: usize = i16::MAX as usize;
@@ -200,7 +200,7 @@ impl Writer {
     fn bytes(&mut self, bytes: Option<&Bytes>) {
         self.length(bytes.map(Bytes::len), false);
         let Some(bytes) = bytes else { return };
-        if bytes.len() < LONG {
+        if bytes.len() < MIN_ZERO_COPY_BYTES {
             self.last.put_slice(bytes);
         } else {
             self.parts.push(self.last.split().freeze());

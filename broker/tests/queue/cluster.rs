@@ -16,7 +16,7 @@ use tempfile::TempDir;
 const KEEPER: &[&str] = &["--tick-time=500ms"];
 
 /// How long anything may take that should happen soon.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker, running or not.
 pub(crate) struct Broker {
@@ -162,7 +162,7 @@ impl Cluster {
         let begun = Instant::now();
         while !is(self)? {
             let logs = || (0..self.brokers.len()).map(|at| self.log(at)).collect::<Vec<_>>().join("\n---\n");
-            ensure!(begun.elapsed() < PATIENCE, "never seen: {what}\n{}", logs());
+            ensure!(begun.elapsed() < WAIT_TIMEOUT, "never seen: {what}\n{}", logs());
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(())

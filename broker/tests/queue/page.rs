@@ -10,7 +10,7 @@ use quorumkv_tests::zookeeper::ReservedPort;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::goals::{match_of, play};
 
 /// Chromium with one page open. It tells programs on this machine what it shows.
@@ -72,7 +72,7 @@ impl Browser {
             {
                 return Ok(address.clone());
             }
-            ensure!(begun.elapsed() < PATIENCE, "never seen: {title}, but {shown:?}");
+            ensure!(begun.elapsed() < WAIT_TIMEOUT, "never seen: {title}, but {shown:?}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

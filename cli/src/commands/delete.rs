@@ -90,7 +90,7 @@ impl Deletion<'_> {
                     let keys: Vec<Bytes> = page.items.into_iter().map(|item| item.key).collect();
                     after = keys.last().cloned();
                     if self.dry_run {
-                        keys.into_iter().for_each(|key| self.note(key));
+                        keys.into_iter().for_each(|key| self.count_key(key));
                     } else {
                         self.handle(keys).await?;
                     }
@@ -118,7 +118,7 @@ impl Deletion<'_> {
         let mut ended = Ok(());
         while let Some(key) = handled.next().await {
             match key {
-                Ok((key, true)) => self.note(key),
+                Ok((key, true)) => self.count_key(key),
                 Ok((key, false)) => self.missing.push(key),
                 // Others are in flight, and count if they succeed.
                 Err(failure) => ended = ended.and(Err(failure)),
@@ -127,7 +127,7 @@ impl Deletion<'_> {
         ended
     }
 
-    fn note(&mut self, key: Bytes) {
+    fn count_key(&mut self, key: Bytes) {
         self.found += 1;
         self.bar.inc(1);
         if self.names.len() < NAMED_KEYS {

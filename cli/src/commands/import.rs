@@ -333,7 +333,7 @@ impl Transfer {
             tokio::select! {
                 biased;
                 batch = batches.recv() => return Ok(batch),
-                Some(finished) = self.writes.join_next() => self.note(finished.expect("a write does not panic"))?,
+                Some(finished) = self.writes.join_next() => self.on_finished(finished.expect("a write does not panic"))?,
             }
         }
     }
@@ -365,12 +365,12 @@ impl Transfer {
         let mut ended = Ok(());
         while !condition(self) {
             let Some(finished) = self.writes.join_next().await else { break };
-            ended = worse(ended, self.note(finished.expect("a write does not panic")));
+            ended = worse(ended, self.on_finished(finished.expect("a write does not panic")));
         }
         ended
     }
 
-    fn note(&mut self, finished: Finished) -> Result<(), Failure> {
+    fn on_finished(&mut self, finished: Finished) -> Result<(), Failure> {
         let Finished { line, key, size, result } = finished;
         self.keys.remove(&key);
         self.in_flight -= size;

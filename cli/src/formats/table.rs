@@ -59,7 +59,7 @@ impl Table {
                 shortened(&found, 100)
             )));
         };
-        if let Some(other) = names.iter().find(|name| !KNOWN.contains(&name.as_str())) {
+        if let Some(other) = names.iter().find(|name| !KNOWN_COLUMNS.contains(&name.as_str())) {
             return Err(invalid(format!(
                 "it has a column `{other}` besides key and value: a key has one value, so put all you need into that column"
             )));
@@ -69,7 +69,7 @@ impl Table {
 }
 
 /// The columns that a table may have. What is no key or value is left out, as in JSON lines.
-const KNOWN: [&str; 5] = ["key", "key_base64", "value", "value_base64", "version"];
+const KNOWN_COLUMNS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "version"];
 
 impl Records for Table {
     fn next(&mut self) -> io::Result<Option<Record>> {

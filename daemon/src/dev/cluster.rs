@@ -18,7 +18,7 @@ use super::process::{Process, next_end, stop_all};
 use super::process_file::ProcessFile;
 use super::restarts::{self, Restarts};
 use super::story::{Afterwards, Ending, Reminder, Story};
-use super::text::{ReadyMessage, Teller};
+use super::text::{Printer, ReadyMessage};
 use super::watch::{self, Sighting};
 
 /// How long nodes have to stop before they are killed.
@@ -97,7 +97,7 @@ pub(super) struct Cluster<'a> {
     process_file: ProcessFile,
     reminder: Reminder,
     story: Story,
-    teller: Teller,
+    printer: Printer,
 }
 
 impl<'a> Cluster<'a> {
@@ -135,14 +135,14 @@ impl<'a> Cluster<'a> {
             process_file: ProcessFile::new(home),
             reminder: Reminder::new(),
             story: Story::new(nodes.map(|i| shape.endpoint(i))),
-            teller: Teller::new(),
+            printer: Printer::new(),
         }
     }
 
     /// Starts the nodes and reports what happens, until a signal comes or the cluster cannot go on.
     pub(super) async fn run(&mut self, mut signals: Signals) -> Result<(), DevError> {
         let [what, address, ..] = self.coordination.describe(self.home);
-        self.teller.tell(&format!("starting {} nodes; {what} at {address}", self.processes.len()));
+        self.printer.print(&format!("starting {} nodes; {what} at {address}", self.processes.len()));
         for process in &mut self.processes {
             process.start()?;
         }
@@ -154,10 +154,10 @@ impl<'a> Cluster<'a> {
                 Event::RestartDue(node) => self.start_again(node),
                 Event::KeeperFailed(reason) => self.keeper_failed(reason).await?,
                 Event::KeeperDue => self.start_keeper_again().await,
-                Event::Reminder => self.teller.tell_all(&self.reminder.turn(self.story.waits())),
+                Event::Reminder => self.printer.print_all(&self.reminder.turn(self.story.waits())),
                 Event::LookForFaults => self.look_for_faults(),
                 Event::Stop(name) => {
-                    self.teller.tell(&format!("{name}: stopping the nodes"));
+                    self.printer.print(&format!("{name}: stopping the nodes"));
                     return Ok(());
                 }
             }
@@ -198,13 +198,13 @@ impl<'a> Cluster<'a> {
         let had_begun = self.story.has_begun();
         let lines = self.story.seen(sighting);
         self.greet_if_begun(had_begun);
-        self.teller.tell_all(&lines);
+        self.printer.print_all(&lines);
     }
 
     /// Says what to do now, if the cluster has just begun to serve.
     fn greet_if_begun(&self, had_begun: bool) {
         if self.story.has_begun() && !had_begun {
-            self.teller.tell("all nodes serve");
+            self.printer.print("all nodes serve");
             let coordination = self.coordination.describe(self.home);
             let greeting =
                 ReadyMessage { home: self.home, coordination, binary: self.binary, restart: self.restart };
@@ -217,7 +217,7 @@ impl<'a> Cluster<'a> {
         if *ending == Ending::Removed {
             let had_begun = self.story.has_begun();
             let lines = self.story.ended(node, now, ending, &Afterwards::Never);
-            self.teller.tell_all(&lines);
+            self.printer.print_all(&lines);
             self.greet_if_begun(had_begun);
             self.write_process_file();
             return Ok(());
@@ -246,7 +246,7 @@ impl<'a> Cluster<'a> {
             Afterwards::ByHand(self.processes[node].command())
         };
         let lines = self.story.ended(node, now, ending, &afterwards);
-        self.teller.tell_all(&lines);
+        self.printer.print_all(&lines);
         Ok(())
     }
 
@@ -261,13 +261,13 @@ impl<'a> Cluster<'a> {
         match self.processes[node].start() {
             Ok(()) => {
                 let lines = self.story.started(node, now);
-                self.teller.tell_all(lines.as_slice());
+                self.printer.print_all(lines.as_slice());
                 self.write_process_file();
             }
             Err(error) => {
                 let pause = self.processes[node].next_pause();
                 self.due.insert(node, Instant::now() + pause);
-                self.teller.tell(&format!(
+                self.printer.print(&format!(
                     "node {node} cannot be started, and is tried again in {pause:?}: {error}"
                 ));
             }
@@ -279,7 +279,7 @@ impl<'a> Cluster<'a> {
         let members = (0..self.processes.len()).filter(|&node| !self.story.is_removed(node));
         let processes: Vec<_> = members.map(|node| (node, self.processes[node].id())).collect();
         if let Err(error) = self.process_file.write(self.home, &processes) {
-            self.teller.tell(&format!("kvctl verify --chaos cannot find the nodes: {error}"));
+            self.printer.print(&format!("kvctl verify --chaos cannot find the nodes: {error}"));
         }
     }
 
@@ -292,7 +292,7 @@ impl<'a> Cluster<'a> {
         }
         self.has_faults = has_faults;
         if has_faults {
-            self.teller.tell("kvctl verify pauses and kills nodes from here on");
+            self.printer.print("kvctl verify pauses and kills nodes from here on");
             for node in 0..self.processes.len() {
                 let is_stopped = self.processes[node].id().is_none() && !self.home.is_in_use(node);
                 if is_stopped && !self.story.is_removed(node) {
@@ -301,7 +301,7 @@ impl<'a> Cluster<'a> {
             }
         } else {
             self.processes.iter().for_each(|process| process.signal(ProcessSignal::CONT));
-            self.teller.tell("kvctl verify no longer pauses and kills nodes");
+            self.printer.print("kvctl verify no longer pauses and kills nodes");
         }
     }
 
@@ -313,9 +313,9 @@ impl<'a> Cluster<'a> {
         self.coordination.clear().await;
         let pause = self.keeper_restarts.ended(Instant::now());
         self.keeper_due = Some(Instant::now() + pause);
-        self.teller.tell(&format!("the keeper has failed: {reason}"));
-        self.teller.tell("  reads and writes go on; no other leader can be elected until it is back");
-        self.teller.tell(&format!("  it is started again in {pause:?}"));
+        self.printer.print(&format!("the keeper has failed: {reason}"));
+        self.printer.print("  reads and writes go on; no other leader can be elected until it is back");
+        self.printer.print(&format!("  it is started again in {pause:?}"));
         Ok(())
     }
 
@@ -324,12 +324,12 @@ impl<'a> Cluster<'a> {
         match self.coordination.start_again(self.home).await {
             Ok(()) => {
                 self.keeper_restarts.started(Instant::now());
-                self.teller.tell("the keeper runs again");
+                self.printer.print("the keeper runs again");
             }
             Err(error) => {
                 let pause = self.keeper_restarts.ended(Instant::now());
                 self.keeper_due = Some(Instant::now() + pause);
-                self.teller.tell(&format!("{error}; it is tried again in {pause:?}"));
+                self.printer.print(&format!("{error}; it is tried again in {pause:?}"));
             }
         }
     }
@@ -340,7 +340,7 @@ impl<'a> Cluster<'a> {
         let mut asked = BTreeSet::new();
         self.ask_by_hand(&mut asked).await;
         for node in stop_all(&mut self.processes, STOP_TIMEOUT).await {
-            self.teller.tell(&format!(
+            self.printer.print(&format!(
                 "node {node} did not stop within {} s and was killed",
                 STOP_TIMEOUT.as_secs()
             ));
@@ -359,9 +359,9 @@ impl<'a> Cluster<'a> {
         let name = |&node: &usize| format!("node {node} ({})", shape.endpoint(node));
         let left: Vec<String> = self.by_hand().iter().map(name).collect();
         for name in &left {
-            self.teller.tell(&format!("{name} was started by hand, does not stop, and still runs"));
+            self.printer.print(&format!("{name} was started by hand, does not stop, and still runs"));
         }
-        self.teller.tell(&format!("the data stays in {}", self.home.path().display()));
+        self.printer.print(&format!("the data stays in {}", self.home.path().display()));
         Some(left.join(", "))
     }
 
@@ -376,7 +376,7 @@ impl<'a> Cluster<'a> {
         for node in self.by_hand() {
             if !asked.contains(&node) && watch::ask_to_stop(&self.home.shape().endpoint(node)).await {
                 asked.insert(node);
-                self.teller.tell(&format!("node {node} was started by hand, and stops as well"));
+                self.printer.print(&format!("node {node} was started by hand, and stops as well"));
             }
         }
     }

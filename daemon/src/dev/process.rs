@@ -198,10 +198,10 @@ pub(super) async fn next_end(processes: &mut [Process]) -> (usize, Ending) {
     (index, process.ending(status))
 }
 
-/// Stops all running processes: first with SIGTERM, and after `patience` with SIGKILL. Returns the ones that
+/// Stops all running processes: first with SIGTERM, and after `max_wait` with SIGKILL. Returns the ones that
 /// had to be killed.
-pub(super) async fn stop_all(processes: &mut [Process], patience: Duration) -> Vec<usize> {
-    let deadline = Instant::now() + patience;
+pub(super) async fn stop_all(processes: &mut [Process], max_wait: Duration) -> Vec<usize> {
+    let deadline = Instant::now() + max_wait;
     for process in &*processes {
         process.signal(Signal::TERM);
         // A paused process could not react to SIGTERM.

@@ -276,7 +276,7 @@ pub(super) struct Reminder {
 
 impl Reminder {
     /// The most turns without a report.
-    const LONGEST: u32 = 12;
+    const MAX_SILENT_TURNS: u32 = 12;
 
     pub(super) fn new() -> Self {
         Self { told: Vec::new(), turns: 0, quiet: 1 }
@@ -292,7 +292,7 @@ impl Reminder {
         if self.turns < self.quiet {
             return Vec::new();
         }
-        (self.turns, self.quiet) = (0, (self.quiet * 2).min(Self::LONGEST));
+        (self.turns, self.quiet) = (0, (self.quiet * 2).min(Self::MAX_SILENT_TURNS));
         lines
     }
 }

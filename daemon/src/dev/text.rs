@@ -16,22 +16,22 @@ const KVCTL_ENDPOINTS: &str = "KVCTL_ENDPOINTS";
 
 /// Prints lines, each with the time since the start.
 #[derive(Debug)]
-pub(super) struct Teller {
+pub(super) struct Printer {
     begun: Instant,
 }
 
-impl Teller {
+impl Printer {
     pub(super) fn new() -> Self {
         Self { begun: Instant::now() }
     }
 
-    pub(super) fn tell(&self, line: &str) {
+    pub(super) fn print(&self, line: &str) {
         say(&format!("{:>7.1}s  {line}\n", self.begun.elapsed().as_secs_f64()));
     }
 
-    pub(super) fn tell_all(&self, lines: &[String]) {
+    pub(super) fn print_all(&self, lines: &[String]) {
         for line in lines {
-            self.tell(line);
+            self.print(line);
         }
     }
 }

@@ -17,7 +17,7 @@ const LEADER_SILENCE: Duration = Duration::from_secs(2);
 const DIFFERENCE_REPORTED_FOR: Duration = Duration::from_secs(300);
 
 /// The message of a node that was started where all members of a cluster have lost their directories.
-pub(crate) const EXTINCT: &str = "none of this cluster's members is left: nodes without its data run at all of their addresses. If a data \
+pub(crate) const NO_MEMBER_LEFT: &str = "none of this cluster's members is left: nodes without its data run at all of their addresses. If a data \
      directory of a member is left, stop the node at its address and start it with that directory, or make a new cluster of what is left with \
      `kvctl recover`. To begin without the data, start all nodes with empty directories and another root in --zookeeper (HOST:PORT/NEW-ROOT)";
 

@@ -6,7 +6,7 @@ mod load;
 mod scan;
 mod snapshots;
 
-pub(crate) use account::{EXTINCT, quorum_lost};
+pub(crate) use account::{NO_MEMBER_LEFT, quorum_lost};
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
 pub(crate) use load::Load;
 pub(crate) use scan::{Scan, Source, fail_unreadable};

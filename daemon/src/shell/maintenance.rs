@@ -209,7 +209,7 @@ impl Owner {
             tracing::info!("the damaged part of the log was removed; it was no longer needed");
             self.node.damage_repaired(Some(DamagedPart::Log));
         }
-        self.tell(Input::Trimmed(base));
+        self.step_replica(Input::Trimmed(base));
     }
 
     /// The progress of the slowest replica that gets entries from this node. Without the entries after it,
@@ -228,7 +228,7 @@ impl Owner {
         if self.node.damage_noticed(DamagedPart::State, what) {
             tracing::error!("the state is damaged: {what}");
         }
-        self.tell(Input::StateDamaged);
+        self.step_replica(Input::StateDamaged);
     }
 
     /// Handles a notice about damage or its repair.

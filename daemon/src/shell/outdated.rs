@@ -130,7 +130,7 @@ impl StartCounter {
             return Count::Older(known);
         }
         let count = ours.saturating_add(1);
-        self.note(Starts { count, with_copy }).await;
+        self.count_start(Starts { count, with_copy }).await;
         if with_copy { Count::OnlyCopies(count) } else { Count::Latest(count) }
     }
 
@@ -151,9 +151,9 @@ impl StartCounter {
     /// Counts a start, first in the directory and then in ZooKeeper. If this is cut short, the directory
     /// knows of one start too many, which is harmless. If the directory has no room for it, the start is not
     /// counted at all.
-    async fn note(&self, starts: Starts) {
+    async fn count_start(&self, starts: Starts) {
         match replace_file(&self.file, format!("{}\n", starts.count).as_bytes()) {
-            Ok(()) => self.tell(starts).await,
+            Ok(()) => self.store_in_zookeeper(starts).await,
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
@@ -163,7 +163,7 @@ impl StartCounter {
         }
     }
 
-    async fn tell(&self, starts: Starts) {
+    async fn store_in_zookeeper(&self, starts: Starts) {
         retry(|| self.coordinator.note_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT)).await;
     }
 
@@ -183,7 +183,7 @@ impl StartCounter {
              `kvctl recover` makes a new cluster of all that is left"
         ));
         self.mark();
-        self.tell(Starts { count: known, with_copy: true }).await;
+        self.store_in_zookeeper(Starts { count: known, with_copy: true }).await;
         loop {
             let members = self.configuration().await;
             if let Some(address) = self.runs_at(node, &members).await {
@@ -197,7 +197,7 @@ impl StartCounter {
                     "all nodes have come back with older copies of their directories: the cluster goes on with the latest of them, \
                      and what was written after it is lost"
                 );
-                self.note(Starts { count: known.saturating_add(1), with_copy: true }).await;
+                self.count_start(Starts { count: known.saturating_add(1), with_copy: true }).await;
                 return self.go_on_from_copies(node, known.saturating_add(1));
             }
             sleep(PAUSE).await;

@@ -216,7 +216,7 @@ impl Owner {
         Timestamp::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
-    pub(super) fn tell(&mut self, input: Input) {
+    pub(super) fn step_replica(&mut self, input: Input) {
         self.told = self.now();
         self.replica.handle(self.told, input);
     }
@@ -224,7 +224,7 @@ impl Owner {
     fn tick(&mut self) {
         // News of room in the log's queue comes with durable records, but a barrier alone brings none.
         self.log.push();
-        self.tell(Input::Tick);
+        self.step_replica(Input::Tick);
         self.election.tick(&self.replica.status(), self.now());
         self.pending.redirect_reads_if_cut_off();
         self.run_maintenance();
@@ -287,7 +287,7 @@ impl Owner {
                 Input::Barrier { token, deadline: self.timestamp(deadline) }
             }
         };
-        self.tell(input);
+        self.step_replica(input);
     }
 
     /// Handles a client's request as the leader.
@@ -302,11 +302,11 @@ impl Owner {
         match request {
             LeaderRequest::Write(request) => {
                 let token = self.pending.add_write(reply, retried);
-                self.tell(Input::Write { token, request, deadline });
+                self.step_replica(Input::Write { token, request, deadline });
             }
             LeaderRequest::Change { request, dry_run } => {
                 let token = self.pending.add_write(reply, retried);
-                self.tell(Input::Change { token, request, dry_run, deadline });
+                self.step_replica(Input::Change { token, request, dry_run, deadline });
             }
             LeaderRequest::Members => match members::account(self.cluster, &self.replica, &self.snapshots) {
                 Some(members) => reply.send(Response::Members(Box::new(members))),
@@ -356,13 +356,13 @@ impl Owner {
                 Input::DiskFull(full)
             }
         };
-        self.tell(input);
+        self.step_replica(input);
     }
 
     fn apply_election_action(&mut self, action: Option<ElectionAction>) {
         match action {
-            Some(ElectionAction::Lead(counter)) => self.tell(Input::Elected { counter }),
-            Some(ElectionAction::StandDown) => self.tell(Input::StandDown),
+            Some(ElectionAction::Lead(counter)) => self.step_replica(Input::Elected { counter }),
+            Some(ElectionAction::StandDown) => self.step_replica(Input::StandDown),
             None => {}
         }
     }
@@ -377,7 +377,7 @@ impl Owner {
                 die(&format!("entries cannot be applied, and no other node could repair the state: {what}"));
             }
             if let Some(version) = applied {
-                self.tell(Input::Applied(version));
+                self.step_replica(Input::Applied(version));
             } else if actions.is_empty() {
                 return self.node.publish(status, self.now());
             }
@@ -452,7 +452,7 @@ impl Owner {
         let members = committed.members().chain(latest.members()).chain(&self.known_members);
         let members: BTreeMap<NodeId, Member> = members.map(|member| (member.node, member.clone())).collect();
         for gone in self.links.keep(self.cluster, &members) {
-            self.tell(Input::PeerDown(gone));
+            self.step_replica(Input::PeerDown(gone));
         }
         self.node.set_configurations(Configurations { latest, committed });
     }

@@ -15,7 +15,7 @@ use super::form::{ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::Coordinator;
 use crate::data_dir::decode_membership;
 use crate::net::frames::{self, ConnectionError};
-use crate::node::{EXTINCT, Event, Node, quorum_lost};
+use crate::node::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
 
 /// The pause between checks of who the members are.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ async fn attempt(node: &Node, cluster: ClusterId, coordinator: &Coordinator) -> 
         Err(heard) => {
             let (lost, all) = (lost(node, &known).await, known.members().count());
             if lost.len() == all && all > 0 {
-                return Outcome::Lost(EXTINCT.to_owned());
+                return Outcome::Lost(NO_MEMBER_LEFT.to_owned());
             }
             let left = known.count(|voter| !lost.contains(&voter));
             if left >= known.quorum() || lost.is_empty() {

@@ -354,7 +354,7 @@ impl Start {
         match attend(&self.node, election, checked).await {
             Some(DirectoryCheck::Whole) => None,
             Some(DirectoryCheck::OnlyCopies) => {
-                owner.tell(Input::OnlyCopies);
+                owner.step_replica(Input::OnlyCopies);
                 None
             }
             Some(DirectoryCheck::Outdated(what)) => Some(Ok(End::Again(Doubt::Outdated(what)))),

@@ -46,7 +46,7 @@ pub(super) fn repair(database: &Path) -> io::Result<Option<u64>> {
     file.sync_data()?;
     rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
     let (whole, last) = whole(BufReader::with_capacity(1 << 16, &file), length)?;
-    let note = note(database);
+    let note = cut_marker(database);
     if whole < length {
         // If the process ends before the tables were compared with what is left, the next one does it.
         if let Some(last) = last
@@ -68,14 +68,14 @@ pub(super) fn repair(database: &Path) -> io::Result<Option<u64>> {
 
 /// The tables go no further than the journal that was cut.
 pub(super) fn cut_is_checked(database: &Path) -> io::Result<()> {
-    match fs::remove_file(note(database)) {
+    match fs::remove_file(cut_marker(database)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
 /// The file with the number of the last batch in a journal that was cut. fjall leaves it alone.
-fn note(database: &Path) -> PathBuf {
+fn cut_marker(database: &Path) -> PathBuf {
     database.join("cut")
 }
 

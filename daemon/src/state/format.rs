@@ -48,7 +48,7 @@ const ROW_LENGTH: usize = 3 * NUMBER + 1;
 const PLACE_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
 
 /// Set in the first byte of a row whose value is in a file. No epoch's counter comes near it.
-const APART: u8 = 0x80;
+const IN_VALUE_FILE: u8 = 0x80;
 
 /// Where a [large value](super::values) is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -179,7 +179,7 @@ fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
 pub(super) fn apart_value(id: EntryId, place: &Place) -> Slice {
     let mut row = Vec::with_capacity(ID_LENGTH + PLACE_LENGTH);
     row.extend(id_bytes(id));
-    row[0] |= APART;
+    row[0] |= IN_VALUE_FILE;
     row.extend(place.file.to_be_bytes());
     row.extend(place.offset.to_be_bytes());
     row.extend(place.length.to_be_bytes());
@@ -198,11 +198,11 @@ pub(super) fn decode_stored(stored: Bytes) -> Result<Stored, Malformed> {
 
 /// Decodes a row of the keyspace `data` if its value is in a file.
 pub(super) fn decode_apart(stored: &[u8]) -> Result<Option<(EntryId, Place)>, Malformed> {
-    if stored.first().is_none_or(|first| first & APART == 0) {
+    if stored.first().is_none_or(|first| first & IN_VALUE_FILE == 0) {
         return Ok(None);
     }
     let mut row = <[u8; ID_LENGTH + PLACE_LENGTH]>::try_from(stored).map_err(|_| Malformed("a place"))?;
-    row[0] &= !APART;
+    row[0] &= !IN_VALUE_FILE;
     let (id, mut place) = split_id(&row).ok_or(Malformed("a record"))?;
     let (file, offset) = (place.get_u64(), place.get_u64());
     let (length, value_length, checksum) = (place.get_u32(), place.get_u32(), place.get_u32());
@@ -226,7 +226,7 @@ pub(super) fn decode_place_key(mut key: &[u8]) -> Option<(u64, u64)> {
 
 /// Decodes a record with its value. It shares the memory of the stored bytes.
 pub(super) fn decode_record(mut stored: Bytes) -> Result<Record, Malformed> {
-    if stored.first().is_some_and(|first| first & APART != 0) {
+    if stored.first().is_some_and(|first| first & IN_VALUE_FILE != 0) {
         return Err(Malformed("a record"));
     }
     let (id, _) = split_id(&stored).ok_or(Malformed("a record"))?;

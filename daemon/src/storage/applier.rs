@@ -214,7 +214,7 @@ impl Worker {
         while !self.is_broken && !entries.is_empty() {
             let (some, others) = entries.split_at(few(entries));
             match self.state.apply(some) {
-                Ok(()) => self.tell(Done::Applied(some[some.len() - 1].id.version)),
+                Ok(()) => self.report(Done::Applied(some[some.len() - 1].id.version)),
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
             entries = others;
@@ -230,7 +230,7 @@ impl Worker {
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
         }
-        self.tell(Done::StatePersisted(persisted));
+        self.report(Done::StatePersisted(persisted));
     }
 
     /// No more entries can be applied to this state. If the reason is damage, the leader's state can replace
@@ -246,7 +246,7 @@ impl Worker {
             Cause::NoRoom | Cause::Disk => None,
         };
         match what {
-            Some(what) => self.tell(Done::StateBroken { database: self.state.database(), what }),
+            Some(what) => self.report(Done::StateBroken { database: self.state.database(), what }),
             None => die(error),
         }
     }
@@ -259,7 +259,7 @@ impl Worker {
             match self.state.view() {
                 // The state is not compared while a part of it is only in memory.
                 Ok(view) if view.has_recent() => {}
-                Ok(view) => self.tell(Done::StateAt { task, view }),
+                Ok(view) => self.report(Done::StateAt { task, view }),
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
         }
@@ -268,14 +268,14 @@ impl Worker {
     fn write_chunk(&mut self, chunk: &SnapshotChunk) {
         let snapshot = chunk.position.snapshot;
         match self.stage(chunk) {
-            Ok(()) => self.tell(Done::ChunkWritten { snapshot, next: chunk.next.clone() }),
+            Ok(()) => self.report(Done::ChunkWritten { snapshot, next: chunk.next.clone() }),
             Err(error) => {
                 tracing::warn!(%snapshot, "a snapshot cannot be received, and is begun anew: {error}");
                 self.staging = None;
                 if matches!(error, RestoreError::NoRoom) {
                     std::thread::sleep(ROOM_PAUSE);
                 }
-                self.tell(Done::ChunkRejected { snapshot });
+                self.report(Done::ChunkRejected { snapshot });
             }
         }
     }
@@ -300,10 +300,10 @@ impl Worker {
             die(&format!("the snapshot of {snapshot} cannot be installed: {error}"));
         }
         self.is_broken = false;
-        self.tell(Done::Installed { snapshot });
+        self.report(Done::Installed { snapshot });
     }
 
-    fn tell(&self, done: Done) {
+    fn report(&self, done: Done) {
         // The owner has ended only if the process is about to end.
         let _ = self.done.send(done);
     }

@@ -3,7 +3,7 @@
 use kvd::coordination::{Event, SessionState};
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::node::{LONG_SESSION, Node, Observer, PATIENCE};
+use crate::node::{LONG_SESSION, Node, Observer, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 /// Three nodes that have enrolled in the order of their ports, the first elected.
@@ -35,7 +35,7 @@ async fn lowest_leads_and_each_departure_elects_the_next() {
     observer.until_contenders(&[&b, &c]).await;
     b.until(&Event::Elected).await;
 
-    b.coordinator.resign(PATIENCE).await.expect("resign");
+    b.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
     c.until(&Event::Elected).await;
     observer.until_contenders(&[&c, &b]).await;
     b.until(&Event::Unseated).await;
@@ -54,7 +54,7 @@ async fn a_node_alone_that_resigns_leads_again() {
     let mut a = Node::start(&observer.place, 5000).await;
     a.until(&Event::Elected).await;
     let first = observer.lowest().await;
-    a.coordinator.resign(PATIENCE).await.expect("resign");
+    a.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
     a.until(&Event::Unseated).await;
     a.until(&Event::Elected).await;
     assert_ne!(observer.lowest().await, first);

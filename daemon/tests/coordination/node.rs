@@ -11,7 +11,7 @@ use zookeeper_client::Client;
 use crate::proxy::Proxy;
 
 /// The time limit for expected events. A test that passes never reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A ZooKeeper, and a part of its tree that no other test uses, in this run or another.
 pub(crate) struct Place {
@@ -38,7 +38,7 @@ impl Place {
             before: String::new(),
             root,
             session_timeout: Duration::from_secs(2),
-            audit_interval: PATIENCE * 100,
+            audit_interval: WAIT_TIMEOUT * 100,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Node {
 
     /// The next event, whatever it is.
     pub(crate) async fn event(&mut self) -> Event {
-        timeout(PATIENCE, self.events.recv()).await.expect("an event in time").expect("the owner runs")
+        timeout(WAIT_TIMEOUT, self.events.recv()).await.expect("an event in time").expect("the owner runs")
     }
 
     /// Skips events until the wanted one. Returns the skipped ones.
@@ -108,7 +108,7 @@ impl Node {
 
     /// Withdraws, and sees that no task is left.
     pub(crate) async fn withdraw(mut self) {
-        self.coordinator.withdraw(PATIENCE).await.expect("close the session");
+        self.coordinator.withdraw(WAIT_TIMEOUT).await.expect("close the session");
         while self.events.recv().await.is_some() {}
         self.tasks.wait().await;
     }
@@ -124,14 +124,14 @@ impl Observer {
     /// Connects to the ZooKeeper of a test called `test`.
     pub(crate) async fn connect(connect_string: &str, test: &str) -> Self {
         let place = Place::new(connect_string, test);
-        let connector = Client::connector().with_session_timeout(PATIENCE);
+        let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(&place.servers).await.expect("connect to the ZooKeeper of the test");
         Self { client, place }
     }
 
     /// Looks at the same place through a new session, of the same servers or of others.
     pub(crate) async fn elsewhere(self, connect_string: &str) -> Self {
-        let connector = Client::connector().with_session_timeout(PATIENCE);
+        let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(connect_string).await.expect("connect to the ZooKeeper of the test");
         Self { client, ..self }
     }
@@ -167,7 +167,7 @@ impl Observer {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        if timeout(PATIENCE, seen).await.is_err() {
+        if timeout(WAIT_TIMEOUT, seen).await.is_err() {
             panic!("wanted {wanted:?} in the election, found {:?}", self.contenders().await);
         }
     }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kvd::coordination::{EnrolPolicy, Event, RegistryError, ResignError, SessionState};
 
-use crate::node::{LONG_SESSION, Node, Observer, PATIENCE, Place};
+use crate::node::{LONG_SESSION, Node, Observer, Place, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
-const SHORT: Duration = Duration::from_millis(200);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[tokio::test]
 async fn a_connection_that_breaks_keeps_its_session_and_its_place() {
@@ -24,10 +24,10 @@ async fn a_connection_that_breaks_keeps_its_session_and_its_place() {
         a.proxy.restore();
         assert_eq!(a.until_connected().await, session);
         // An answer shows that the connection serves again, and is not just accepted.
-        a.coordinator.members(PATIENCE).await.expect("list members");
+        a.coordinator.members(WAIT_TIMEOUT).await.expect("list members");
     }
     assert_eq!(observer.lowest().await, znode);
-    a.coordinator.resign(PATIENCE).await.expect("resign");
+    a.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
     let lost = Event::Session(SessionState::Lost);
     assert!(!a.until(&Event::Unseated).await.contains(&lost), "the resignation alone unseats");
     a.withdraw().await;
@@ -39,19 +39,19 @@ async fn resignations_amid_broken_connections_leave_one_znode() {
     let mut observer = Observer::connect(&zookeeper.connect_string(), "amid").await;
     observer.place.session_timeout = LONG_SESSION;
     // A create on the old connection can take effect after all requests on the new one.
-    observer.place.audit_interval = SHORT;
+    observer.place.audit_interval = SHORT_TIMEOUT;
     let mut a = Node::start(&observer.place, 5000).await;
     let session = a.until_connected().await;
     for cut_after in 0..20 {
         // Delete, sync, list and create follow each other within milliseconds; the cut falls among them.
-        let resign = a.coordinator.resign(SHORT);
+        let resign = a.coordinator.resign(SHORT_TIMEOUT);
         let cut = async {
             tokio::time::sleep(Duration::from_millis(cut_after)).await;
             a.proxy.cut();
         };
         let _whatever_came_of_it = tokio::join!(resign, cut);
         a.proxy.restore();
-        a.coordinator.members(PATIENCE).await.expect("list members");
+        a.coordinator.members(WAIT_TIMEOUT).await.expect("list members");
         observer.until_contenders(&[&a]).await;
         for event in a.events_so_far() {
             if let Event::Session(SessionState::Connected { session: again }) = event {
@@ -78,8 +78,8 @@ async fn a_node_cut_off_loses_its_place_when_its_session_expires() {
     a.until(&Event::Session(SessionState::Lost)).await;
     assert_eq!(a.event().await, Event::Unseated);
 
-    assert!(matches!(a.coordinator.resign(SHORT).await, Err(ResignError::Deadline(_))));
-    let refused = a.coordinator.members(SHORT).await;
+    assert!(matches!(a.coordinator.resign(SHORT_TIMEOUT).await, Err(ResignError::Deadline(_))));
+    let refused = a.coordinator.members(SHORT_TIMEOUT).await;
     assert!(matches!(refused, Err(RegistryError::Deadline { .. })), "{refused:?}");
 
     a.proxy.restore();
@@ -98,8 +98,10 @@ async fn when_every_session_is_lost_waiting_nodes_let_the_incumbent_enrol_first(
     let mut others = Vec::new();
     for port in [5001, 5002] {
         let node = Node::start(&observer.place, port).await;
-        node.coordinator
-            .set_enrolment(EnrolPolicy::Wait { incumbent: incumbent.address.to_string(), at_most: PATIENCE });
+        node.coordinator.set_enrolment(EnrolPolicy::Wait {
+            incumbent: incumbent.address.to_string(),
+            at_most: WAIT_TIMEOUT,
+        });
         others.push(node);
     }
     // Neither waits, because the incumbent is in front.
@@ -143,7 +145,7 @@ async fn a_waiting_node_enrols_when_told_and_when_its_time_is_up() {
     let wait = |at_most| EnrolPolicy::Wait { incumbent: "127.0.0.1:5009".to_owned(), at_most };
 
     let mut told = Node::start_cut_off(&observer.place, 5000).await;
-    told.coordinator.set_enrolment(wait(PATIENCE * 100));
+    told.coordinator.set_enrolment(wait(WAIT_TIMEOUT * 100));
     told.proxy.restore();
     told.until(&Event::Leader(None)).await;
     assert_eq!(observer.contenders().await, Vec::<String>::new());
@@ -152,7 +154,7 @@ async fn a_waiting_node_enrols_when_told_and_when_its_time_is_up() {
     told.withdraw().await;
 
     let mut late = Node::start_cut_off(&observer.place, 5001).await;
-    late.coordinator.set_enrolment(wait(SHORT));
+    late.coordinator.set_enrolment(wait(SHORT_TIMEOUT));
     late.proxy.restore();
     late.until(&Event::Leader(None)).await;
     late.until(&Event::Elected).await;
@@ -165,7 +167,7 @@ async fn without_a_zookeeper_a_node_keeps_trying_and_still_leaves_at_once() {
     let place = Place::new(&zookeeper.connect_string(), "nobody");
     let mut patient = Node::start_cut_off(&place, 5000).await;
     assert_eq!(patient.event().await, Event::Session(SessionState::Connecting));
-    let refused = patient.coordinator.allocate_epoch(0, SHORT).await;
+    let refused = patient.coordinator.allocate_epoch(0, SHORT_TIMEOUT).await;
     assert!(refused.is_err(), "{refused:?}");
     patient.proxy.restore();
     patient.until(&Event::Elected).await;
@@ -183,8 +185,8 @@ async fn leaving_while_cut_off_says_that_the_session_is_left_to_expire() {
     a.until(&Event::Elected).await;
     a.proxy.cut();
     a.until(&Event::Session(SessionState::Disconnected)).await;
-    assert!(a.coordinator.withdraw(PATIENCE).await.is_err());
-    let refused = a.coordinator.members(PATIENCE).await;
+    assert!(a.coordinator.withdraw(WAIT_TIMEOUT).await.is_err());
+    let refused = a.coordinator.members(WAIT_TIMEOUT).await;
     assert!(matches!(refused, Err(RegistryError::Withdrawn { .. })), "{refused:?}");
     observer.until_contenders(&[]).await;
 }

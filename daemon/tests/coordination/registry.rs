@@ -7,7 +7,7 @@ use kvd::coordination::{AllocateEpochError, Members};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
-use crate::node::{Node, Observer, PATIENCE, Place};
+use crate::node::{Node, Observer, Place, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 const NODES: u16 = 8;
@@ -33,7 +33,8 @@ async fn concurrent_allocators_get_distinct_increasing_epochs_whatever_breaks() 
             let mut epochs = vec![100];
             for _ in 0..EACH {
                 let above = epochs.last().copied().unwrap_or_default();
-                epochs.push(coordinator.allocate_epoch(above, PATIENCE).await.expect("allocate an epoch"));
+                epochs
+                    .push(coordinator.allocate_epoch(above, WAIT_TIMEOUT).await.expect("allocate an epoch"));
             }
             epochs.split_off(1)
         });
@@ -64,17 +65,17 @@ async fn an_epoch_is_above_what_is_asked_and_what_is_stored() {
     let observer = Observer::connect(&zookeeper.connect_string(), "above").await;
     let node = Node::start(&observer.place, 5000).await;
     let path = format!("{}/epoch", observer.place.root);
-    assert_eq!(node.coordinator.allocate_epoch(0, PATIENCE).await, Ok(1));
-    assert_eq!(node.coordinator.allocate_epoch(0, PATIENCE).await, Ok(2));
-    assert_eq!(node.coordinator.allocate_epoch(41, PATIENCE).await, Ok(42));
-    assert_eq!(node.coordinator.allocate_epoch(7, PATIENCE).await, Ok(43));
+    assert_eq!(node.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await, Ok(1));
+    assert_eq!(node.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await, Ok(2));
+    assert_eq!(node.coordinator.allocate_epoch(41, WAIT_TIMEOUT).await, Ok(42));
+    assert_eq!(node.coordinator.allocate_epoch(7, WAIT_TIMEOUT).await, Ok(43));
     assert_eq!(observer.synced().await.get_data(&path).await.expect("read").0, b"43");
 
     let exhausted = Err(AllocateEpochError::Exhausted(u64::MAX));
-    assert_eq!(node.coordinator.allocate_epoch(u64::MAX, PATIENCE).await, exhausted);
+    assert_eq!(node.coordinator.allocate_epoch(u64::MAX, WAIT_TIMEOUT).await, exhausted);
     observer.client.set_data(&path, b"forty", None).await.expect("spoil it");
     let malformed = AllocateEpochError::Malformed { path, data: "forty".to_owned() };
-    assert_eq!(node.coordinator.allocate_epoch(0, PATIENCE).await, Err(malformed));
+    assert_eq!(node.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await, Err(malformed));
     node.withdraw().await;
 }
 
@@ -82,18 +83,21 @@ async fn an_epoch_is_above_what_is_asked_and_what_is_stored() {
 async fn racing_creators_agree_on_one_configuration() {
     let zookeeper = shared_zookeeper();
     let nodes = nodes(&zookeeper, "configuration").await;
-    assert_eq!(nodes[0].coordinator.configuration(PATIENCE).await, Ok(None));
+    assert_eq!(nodes[0].coordinator.configuration(WAIT_TIMEOUT).await, Ok(None));
     let mut creating = JoinSet::new();
     for (i, node) in nodes.iter().enumerate() {
         let coordinator = node.coordinator.clone();
         let mine = vec![u8::try_from(i).expect("a few nodes"); 100];
-        creating.spawn(async move { coordinator.create_configuration_once(&mine, PATIENCE).await });
+        creating.spawn(async move { coordinator.create_configuration_once(&mine, WAIT_TIMEOUT).await });
     }
     let agreed: BTreeSet<Vec<u8>> =
         creating.join_all().await.into_iter().map(|stored| stored.expect("create or read")).collect();
     assert_eq!(agreed.len(), 1, "{agreed:?}");
     for node in nodes {
-        assert_eq!(node.coordinator.configuration(PATIENCE).await.expect("read").as_ref(), agreed.first());
+        assert_eq!(
+            node.coordinator.configuration(WAIT_TIMEOUT).await.expect("read").as_ref(),
+            agreed.first()
+        );
         node.withdraw().await;
     }
 }
@@ -102,17 +106,17 @@ async fn racing_creators_agree_on_one_configuration() {
 async fn nodes_register_once_and_are_awaited() {
     let zookeeper = shared_zookeeper();
     let nodes = nodes(&zookeeper, "members").await;
-    assert_eq!(nodes[0].coordinator.members(PATIENCE).await, Ok(Members::new()));
+    assert_eq!(nodes[0].coordinator.members(WAIT_TIMEOUT).await, Ok(Members::new()));
     let mut awaiting = JoinSet::new();
     for node in &nodes {
         let coordinator = node.coordinator.clone();
-        awaiting.spawn(async move { coordinator.await_members(usize::from(NODES), PATIENCE).await });
+        awaiting.spawn(async move { coordinator.await_members(usize::from(NODES), WAIT_TIMEOUT).await });
     }
     let mut expected = Members::new();
     for (i, node) in nodes.iter().enumerate() {
         let id = u64::MAX - u64::try_from(i).expect("a few nodes");
         for _ in 0..2 {
-            node.coordinator.register(id, &node.address, PATIENCE).await.expect("register");
+            node.coordinator.register(id, &node.address, WAIT_TIMEOUT).await.expect("register");
         }
         expected.insert(id, node.address.clone());
     }
@@ -122,9 +126,9 @@ async fn nodes_register_once_and_are_awaited() {
 
     // A node that has moved says so under the id that it has.
     let moved = "[::1]:6000".parse().expect("an address");
-    nodes[0].coordinator.register(u64::MAX, &moved, PATIENCE).await.expect("register again");
+    nodes[0].coordinator.register(u64::MAX, &moved, WAIT_TIMEOUT).await.expect("register again");
     expected.insert(u64::MAX, moved);
-    assert_eq!(nodes[1].coordinator.members(PATIENCE).await, Ok(expected));
+    assert_eq!(nodes[1].coordinator.members(WAIT_TIMEOUT).await, Ok(expected));
     for node in nodes {
         node.withdraw().await;
     }

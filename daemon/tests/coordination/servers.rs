@@ -6,7 +6,7 @@ use std::time::Duration;
 use kvd::coordination::{Event, SessionState};
 use quorumkv_tests::zookeeper::{ZooKeeper, ZooKeeperError};
 
-use crate::node::{LONG_SESSION, Node, Observer, PATIENCE};
+use crate::node::{LONG_SESSION, Node, Observer, WAIT_TIMEOUT};
 
 /// Runs one of the harness's functions, all of which block, beside the nodes.
 async fn control(
@@ -69,7 +69,7 @@ async fn a_zookeeper_that_has_lost_everything_is_filled_again() {
     let zookeeper = start().await;
     let observer = Observer::connect(&zookeeper.connect_string(), "wiped").await;
     let (mut nodes, _) = enrol(&observer).await;
-    let epoch = nodes[0].coordinator.allocate_epoch(17, PATIENCE).await.expect("allocate an epoch");
+    let epoch = nodes[0].coordinator.allocate_epoch(17, WAIT_TIMEOUT).await.expect("allocate an epoch");
     control(&zookeeper, ZooKeeper::stop_all).await;
     for node in &mut nodes {
         node.until(&Event::Session(SessionState::Lost)).await;
@@ -89,7 +89,7 @@ async fn a_zookeeper_that_has_lost_everything_is_filled_again() {
     let elected = nodes.iter_mut().find(|node| node.address.to_string() == first).expect("one of ours leads");
     elected.until(&Event::Elected).await;
     // The counter begins again. The caller's highest epoch keeps it rising.
-    assert_eq!(elected.coordinator.allocate_epoch(epoch, PATIENCE).await, Ok(epoch + 1));
+    assert_eq!(elected.coordinator.allocate_epoch(epoch, WAIT_TIMEOUT).await, Ok(epoch + 1));
     for node in &mut nodes {
         assert!(!node.events_so_far().contains(&Event::Elected), "only the lowest is elected");
     }
@@ -116,9 +116,9 @@ mod docker_only {
         })
         .await;
         let epochs = [
-            nodes[0].coordinator.allocate_epoch(0, PATIENCE).await,
-            nodes[1].coordinator.allocate_epoch(0, PATIENCE).await,
-            nodes[2].coordinator.allocate_epoch(0, PATIENCE).await,
+            nodes[0].coordinator.allocate_epoch(0, WAIT_TIMEOUT).await,
+            nodes[1].coordinator.allocate_epoch(0, WAIT_TIMEOUT).await,
+            nodes[2].coordinator.allocate_epoch(0, WAIT_TIMEOUT).await,
         ];
         assert!(
             epochs.iter().all(Result::is_ok) && epochs.is_sorted_by_key(|epoch| epoch.clone().ok()),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvd::coordination::{Event, SessionState};
 use tokio::net::TcpListener;
 
-use crate::node::{LONG_SESSION, Node, Observer, PATIENCE, Place};
+use crate::node::{LONG_SESSION, Node, Observer, Place, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 /// Takes this long for an answer, which is more than everything else here together.
@@ -22,7 +22,7 @@ async fn a_far_away_zookeeper_has_a_new_leader_after_one_round_trip() {
     b.until(&Event::Leader(Some(a.address.to_string()))).await;
     observer.until_contenders(&[&a, &b]).await;
     // There has been an epoch before, which b has looked at.
-    b.coordinator.allocate_epoch(0, PATIENCE).await.expect("allocate an epoch");
+    b.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await.expect("allocate an epoch");
 
     b.proxy.slow_down(ROUND_TRIP);
     let begun = Instant::now();
@@ -84,7 +84,7 @@ async fn a_connection_on_which_no_answer_comes_is_replaced() {
     let mut a = Node::start(&observer.place, 5000).await;
     let session = a.until_connected().await;
     a.until(&Event::Elected).await;
-    a.proxy.slow_down(PATIENCE * 100);
+    a.proxy.slow_down(WAIT_TIMEOUT * 100);
     a.until(&Event::Session(SessionState::Disconnected)).await;
     a.proxy.slow_down(Duration::ZERO);
     assert_eq!(a.until_connected().await, session);

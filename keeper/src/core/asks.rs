@@ -164,7 +164,7 @@ impl Keeper {
             self.drain(id);
         }
         match (self.elected, self.welcome) {
-            (Some(elected), _) if elected == epoch => self.lead(),
+            (Some(elected), _) if elected == epoch => self.become_leader(),
             (_, Some((of, lane))) if of == epoch => self.enter(lane),
             _ => {}
         }
@@ -174,11 +174,11 @@ impl Keeper {
     pub(super) fn elected(&mut self, epoch: Epoch) {
         self.elected = Some(epoch);
         if self.opened == epoch {
-            self.lead();
+            self.become_leader();
         }
     }
 
-    fn lead(&mut self) {
+    fn become_leader(&mut self) {
         let is_alone = self.is_alone();
         let leader = Leader::new(&self.state.tree, &self.settings, self.now, is_alone);
         self.leader = Some(leader);
@@ -220,7 +220,7 @@ impl Keeper {
         }
         self.asks.lane = Some((self.opened, lane));
         self.asks.is_open = true;
-        self.unled_ms = None;
+        self.leaderless_ms = None;
         for id in self.all_connections() {
             self.ask_again(id);
         }

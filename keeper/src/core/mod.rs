@@ -82,7 +82,7 @@ pub struct Keeper {
     welcome: Option<(Epoch, u32)>,
     asks: Asks,
     /// Since when there is no way to a leader.
-    unled_ms: Option<u64>,
+    leaderless_ms: Option<u64>,
     /// The connections that serve sessions.
     attached: HashMap<i64, ConnectionId>,
     watches: Watches,
@@ -131,7 +131,7 @@ impl Keeper {
             lease_ms: now.steady_ms,
             welcome: None,
             asks: Asks::default(),
-            unled_ms: Some(now.steady_ms),
+            leaderless_ms: Some(now.steady_ms),
             attached: HashMap::new(),
             watches: Watches::default(),
             connections: HashMap::new(),
@@ -381,9 +381,9 @@ impl Keeper {
         self.go_on_reconfiguring();
         self.report();
         if self.is_led() {
-            self.unled_ms = None;
+            self.leaderless_ms = None;
         } else {
-            self.unled_ms.get_or_insert(self.now.steady_ms);
+            self.leaderless_ms.get_or_insert(self.now.steady_ms);
         }
         if self.has_no_quorum() {
             // Other servers may have one.
@@ -399,8 +399,8 @@ impl Keeper {
 
     /// Whether there has been no leader for so long that clients should try another server.
     fn has_no_quorum(&self) -> bool {
-        let patience = u64::from(self.settings.tick_ms).max(MIN_LEADERLESS_MS);
-        self.unled_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > patience)
+        let limit_ms = u64::from(self.settings.tick_ms).max(MIN_LEADERLESS_MS);
+        self.leaderless_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > limit_ms)
     }
 
     /// Another state has taken the place of this server's: it was too far behind. Nobody can tell what became of the

@@ -45,8 +45,8 @@ impl Keeper {
         while self.told < MAX_EVENT_BYTES_PER_TURN
             && let Some(mut telling) = self.telling.take().or_else(|| self.apply())
         {
-            if self.tell(&mut telling) {
-                self.settle(telling);
+            if self.notify_watchers(&mut telling) {
+                self.answer_caller(telling);
             } else {
                 self.telling = Some(telling);
             }
@@ -103,7 +103,7 @@ impl Keeper {
     }
 
     /// Notifies as many watchers as one turn permits. Returns whether all were notified.
-    fn tell(&mut self, telling: &mut Telling) -> bool {
+    fn notify_watchers(&mut self, telling: &mut Telling) -> bool {
         loop {
             for watcher in &mut telling.watchers {
                 let Some(connection) = self.connections.get_mut(&watcher) else { continue };
@@ -129,7 +129,7 @@ impl Keeper {
     }
 
     /// All watchers were notified. Answers the caller, and the connections that waited for the change.
-    fn settle(&mut self, Telling { entry, ticket, outcome, .. }: Telling) {
+    fn answer_caller(&mut self, Telling { entry, ticket, outcome, .. }: Telling) {
         let Body::Write(Logged { txn, .. }) = &*entry.body else { return };
         let ended = match txn.change {
             Change::CloseSession { .. } => {

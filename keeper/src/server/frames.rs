@@ -67,13 +67,13 @@ pub(super) struct Frames<R> {
     budget: Budget,
     charge: Option<Charge>,
     /// The time limit for completing a packet that has begun.
-    patience: Duration,
+    stall_timeout: Duration,
     begun: Option<Instant>,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
-    pub(super) fn new(half: R, budget: Budget, patience: Duration) -> Self {
-        Self { half, decoder: Decoder::default(), budget, charge: None, patience, begun: None }
+    pub(super) fn new(half: R, budget: Budget, stall_timeout: Duration) -> Self {
+        Self { half, decoder: Decoder::default(), budget, charge: None, stall_timeout, begun: None }
     }
 
     /// The next packets: all that arrived together, and at least one.
@@ -87,11 +87,11 @@ impl<R: AsyncRead + Unpin> Frames<R> {
                 self.begun = None;
             }
             let begun = (!self.decoder.rest.is_empty()).then(|| *self.begun.get_or_insert_with(Instant::now));
-            let (mut frames, patience) = (Vec::new(), self.patience());
+            let (mut frames, stall_timeout) = (Vec::new(), self.stall_timeout());
             let read = self.read(&mut frames);
             let more = match begun {
                 Some(begun) => {
-                    timeout_at(begun + patience, read).await.map_err(|_| ConnectionError::Stalled)??
+                    timeout_at(begun + stall_timeout, read).await.map_err(|_| ConnectionError::Stalled)??
                 }
                 None => read.await?,
             };
@@ -106,12 +106,12 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 
     /// The time limit for the incomplete packet.
-    fn patience(&self) -> Duration {
+    fn stall_timeout(&self) -> Duration {
         match &self.charge {
             Some(kib) => self
-                .patience
+                .stall_timeout
                 .min(RATE_GRACE + Duration::from_millis(kib.num_permits() as u64 * 1000 / MIN_RATE_KIB)),
-            None => self.patience,
+            None => self.stall_timeout,
         }
     }
 

@@ -112,7 +112,7 @@ pub(super) struct RoomTeller<'a> {
 }
 
 impl RoomTeller<'_> {
-    async fn tell(&self) {
+    async fn report_room(&self) {
         // Without an owner, the connection ends anyway.
         let _ = self.events.send(Event::Room(self.connection)).await;
     }
@@ -295,7 +295,7 @@ impl Outbox {
     ) -> Result<(), ConnectionError> {
         while !bytes.is_empty() {
             // The client may have read enough by then, which the next turn checks.
-            let Ok(written) = timeout(pace.patience()?, half.write(bytes)).await else { continue };
+            let Ok(written) = timeout(pace.stall_timeout()?, half.write(bytes)).await else { continue };
             let written = written?;
             if written == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
@@ -303,7 +303,7 @@ impl Outbox {
             pace.taken += written;
             bytes = &bytes[written..];
             if self.written(written) {
-                owner.tell().await;
+                owner.report_room().await;
             }
         }
         Ok(())
@@ -326,7 +326,7 @@ struct Pace {
 
 impl Pace {
     /// The time that the client has left now.
-    fn patience(&mut self) -> Result<Duration, ConnectionError> {
+    fn stall_timeout(&mut self) -> Result<Duration, ConnectionError> {
         if self.since.elapsed() >= self.stall {
             if self.taken < MIN_PROGRESS_BYTES {
                 return Err(ConnectionError::Stalled);

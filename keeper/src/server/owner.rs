@@ -41,7 +41,7 @@ const MAX_EVENTS_PER_TURN: usize = 1024;
 const HEARTBEAT: Duration = Duration::from_millis(10);
 
 /// After so long without a leader, people should know.
-const UNLED: Duration = Duration::from_secs(3);
+const WARN_WITHOUT_LEADER: Duration = Duration::from_secs(3);
 
 /// How long a stopping server waits for its last transactions to become durable.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -280,7 +280,7 @@ impl Owner {
             return;
         }
         let (since, is_told) = self.unled.get_or_insert_with(|| (Instant::now(), false));
-        if *is_told || since.elapsed() < UNLED {
+        if *is_told || since.elapsed() < WARN_WITHOUT_LEADER {
             return;
         }
         *is_told = true;

@@ -86,7 +86,7 @@ impl Watched {
             Ok(free) => {
                 let before = self.free.swap(free, Ordering::Relaxed);
                 if (before < self.least) != (free < self.least) {
-                    tell(free < self.least, free);
+                    log_change(free < self.least, free);
                 }
             }
             Err(error) => tracing::warn!("cannot read the free space of the disk: {error}"),
@@ -94,7 +94,7 @@ impl Watched {
     }
 }
 
-fn tell(is_short: bool, free: u64) {
+fn log_change(is_short: bool, free: u64) {
     if is_short {
         tracing::warn!(
             free,

@@ -23,7 +23,7 @@ async fn send(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     read_to_end(&mut stream).await
 }
 
-const LIES: [i32; 5] = [-1, i32::MIN, 0x10_0000, i32::MAX, 0x7878_7878];
+const WRONG_LENGTHS: [i32; 5] = [-1, i32::MIN, 0x10_0000, i32::MAX, 0x7878_7878];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lengths_that_lie_close_the_connection() {
@@ -31,7 +31,7 @@ async fn lengths_that_lie_close_the_connection() {
     let server = start(config(dir.path())).await;
     let mut bystander = Client::connect(server.address()).await;
     assert_eq!(bystander.create("/a", b"1").await, Ok("/a".to_owned()));
-    for lie in LIES {
+    for lie in WRONG_LENGTHS {
         assert_eq!(send(server.address(), &lie.to_be_bytes()).await, [0; 0], "{lie}");
         let mut client = Client::connect(server.address()).await;
         client.stream.write_all(&lie.to_be_bytes()).await.expect("written");

@@ -11,7 +11,7 @@ use quorumkv_wal::{FaultHook, Operation};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::raw::{Client, PATIENCE, connect_request_for, create_request, packet};
+use crate::raw::{Client, WAIT_TIMEOUT, connect_request_for, create_request, packet};
 use crate::{config, start};
 use tokio::io::AsyncWriteExt;
 
@@ -145,7 +145,7 @@ async fn a_log_that_cannot_be_synced_acknowledges_nothing_and_ends_the_server() 
     assert_eq!(client.create("/before", b"").await, Ok("/before".to_owned()));
     broken.store(true, Ordering::Relaxed);
     client.stream.write_all(&create_request(2, "/after", b"", 0)).await.expect("written");
-    let reason = timeout(PATIENCE, server.failed()).await.expect("it says so");
+    let reason = timeout(WAIT_TIMEOUT, server.failed()).await.expect("it says so");
     assert!(reason.contains("the log cannot be written") && reason.contains("the disk is gone"), "{reason}");
     assert_eq!(client.reply(2).await, None, "what is not on disk was acknowledged");
     assert!(server.stop().await.expect_err("failed").contains("the disk is gone"));
@@ -173,7 +173,7 @@ async fn a_disk_that_is_nearly_full_refuses_what_makes_the_data_larger_until_the
         }
         unreachable!("the numbers do not end")
     };
-    assert_eq!(timeout(PATIENCE, refused).await, Ok(NO_ROOM));
+    assert_eq!(timeout(WAIT_TIMEOUT, refused).await, Ok(NO_ROOM));
     assert_eq!(client.set("/before", b"22").await, Err(NO_ROOM));
     assert_eq!(client.get("/before").await, Ok(b"1".to_vec()));
     let mut other = Client::connect(server.address()).await;
@@ -188,6 +188,6 @@ async fn a_disk_that_is_nearly_full_refuses_what_makes_the_data_larger_until_the
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, taken).await.expect("there is room again");
+    timeout(WAIT_TIMEOUT, taken).await.expect("there is room again");
     server.stop().await.expect("stopped");
 }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::raw::{Client, PATIENCE, connect_request, create_request, get_request, read_to_end};
+use crate::raw::{Client, WAIT_TIMEOUT, connect_request, create_request, get_request, read_to_end};
 use crate::{config, start};
 
 /// Whether a connection from this address of the machine gets a session.
@@ -20,7 +20,7 @@ async fn is_taken(server: &Server, from: Ipv4Addr) -> Option<TcpStream> {
     // A refused client may find the connection closed while it writes.
     let _ = stream.write_all(&connect_request(0, &[0; 16])).await;
     let mut length = [0; 4];
-    let read = timeout(PATIENCE, stream.read_exact(&mut length)).await.expect("an answer or a close");
+    let read = timeout(WAIT_TIMEOUT, stream.read_exact(&mut length)).await.expect("an answer or a close");
     read.is_ok().then_some(stream)
 }
 
@@ -44,7 +44,7 @@ async fn connections_are_bounded_by_address_and_altogether() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(PATIENCE, again).await.expect("the place is free again");
+    timeout(WAIT_TIMEOUT, again).await.expect("the place is free again");
     server.stop().await.expect("stopped");
 }
 
@@ -95,7 +95,7 @@ async fn who_asks_for_much_and_does_not_read_is_read_no_further_and_closed_in_th
     // A hundred gigabytes, if anybody kept them.
     let requests: Vec<u8> = (1..=1000).flat_map(|xid| get_request(xid, "/big")).collect();
     let ask = async { while greedy.stream.write_all(&requests).await.is_ok() {} };
-    timeout(PATIENCE, ask).await.expect("the server closes");
+    timeout(WAIT_TIMEOUT, ask).await.expect("the server closes");
     assert_eq!(bystander.create("/small", b"1").await, Ok("/small".to_owned()));
     server.stop().await.expect("stopped");
 }

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Whatever a test waits for, it waits no longer than this.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A session over some stream.
 pub(crate) struct Client<S> {
@@ -61,7 +61,7 @@ pub(crate) fn get_request(xid: i32, path: &str) -> Vec<u8> {
 /// Reads until the other side closes; an error of the network counts as that.
 pub(crate) async fn read_to_end(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut all = Vec::new();
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut all)).await.expect("the server closes");
+    let _ = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut all)).await.expect("the server closes");
     all
 }
 
@@ -178,5 +178,5 @@ async fn receive(stream: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
         stream.read_exact(&mut packet).await.ok()?;
         Some(packet)
     };
-    timeout(PATIENCE, packet).await.expect("the server answers or closes")
+    timeout(WAIT_TIMEOUT, packet).await.expect("the server answers or closes")
 }

@@ -82,12 +82,12 @@ impl Reader {
             return core.protocol_violation(from, "it answered about other keys than it was asked");
         };
         let round = contested.rounds.sampled;
-        contested.note(Answer { node: from, round, standing: reply.standing, key });
-        self.settle(core, correlation);
+        contested.add_answer(Answer { node: from, round, standing: reply.standing, key });
+        self.decide_contested(core, correlation);
     }
 
     /// Returns the candidate if the answers by now permit it.
-    fn settle<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64) {
+    fn decide_contested<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64) {
         let quorum = core.read_quorum();
         let Some(contested) = self.contested.get(&correlation) else { return };
         if let Some((one, other, entry)) = rule::differing(&contested.answers) {
@@ -118,9 +118,9 @@ impl Reader {
             };
             let (node, round) = (core.me, contested.rounds.sampled);
             if let Some(contested) = self.contested.get_mut(&correlation) {
-                contested.note(Answer { node, round, standing, key });
+                contested.add_answer(Answer { node, round, standing, key });
             }
-            self.settle(core, correlation);
+            self.decide_contested(core, correlation);
         }
     }
 

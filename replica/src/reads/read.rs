@@ -146,7 +146,7 @@ pub(super) struct Contested {
 
 impl Contested {
     /// Takes in an answer. A higher epoch than the candidate's makes the candidate void.
-    pub(super) fn note(&mut self, answer: Answer) {
+    pub(super) fn add_answer(&mut self, answer: Answer) {
         let newer = answer.standing.last.epoch > self.candidate.epoch;
         match self.answers.iter_mut().find(|known| known.node == answer.node) {
             // Answers can overtake one another; of one member's, the one with the longer log is the later.

@@ -78,7 +78,7 @@ impl<M: Machine> Replica<M> {
             {
                 self.core.out.effects.digest = Some(DigestTask { epoch, compare: compare.clone() });
             }
-            self.follower.note(last, committed, self.core.now);
+            self.follower.on_leader_position(last, committed, self.core.now);
             self.follow_commit(committed);
             self.follower.refresh(self.core.applied);
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorumkv_protocol::{RequestId, Version};
 
 /// Forgotten results that may keep their places, however few others there are.
-const FEW: usize = if cfg!(test) { 2 } else { 64 };
+const TOLERATED_GAPS: usize = if cfg!(test) { 2 } else { 64 };
 
 /// The results of a table by version. Nearly all are forgotten soon after they came, and in nearly the same
 /// order: so new ones stand in a row, in which one that is forgotten leaves a gap.
@@ -79,7 +79,7 @@ impl Order {
         while self.applied.pop_front_if(|(_, request)| request.is_none()).is_some() {
             self.gaps -= 1;
         }
-        if self.gaps > FEW + self.applied.len() / 2 {
+        if self.gaps > TOLERATED_GAPS + self.applied.len() / 2 {
             self.applied.retain(|(_, request)| request.is_some());
             self.gaps = 0;
         }

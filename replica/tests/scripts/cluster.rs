@@ -26,7 +26,7 @@ const RESULTS: usize = 100;
 const CHUNK: usize = 3;
 
 /// How long clients wait.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a client asks.
 pub(crate) enum Ask<'a> {
@@ -205,11 +205,11 @@ impl Cluster {
                 value: bytes(value),
             },
             Ask::Read(key) => {
-                let (token, deadline) = (self.token(None), self.now + PATIENCE);
+                let (token, deadline) = (self.token(None), self.now + CLIENT_TIMEOUT);
                 return self.input(id, Input::Read { token, key: bytes(key), evidence: true, deadline });
             }
             Ask::Scan => {
-                let (token, deadline) = (self.token(None), self.now + PATIENCE);
+                let (token, deadline) = (self.token(None), self.now + CLIENT_TIMEOUT);
                 return self.input(id, Input::Barrier { token, deadline });
             }
         };
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     fn request(&mut self, id: NodeId, request: Asked) {
-        let (token, deadline) = (self.token(Some(request.clone())), self.now + PATIENCE);
+        let (token, deadline) = (self.token(Some(request.clone())), self.now + CLIENT_TIMEOUT);
         self.input(
             id,
             match request {

@@ -39,7 +39,7 @@ const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// So many characters of each statement are shown.
-const SHOWN: usize = 200;
+const MAX_SHOWN_CHARS: usize = 200;
 
 impl Skip {
     /// Does it.
@@ -87,7 +87,10 @@ impl Skip {
         for request in Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default() {
             let Work::Statements(statements) = &request.work else { continue };
             for statement in statements {
-                say(format!("  taken out: {:?}", statement.sql.chars().take(SHOWN).collect::<String>()));
+                say(format!(
+                    "  taken out: {:?}",
+                    statement.sql.chars().take(MAX_SHOWN_CHARS).collect::<String>()
+                ));
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use quorumkv_mutants::mutant;
 use crate::request::{Batch, NoBatch};
 
 /// Znodes that are asked for at a time while there are many.
-const WIDEST: u64 = 64;
+const MAX_WINDOW: u64 = 64;
 
 /// How long a znode may be missing before it is asked why, in microseconds.
 const DOUBT_AFTER: i64 = 1_000_000;
@@ -93,7 +93,7 @@ impl Reader {
     pub(super) fn found(&mut self, number: i32, data: &[u8]) -> Result<(), String> {
         let position = self.position(number);
         if self.asked.contains_key(&position) {
-            self.width = (self.width * 2).min(WIDEST);
+            self.width = (self.width * 2).min(MAX_WINDOW);
         }
         match Batch::decode(data) {
             Ok(batch) => self.put(position, Some(Arc::new(batch))),
@@ -121,7 +121,7 @@ impl Reader {
         }
         // All that stand before one that is known are there, or never will be.
         let known = self.found.last_key_value().map_or(self.next, |(&last, _)| last);
-        let end = known.max(self.next + self.width.max(1)).min(self.next + WIDEST);
+        let end = known.max(self.next + self.width.max(1)).min(self.next + MAX_WINDOW);
         let mut wanted = Vec::new();
         for position in self.asked_end.max(self.next)..end {
             if !self.found.contains_key(&position) && !self.asked.contains_key(&position) {
@@ -142,7 +142,7 @@ impl Reader {
         }
         self.asked.insert(self.next, now);
         if self.found.is_empty() {
-            self.width = (self.width + 1).min(WIDEST);
+            self.width = (self.width + 1).min(MAX_WINDOW);
             return None;
         }
         Some(Self::number(self.next))

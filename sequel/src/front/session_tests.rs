@@ -267,7 +267,7 @@ fn writes_bring_the_settings_of_their_session() {
     let mut row = BytesMut::new();
     wire::frame(&mut row, b'D', |out| {
         let values: Vec<&str> = std::iter::once("Asia/Tokyo")
-            .chain(crate::postgres::USUAL.iter().skip(1).map(|(_, value)| *value))
+            .chain(crate::postgres::DEFAULT_SETTINGS.iter().skip(1).map(|(_, value)| *value))
             .collect();
         out.put_u16(u16::try_from(values.len()).expect("few"));
         for value in values {

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use super::permission::is_on;
-use crate::postgres::{USUAL, search_path};
+use crate::postgres::{DEFAULT_SETTINGS, search_path};
 use crate::sql::{Words, name};
 use crate::wire::{Body, Frame, frame, put_text};
 
@@ -98,7 +98,8 @@ impl Settings {
 
     /// The question that finds out what a write has to bring along.
     pub(super) fn question(&self, out: &mut BytesMut) {
-        let names = USUAL.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
+        let names =
+            DEFAULT_SETTINGS.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
         let asked: Vec<String> = names
             .map(|name| format!("coalesce(current_setting('{}', true), '')", name.replace('\'', "''")))
             .collect();
@@ -111,7 +112,7 @@ impl Settings {
         let values = body.list(Body::value).unwrap_or_default();
         let values =
             values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()).into_owned());
-        let usual = USUAL.iter().map(|&(name, usual)| (name.to_owned(), usual));
+        let usual = DEFAULT_SETTINGS.iter().map(|&(name, usual)| (name.to_owned(), usual));
         let names = usual.chain(self.custom.iter().map(|name| (name.clone(), "")));
         let unusual = names.zip(values).filter(|((_, usual), value)| usual != value);
         self.unusual = Some(

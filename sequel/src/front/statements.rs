@@ -155,7 +155,7 @@ impl Prepared {
 }
 
 /// Functions that are called often, and change no settings.
-const KNOWN: &[&str] = &[
+const HARMLESS_FUNCTIONS: &[&str] = &[
     "abs",
     "array_agg",
     "avg",
@@ -206,7 +206,9 @@ const KNOWN: &[&str] = &[
 /// Whether any other function may be called. Words before a parenthesis are not always functions, which costs a question too many.
 fn calls_unknown(words: &Words<'_>) -> bool {
     (0..words.len()).any(|at| {
-        words.text(at + 1) == "(" && words.kind(at) == TokenKind::Ident && !words.is_one_of(at, KNOWN)
+        words.text(at + 1) == "("
+            && words.kind(at) == TokenKind::Ident
+            && !words.is_one_of(at, HARMLESS_FUNCTIONS)
     })
 }
 

@@ -19,4 +19,4 @@ pub use applier::Applier;
 pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};
 pub use connect::{Address, ConnectError, Connected, cancel, connect};
-pub(crate) use session::{USUAL, column, search_path};
+pub(crate) use session::{DEFAULT_SETTINGS, column, search_path};

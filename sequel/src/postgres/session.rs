@@ -35,7 +35,7 @@ pub(super) const OWN: &[(&str, &str)] = &[
 ];
 
 /// What requests begin with, unless they bring other settings.
-pub(crate) const USUAL: &[(&str, &str)] = &[
+pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("TimeZone", "UTC"),
     ("DateStyle", "ISO, MDY"),
     ("IntervalStyle", "postgres"),
@@ -81,8 +81,11 @@ pub(crate) fn search_path(of_client: &str) -> String {
 
 /// Opens a session with these settings. PostgreSQL shows `name` as its application.
 pub(super) async fn open(address: &Address, name: &str) -> Result<Link, DatabaseError> {
-    let mut settings: Vec<(String, String)> =
-        USUAL.iter().chain(SESSION).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut settings: Vec<(String, String)> = DEFAULT_SETTINGS
+        .iter()
+        .chain(SESSION)
+        .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
     // PostgreSQL refuses an ordinary role that names the replication role, even with its usual value.
     settings.retain(|(name, _)| {
         !matches!(name.as_str(), "search_path" | "application_name" | "role" | "session_replication_role")

@@ -21,10 +21,10 @@ use crate::request::{Request, Work};
 const POLL: Duration = Duration::from_millis(500);
 
 /// The pause after a comparison is at least so many times as long as it took, so large databases spend 2 % of one core on it.
-const REST: u32 = 50;
+const IDLE_RATIO: u32 = 50;
 
 /// So many tables that differ are named. `sequeld compare` names all.
-const SHOWN: usize = 3;
+const MAX_SHOWN_TABLES: usize = 3;
 
 /// What comparisons have shown.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -146,8 +146,9 @@ impl Auditor {
             finding.compared = own.position;
         }
         if !lines.is_empty() {
-            let more = if lines.len() > SHOWN { ". So do more tables" } else { "" };
-            finding.difference = Some(format!("{}{more}", lines[..lines.len().min(SHOWN)].join(". ")));
+            let more = if lines.len() > MAX_SHOWN_TABLES { ". So do more tables" } else { "" };
+            finding.difference =
+                Some(format!("{}{more}", lines[..lines.len().min(MAX_SHOWN_TABLES)].join(". ")));
         } else if has_all && !finding.outvoted {
             finding.difference = None;
         }
@@ -160,7 +161,7 @@ impl Auditor {
     async fn order_next(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         if self.every.is_zero()
             || round.is_under_way
-            || round.since.elapsed() < self.every.max(round.longest * REST)
+            || round.since.elapsed() < self.every.max(round.longest * IDLE_RATIO)
         {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use super::servers::list;
 use crate::core::ballot::{Ballot, Count, Question, Voter};
 
 /// After this time a majority decides. A server that has succeeded says so within a second.
-const OVERDUE: Duration = Duration::from_secs(3);
+const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After this time the transaction is undone, and tried again. The session of a dead server has expired by then.
 const GIVE_UP: Duration = Duration::from_secs(9);
@@ -48,7 +48,7 @@ pub(super) async fn consult(
             return Ok(Ok(()));
         }
         let is_new = ballot.failed.insert(name.to_owned());
-        let count = ballot.count(question.position, &voters, begun.elapsed() >= OVERDUE);
+        let count = ballot.count(question.position, &voters, begun.elapsed() >= BALLOT_TIMEOUT);
         let is_enough = !question.needs_majority || ballot.has_majority(&voters);
         ballot.agreed = count == Count::Agreed && is_enough;
         if is_new || ballot.agreed {

@@ -83,7 +83,7 @@ impl Owner {
                         Input::Order(self.tickets, request)
                     }
                     Some(Event::Finding(finding)) => {
-                        self.note(finding);
+                        self.on_finding(finding);
                         Input::Tick
                     }
                     Some(Event::Stop(reason)) => return reason,
@@ -92,7 +92,7 @@ impl Owner {
                 _ = ticks.tick() => Input::Tick,
             };
             if let Input::Found { data, .. } = &input {
-                self.weights.note(data.len());
+                self.weights.add(data.len());
             }
             self.admitted |= matches!(input, Input::Opened(_));
             let outputs = self.core.handle(now(), input);
@@ -109,7 +109,7 @@ impl Owner {
     async fn carry_out(&mut self, output: Output) -> Option<String> {
         let command = match output {
             Output::Append { batch, data } => {
-                self.weights.note(data.len());
+                self.weights.add(data.len());
                 Command::Append { batch, data }
             }
             Output::Read(number) => Command::Read(number),
@@ -146,7 +146,7 @@ impl Owner {
         self.database.send(run).await.is_err().then(|| "the server has ended".to_owned())
     }
 
-    fn note(&mut self, finding: Finding) {
+    fn on_finding(&mut self, finding: Finding) {
         if (&finding.difference, finding.outvoted) != (&self.finding.difference, self.finding.outvoted) {
             match (&finding.difference, finding.outvoted) {
                 (Some(difference), true) => error!(difference, "{}", super::OUTVOTED),
@@ -204,7 +204,7 @@ struct Weights {
 }
 
 impl Weights {
-    fn note(&mut self, size: usize) {
+    fn add(&mut self, size: usize) {
         self.sizes.push_back(size);
         self.total += size;
         while self.total > MOST_BYTES

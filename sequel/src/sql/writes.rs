@@ -91,7 +91,7 @@ pub(super) const OF_REQUEST: &[&str] = &[
 ];
 
 /// Bodies within bodies are followed so far, since each takes room on the stack.
-const DEEPEST: usize = 8;
+const MAX_BODY_DEPTH: usize = 8;
 
 /// Checks a statement, and has it take the time from the request.
 ///
@@ -217,7 +217,7 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
 fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
     let mut changed = String::with_capacity(sql.len());
     let mut copied = 0;
-    let mut bodies = bodies(words).into_iter().filter(|_| depth < DEEPEST).peekable();
+    let mut bodies = bodies(words).into_iter().filter(|_| depth < MAX_BODY_DEPTH).peekable();
     for at in 0..words.len() {
         let range = words.range(at);
         let new = match words.kind(at) {

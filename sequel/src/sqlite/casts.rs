@@ -9,7 +9,7 @@ use super::parameters;
 use crate::sql::Words;
 
 /// Words that a type can have after its first.
-const MORE: &[&str] = &["precision", "varying", "with", "without", "time", "zone"];
+const TYPE_NAME_TAILS: &[&str] = &["precision", "varying", "with", "without", "time", "zone"];
 
 /// The statement without `::`, but for parameters: SQLite takes `$1::INT8` for the name of one, which tells its type.
 pub(super) fn translate(sql: &str) -> Cow<'_, str> {
@@ -53,7 +53,7 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
 /// A type that begins here, and the word after it.
 fn kind(words: &Words<'_>, start: usize) -> (Kind, usize) {
     let mut end = start + 1;
-    while words.is_one_of(end, MORE) {
+    while words.is_one_of(end, TYPE_NAME_TAILS) {
         end += 1;
     }
     let name: Vec<&str> = (start..end).map(|at| words.text(at)).collect();
@@ -152,7 +152,7 @@ fn open(words: &Words<'_>, close: usize) -> usize {
 
 /// The last word before a cast whose type ends here.
 fn before_type(words: &Words<'_>, mut at: usize) -> Option<usize> {
-    while at > 0 && words.is_one_of(at, MORE) {
+    while at > 0 && words.is_one_of(at, TYPE_NAME_TAILS) {
         at -= 1;
     }
     let is_type = at >= 3 && words.kind(at - 1) == TokenKind::Colon && words.kind(at - 2) == TokenKind::Colon;

@@ -97,7 +97,7 @@ impl Clock {
         {
             let message = format!("'{zone}' is the time zone of one server, and others may have another");
             self.reason
-                .note(Message::error("0A000", &message).hint("Compute with an offset, such as '+02:00'."));
+                .set(Message::error("0A000", &message).hint("Compute with an offset, such as '+02:00'."));
             return Err(rusqlite::Error::UserFunctionError(message.into()));
         }
         let marks = vec!["?"; arguments.len()].join(",");

@@ -8,11 +8,11 @@ use super::schema::{Schema, name};
 use crate::sql::Words;
 
 /// Words that end the list of a statement's columns.
-const AFTER: &[&str] =
+const AFTER_COLUMNS: &[&str] =
     &["from", "where", "group", "having", "window", "order", "limit", "union", "intersect", "except"];
 
 /// Functions by the types of their results. Those in `SAME` have that of their first argument.
-const WHOLE: &[&str] = &[
+const INTEGER_FUNCTIONS: &[&str] = &[
     "count",
     "length",
     "octet_length",
@@ -91,7 +91,7 @@ fn items(words: &Words<'_>) -> Vec<(usize, usize)> {
                 let has_more = words.is_one_of(at + 1, &["distinct", "all"]);
                 start = Some(at + 1 + usize::from(has_more));
             }
-            TokenKind::Ident if start.is_some() && words.is_one_of(at, AFTER) => {
+            TokenKind::Ident if start.is_some() && words.is_one_of(at, AFTER_COLUMNS) => {
                 items.extend(start.map(|start| (start, at)));
                 return items;
             }
@@ -149,7 +149,7 @@ impl Text<'_> {
         }
         if words.kind(start) == TokenKind::OpenParen && close(words, start) + 1 == end {
             let inner = start + 1 + usize::from(words.is(start + 1, "select"));
-            let stop = (inner..end - 1).find(|&at| words.is_one_of(at, AFTER)).unwrap_or(end - 1);
+            let stop = (inner..end - 1).find(|&at| words.is_one_of(at, AFTER_COLUMNS)).unwrap_or(end - 1);
             return self.kind(inner, self.without_name(inner, stop));
         }
         let is_call = words.kind(start + 1) == TokenKind::OpenParen && close(words, start + 1) + 1 == end;
@@ -215,7 +215,7 @@ impl Text<'_> {
         if let Some(kind) = self.postgres(start) {
             return Some(kind);
         }
-        if one_of(WHOLE) {
+        if one_of(INTEGER_FUNCTIONS) {
             Some(Kind::Int8)
         } else if one_of(REAL) {
             Some(Kind::Float8)

@@ -114,6 +114,6 @@ fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
 
 fn refuse(reason: &Reason, message: Message) -> rusqlite::Error {
     let text = message.message.clone();
-    reason.note(message);
+    reason.set(message);
     rusqlite::Error::UserFunctionError(text.into())
 }

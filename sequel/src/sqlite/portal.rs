@@ -19,13 +19,13 @@ use super::tags::Tag;
 use crate::wire::Message;
 
 /// Rows that are looked at before the client is told the types of columns that have none in the schema.
-const AHEAD: usize = 100;
+const LOOKAHEAD_ROWS: usize = 100;
 
 /// The same in bytes.
 const AHEAD_BYTES: usize = 1 << 20;
 
 /// How long a statement may run, only to find the types of its columns, in thousands of SQLite's instructions.
-const TRIAL: i64 = 1_000;
+const TRIAL_BUDGET: i64 = 1_000;
 
 /// A statement that a client has prepared.
 pub(super) struct Prepared<'c> {
@@ -110,7 +110,7 @@ impl<'c> Prepared<'c> {
             return self.columns(statement, &[]);
         }
         statement.clear_bindings();
-        shared.effort.store(TRIAL, Ordering::Relaxed);
+        shared.effort.store(TRIAL_BUDGET, Ordering::Relaxed);
         let mut rows = statement.raw_query();
         let first = rows.next().ok().flatten().map(values);
         drop(rows);
@@ -188,7 +188,7 @@ impl<'c> Portal<'c> {
         let explain = |error| shared.guard.explain(&error);
         let mut bytes = 0;
         let mut rows = statement.raw_query();
-        while self.ahead.len() < AHEAD && bytes < AHEAD_BYTES {
+        while self.ahead.len() < LOOKAHEAD_ROWS && bytes < AHEAD_BYTES {
             let Some(row) = rows.next().map_err(explain)? else {
                 self.ended.set(true);
                 break;

@@ -9,10 +9,10 @@ use super::kinds::Kind;
 use crate::sql::Words;
 
 /// Words after which a table is named.
-const BEFORE: &[&str] = &["from", "join", "into", "update"];
+const BEFORE_TABLE: &[&str] = &["from", "join", "into", "update"];
 
 /// Words that are no table's name, and end a list of tables.
-const AFTER: &[&str] =
+const AFTER_TABLES: &[&str] =
     &["where", "set", "on", "using", "values", "select", "group", "order", "limit", "returning"];
 
 /// The columns of the tables that a statement names.
@@ -72,14 +72,14 @@ fn tables(words: &Words<'_>) -> Vec<String> {
     let mut tables = Vec::new();
     let mut named = false;
     for at in 0..words.len() {
-        if words.is_one_of(at, BEFORE) {
+        if words.is_one_of(at, BEFORE_TABLE) {
             named = true;
-        } else if words.is_one_of(at, AFTER) {
+        } else if words.is_one_of(at, AFTER_TABLES) {
             named = false;
         } else if named {
             let is_schema = words.kind(at + 1) == TokenKind::Dot;
             let follows =
-                at > 0 && (words.is_one_of(at - 1, BEFORE) || matches!(words.text(at - 1), "," | "."));
+                at > 0 && (words.is_one_of(at - 1, BEFORE_TABLE) || matches!(words.text(at - 1), "," | "."));
             if follows && !is_schema && !matches!(words.text(at), "." | "," | "(") {
                 tables.push(name(words, at));
             }

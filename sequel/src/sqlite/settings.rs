@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::wire::Message;
 
 /// Settings that a new session has. Those with `true` are reported to the client when they change.
-const USUAL: &[(&str, &str, bool)] = &[
+const DEFAULT_SETTINGS: &[(&str, &str, bool)] = &[
     ("application_name", "", true),
     ("bytea_output", "hex", false),
     ("client_encoding", "UTF8", true),
@@ -64,7 +64,7 @@ pub(super) fn server_version() -> String {
 impl Settings {
     pub(super) fn new() -> Self {
         let version = server_version();
-        let usual = USUAL.iter().copied().chain([("server_version", version.as_str(), true)]);
+        let usual = DEFAULT_SETTINGS.iter().copied().chain([("server_version", version.as_str(), true)]);
         let usual: Values = usual
             .map(|(name, value, reported)| {
                 let setting = Setting { name: name.to_owned(), value: value.to_owned(), reported };

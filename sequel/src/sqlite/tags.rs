@@ -3,7 +3,7 @@
 use crate::sql::Words;
 
 /// Words between `CREATE` and what is created.
-const BETWEEN: &[&str] = &["unique", "virtual", "temp", "temporary"];
+const CREATE_MODIFIERS: &[&str] = &["unique", "virtual", "temp", "temporary"];
 
 /// The tag of `CommandComplete`, but for its numbers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ impl Tag {
             "UPDATE" => Self::Changes("UPDATE"),
             "DELETE" => Self::Changes("DELETE"),
             "CREATE" | "DROP" | "ALTER" => {
-                let object = (1..4).find(|&at| !words.is_one_of(at, BETWEEN)).unwrap_or(1);
+                let object = (1..4).find(|&at| !words.is_one_of(at, CREATE_MODIFIERS)).unwrap_or(1);
                 Self::Definition(format!("{verb} {}", words.text(object).to_ascii_uppercase()))
             }
             "SELECT" | "VALUES" | "PRAGMA" => Self::Rows,

@@ -22,7 +22,7 @@ use crate::support::{Kind, Servers};
 const CLIENTS: u32 = 8;
 
 /// How long a client waits for an answer. The server answers after 30 s at the latest.
-const PATIENCE: Duration = Duration::from_secs(40);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(40);
 
 const TABLE: [(Kind, &str); 2] = [
     (
@@ -48,7 +48,7 @@ type Fates = BTreeMap<(u32, u32), Fate>;
 
 async fn connect(port: u16) -> Option<Client> {
     let address = format!("host=127.0.0.1 port={port} user=postgres dbname=shop");
-    let connected = timeout(PATIENCE, tokio_postgres::connect(&address, NoTls)).await.ok()?;
+    let connected = timeout(CLIENT_TIMEOUT, tokio_postgres::connect(&address, NoTls)).await.ok()?;
     let (client, connection) = connected.ok()?;
     tokio::spawn(connection);
     Some(client)
@@ -73,7 +73,7 @@ async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
         // A few have an error about which the servers ask each other.
         let table = if rng.u32(0..500) == 0 { "missing" } else { "events" };
         let sql = format!("INSERT INTO {table} (client, number) VALUES ({name}, {sign}{number})");
-        let fate = match timeout(PATIENCE, connected.simple_query(&sql)).await {
+        let fate = match timeout(CLIENT_TIMEOUT, connected.simple_query(&sql)).await {
             Ok(Ok(_)) => Fate::Done,
             Ok(Err(error)) => match error.code().map(|code| code.code()) {
                 Some("57P03" | "23514" | "42P01") => Fate::Refused,

@@ -8,7 +8,7 @@ use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, SimpleQueryMessage};
 
-use crate::support::{Kind, PATIENCE, Servers};
+use crate::support::{Kind, Servers, WAIT_TIMEOUT};
 
 /// A session, and what comes without being asked for.
 async fn connect(url: &str) -> Result<(Client, UnboundedReceiver<AsyncMessage>)> {
@@ -53,7 +53,7 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
     futures::future::try_join_all(many.iter().map(|(client, _)| client.batch_execute("NOTIFY a, '3'")))
         .await?;
     for expected in ["1", "2"].into_iter().chain(["3"; 8]) {
-        let message = timeout(PATIENCE, heard.next()).await?.context("the connection has ended")?;
+        let message = timeout(WAIT_TIMEOUT, heard.next()).await?.context("the connection has ended")?;
         ensure!(
             matches!(&message, AsyncMessage::Notification(one) if one.payload() == expected),
             "{message:?}"

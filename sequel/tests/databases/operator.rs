@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
 
-use crate::support::{PATIENCE, Servers};
+use crate::support::{Servers, WAIT_TIMEOUT};
 
 /// Runs one of the program's commands.
 pub(crate) fn sequeld(arguments: &[&str]) -> Result<Output> {
@@ -40,9 +40,9 @@ pub(crate) fn directly(servers: &Servers, at: usize, sql: &str) -> Result<()> {
 
 /// Waits until something is so.
 pub(crate) fn until(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !is()? {
-        ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        ensure!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
         thread::sleep(Duration::from_millis(50));
     }
     Ok(())
@@ -57,7 +57,7 @@ impl Log {
     pub(crate) fn open(servers: &Servers) -> Result<Self> {
         let runtime = Runtime::new()?;
         let connect = connect_string(&servers.keeper.address())?;
-        let config = Config { connect, session_timeout: PATIENCE, operation_timeout: PATIENCE };
+        let config = Config { connect, session_timeout: WAIT_TIMEOUT, operation_timeout: WAIT_TIMEOUT };
         let session = runtime.block_on(establish(&config, &Arc::new(Pace::default()), None));
         let session = session.map_err(|_| anyhow::anyhow!("a new session cannot have expired"))?;
         Ok(Self { runtime, session })

@@ -16,7 +16,7 @@ use quorumkv_tests::zookeeper::{ReservedPort, Slot};
 use tempfile::TempDir;
 
 /// How long anything may take that should happen soon.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Lines of each log that are shown when a test fails.
@@ -153,7 +153,7 @@ impl Servers {
 
     /// Waits until a server takes clients.
     pub(crate) fn wait_until_it_serves(&mut self, at: usize) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.log(at).contains(SERVES) {
             self.expect_to_run(at)?;
             if Instant::now() > deadline {

@@ -16,7 +16,7 @@ use crate::ends::{self, Done};
 use crate::testbed::{Killed, Node, Place, Testbed};
 
 /// How often ended nodes are looked for, and statuses asked.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a node that has ended stays down.
 const RESTART: Duration = Duration::from_millis(300);
@@ -28,7 +28,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a node may take to end in good order: it drains for 3 s, and connections get 2 s to end.
-const ENDING: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a node logs just before it listens to SIGTERM.
 const STARTS: &str = " starts node=";
@@ -236,7 +236,7 @@ impl Cluster {
             let cluster = Arc::clone(&self);
             spawn_blocking(move || cluster.restart_ended()).await??;
             self.look().await;
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -385,7 +385,7 @@ impl Claim {
             (done.told_to_end, done.told_early) = (false, false);
             return Ok(false);
         }
-        let deadline = Instant::now() + ENDING;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         let mut was_slow = false;
         loop {
             was_slow |= node.disk().is_slow();
@@ -404,7 +404,7 @@ impl Claim {
         }
         if !was_slow {
             let number = self.number;
-            self.cluster.object(format!("n{number} did not end within {ENDING:?} after SIGTERM"));
+            self.cluster.object(format!("n{number} did not end within {STOP_TIMEOUT:?} after SIGTERM"));
         }
         self.kill().await?;
         Ok(true)

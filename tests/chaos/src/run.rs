@@ -31,11 +31,11 @@ const AT_ONCE: usize = 5;
 const BURST: std::ops::Range<u64> = 8..24;
 
 /// How long the cluster may take to form on a busy machine.
-const FORMING: Duration = Duration::from_secs(120);
+const FORMATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long faults may take to end that have to run their course: a member that is to be replaced has to be, and a node that has
 /// lost its disk is to vote again.
-const ENDING: Duration = Duration::from_secs(180);
+const FAULT_END_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How long a cluster that nothing is wrong with any more may take until every node serves.
 const SERVING: Duration = Duration::from_secs(60);
@@ -88,7 +88,7 @@ pub async fn run(options: &Options) -> Result<Report> {
 }
 
 async fn run_with(options: &Options, cluster: &Arc<Cluster>) -> Result<Report> {
-    serves(cluster, FORMING).await.context("the cluster does not form")?;
+    serves(cluster, FORMATION_TIMEOUT).await.context("the cluster does not form")?;
     let recorder = Arc::new(Recorder::new(options.history.as_deref())?);
     let clients = Clients::start(cluster, &recorder, options.seed)?;
     let mut storm = Storm::new(options, cluster, &recorder);
@@ -231,11 +231,12 @@ impl Storm {
             }
             anyhow::Ok(())
         };
-        match timeout(ENDING, ending).await {
+        match timeout(FAULT_END_TIMEOUT, ending).await {
             Ok(ended) => ended?,
             Err(_) => {
                 let left = self.unfinished();
-                self.problems.push(format!("after {ENDING:?} without further faults, {left} is not over"));
+                self.problems
+                    .push(format!("after {FAULT_END_TIMEOUT:?} without further faults, {left} is not over"));
                 self.ongoing.shutdown().await;
                 return Ok(());
             }

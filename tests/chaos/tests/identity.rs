@@ -9,7 +9,7 @@ use quorumkv_chaos::cluster::Cluster;
 use quorumkv_chaos::disk::FailedSync;
 use quorumkv_chaos::run::serves;
 use quorumkv_chaos::testbed::{Node, Testbed};
-use quorumkv_tests::cluster::{PATIENCE, wait_until};
+use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::Slot;
 
 /// So many syncs are to fail at each node: of the running process, and of several starts.
@@ -26,16 +26,16 @@ async fn nodes_whose_syncs_all_fail_stay_who_they_are() -> Result<()> {
     let testbed = tokio::task::spawn_blocking(|| Testbed::new(3, 3)).await??;
     let cluster = Cluster::new(testbed, 3)?;
     let keeper = tokio::spawn(Arc::clone(&cluster).keep_running());
-    serves(&cluster, 2 * PATIENCE).await?;
+    serves(&cluster, 2 * WAIT_TIMEOUT).await?;
     let before = ids(&cluster).await?;
-    let client = cluster.client("writer", PATIENCE)?;
+    let client = cluster.client("writer", WAIT_TIMEOUT)?;
     for how in [FailedSync::Keeps, FailedSync::Drops] {
         let value = format!("{how:?}");
         client.put("key", value.clone()).await?;
         let disks = || cluster.testbed().nodes().iter().map(Node::disk);
         let failed: Vec<u64> = disks().map(|disk| disk.syncs().0).collect();
         disks().for_each(|disk| disk.fail_syncs(how));
-        wait_until(PATIENCE, "syncs fail at every node", async || {
+        wait_until(WAIT_TIMEOUT, "syncs fail at every node", async || {
             // Who has nothing to sync does not notice.
             let _ = client.with_timeout(Duration::from_millis(50)).put("other", "value").await;
             let least = disks().zip(&failed).map(|(disk, before)| disk.syncs().0 - before).min();
@@ -43,7 +43,7 @@ async fn nodes_whose_syncs_all_fail_stay_who_they_are() -> Result<()> {
         })
         .await?;
         disks().for_each(quorumkv_chaos::disk::Disk::heal);
-        serves(&cluster, 2 * PATIENCE).await?;
+        serves(&cluster, 2 * WAIT_TIMEOUT).await?;
         ensure!(ids(&cluster).await? == before, "{how:?}: a node is another now");
         let found = client.get("key").await?.value.map(|found| found.value);
         ensure!(found.as_deref() == Some(value.as_bytes()), "{how:?}: {found:?}");

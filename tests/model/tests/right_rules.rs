@@ -7,17 +7,17 @@ use quorumkv_model::config::{Config, Reads, Start};
 use quorumkv_model::events::Event;
 
 /// More states than any of these models has.
-const MOST: usize = 20_000_000;
+const MAX_STATES: usize = 20_000_000;
 
 /// Explores the whole model; prints what that came to, also where the output of tests is captured. What can happen at all
 /// must have happened.
 fn holds(config: Config) {
-    let outcome = explore(config, MOST, |_| ()).expect("a model of this size");
+    let outcome = explore(config, MAX_STATES, |_| ()).expect("a model of this size");
     let line = format!("{outcome}\n");
     std::io::stdout().write_all(line.as_bytes()).expect("print the outcome");
     match &outcome.verdict {
         Verdict::Holds => {}
-        Verdict::Unfinished => panic!("there are more than {MOST} states"),
+        Verdict::Unfinished => panic!("there are more than {MAX_STATES} states"),
         Verdict::Violated(counterexample) => panic!("{config}:\n{counterexample}"),
     }
     let is_possible = |event: &Event| match event {

@@ -7,11 +7,11 @@ use quorumkv_model::config::{Bug, Config, Reads, Start};
 use quorumkv_model::properties::Violation;
 
 /// More states than any of these explorations needs.
-const MOST: usize = 10_000_000;
+const MAX_STATES: usize = 10_000_000;
 
 /// Explores until a property does not hold, and prints after how many steps that is; `what` is what clients see of it.
 fn fails(name: &str, config: Config, what: &[Violation]) {
-    let outcome = explore(config, MOST, |_| ()).expect("a model of this size");
+    let outcome = explore(config, MAX_STATES, |_| ()).expect("a model of this size");
     let Verdict::Violated(counterexample) = &outcome.verdict else {
         panic!("{name} is wrong, and nothing shows it within {config}")
     };

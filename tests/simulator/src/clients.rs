@@ -17,7 +17,7 @@ use crate::operations::Operations;
 use crate::world::{Event, World};
 
 /// Sends of one request before a client gives it up.
-const PATIENCE: u32 = 8;
+const MAX_SENDS: u32 = 8;
 
 /// All clients, and everything that they have asked and heard.
 pub(crate) struct Clients {
@@ -224,7 +224,7 @@ impl World {
         self.clients.client(client).current = None;
         let again = self.chance(self.plan.retries, 100) && !self.clients_rest;
         match retry {
-            Some((what, tries)) if again && tries < PATIENCE => self.send_request(client, what, tries + 1),
+            Some((what, tries)) if again && tries < MAX_SENDS => self.send_request(client, what, tries + 1),
             Some(_) | None => {
                 let pause = self.rng.u64(0..self.plan.pause);
                 self.schedule(pause, Event::ClientStep(client));

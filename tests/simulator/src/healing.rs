@@ -13,10 +13,10 @@ use crate::world::World;
 const STEP: u64 = 50_000;
 
 /// Looks after which the election gives up who was not established, or cannot do its work, and names another.
-const PATIENCE: u64 = 40;
+const MAX_POLLS_PER_CANDIDATE: u64 = 40;
 
 /// How long the cluster may take to recover, in microseconds, apart from sending all entries one by one.
-const BOUND: u64 = 30_000_000;
+const RECOVER_WITHIN: u64 = 30_000_000;
 
 /// Entries that a follower may be behind while clients go on.
 const LAG: u64 = 20;
@@ -51,14 +51,14 @@ impl World {
     fn recover(&mut self, is_recovered: impl Fn(&Self, NodeId) -> bool) -> NodeId {
         // While clients go on, there is about as much to be sent again.
         let times = if self.clients_rest { 1 } else { 2 };
-        let end = self.now + BOUND + self.invariants.committed_entries() * self.plan.entry() * times;
+        let end = self.now + RECOVER_WITHIN + self.invariants.committed_entries() * self.plan.entry() * times;
         for step in 1.. {
             // What was begun before shows its effect before anybody looks.
             self.run_until(self.now + STEP);
             match self.leader() {
                 Some(leader) if is_recovered(self, leader) => return leader,
                 Some(leader) if self.is_accepted(leader) => self.tidy_up(leader),
-                _ if step % PATIENCE == 0 => self.elect_a_voter(),
+                _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_a_voter(),
                 _ => {}
             }
             assert!(self.now < end, "the cluster does not recover: {}", self.describe());

@@ -6,7 +6,7 @@ use std::fmt;
 const YEAR: f64 = 365.0 * 86_400.0 * 1e6;
 
 /// How often everything has to happen in the runs of CI: once could be an accident of one seed.
-const ENOUGH: u64 = 20;
+const MIN_OCCURRENCES: u64 = 20;
 
 /// How much happened, over one run or many.
 #[derive(Clone, Default, Debug)]
@@ -123,7 +123,7 @@ impl Summary {
             .clone()
             .counts()
             .into_iter()
-            .filter(|(name, count)| **count < ENOUGH && *name != "undecided")
+            .filter(|(name, count)| **count < MIN_OCCURRENCES && *name != "undecided")
             .map(|(name, _)| name)
             .collect();
         assert!(never.is_empty(), "what should be tried hardly ever happened: {}", never.join(", "));

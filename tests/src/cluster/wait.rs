@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::ClusterError;
 
 /// How long a test waits for what a quick machine does in a moment.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pause between two looks.
 const POLL: Duration = Duration::from_millis(20);
@@ -46,7 +46,7 @@ mod tests {
     #[tokio::test]
     async fn what_never_comes_true_is_given_up() {
         let failed = wait_until(Duration::from_millis(50), "pigs fly", async || Err::<(), _>("they walk"));
-        let error = tokio::time::timeout(PATIENCE, failed).await.expect("it ends").expect_err("it fails");
+        let error = tokio::time::timeout(WAIT_TIMEOUT, failed).await.expect("it ends").expect_err("it fails");
         assert!(error.to_string().contains("they walk"), "{error}");
     }
 }

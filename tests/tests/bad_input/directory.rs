@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::NodeRole;
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 
 use crate::process::{expect_failure, run_kvd};
@@ -123,7 +123,7 @@ async fn a_stranger_waits_outside_and_nobody_takes_its_address() -> Result<()> {
         ensure!(status.remarks.contains("kvctl member add"), "{}", status.remarks);
         Ok(())
     };
-    wait_until(PATIENCE, "the stranger waits to be added", waits).await?;
+    wait_until(WAIT_TIMEOUT, "the stranger waits to be added", waits).await?;
     let outside = cluster.client_of(&[1]).with_timeout(Duration::from_secs(1));
     ensure!(outside.put("key", "value").await.is_err() && outside.get("key").await.is_err());
     ensure!(cluster.client_of(&[0]).members().await?.members.len() == 1);

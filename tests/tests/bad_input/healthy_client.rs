@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use quorumkv_client::{Client, GetOptions};
 
 /// Rounds of a write and a read that prove that the client is being served.
-const PROOF: u64 = 5;
+const PROVING_ROUNDS: u64 = 5;
 
 /// The client: it writes a counter and reads it back, through all nodes, without pause.
 pub(crate) struct Bystander {
@@ -39,7 +39,7 @@ impl Bystander {
 
     /// Waits until the client has been served a few times more. An error if it has failed even once.
     pub(crate) fn is_served(&mut self) -> Result<()> {
-        let goal = self.shared.rounds.load(Ordering::Relaxed) + PROOF;
+        let goal = self.shared.rounds.load(Ordering::Relaxed) + PROVING_ROUNDS;
         while self.shared.rounds.load(Ordering::Relaxed) < goal {
             if self.thread.as_ref().is_none_or(JoinHandle::is_finished) {
                 return self.join();

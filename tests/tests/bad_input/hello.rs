@@ -15,7 +15,7 @@ use crate::healthy_client::Bystander;
 use crate::raw::{Raw, frame_of, framed, put};
 
 /// Pause between two bytes of somebody who takes his time.
-const DRIP: Duration = Duration::from_millis(100);
+const PAUSE_BETWEEN_BYTES: Duration = Duration::from_millis(100);
 
 /// Who has not said Hello within this time is not waited for.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,7 +146,7 @@ fn too_slow(cluster: &Cluster) -> Result<()> {
         if slow.is_closed()? || slow.send_bytes(&[*byte]).is_err() {
             break;
         }
-        thread::sleep(DRIP);
+        thread::sleep(PAUSE_BETWEEN_BYTES);
     }
     ensure!(slow.is_closed()?, "a Hello of {} bytes was heard to its end", hello.len());
     half.expect_closed().context("half a Hello")?;

@@ -8,7 +8,7 @@ use quorumkv_protocol::entry::MAX_KEY_LENGTH;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Limits, Role};
 use quorumkv_protocol::{ErrorCode, Version};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::healthy_client::Bystander;
@@ -146,7 +146,7 @@ async fn a_disk_without_room_anywhere_refuses_puts_and_nothing_else() -> Result<
     };
     // The disk is looked at every second: until then, puts are taken.
     let client = cluster.client();
-    wait_until(PATIENCE, "the full disk is noticed", async || is_refused(&client, "first").await).await?;
+    wait_until(WAIT_TIMEOUT, "the full disk is noticed", async || is_refused(&client, "first").await).await?;
     for node in 0..cluster.size() {
         let client = cluster.client_of(&[node]);
         is_refused(&client, "more").await.with_context(|| format!("node {node}"))?;
@@ -157,7 +157,7 @@ async fn a_disk_without_room_anywhere_refuses_puts_and_nothing_else() -> Result<
     ensure!(remarks.contains("disk"), "the node itself says {remarks:?}");
     cluster.kill(2)?;
     // A node that is gone needs no room.
-    wait_until(PATIENCE, "puts go on without it", async || client.put("more", "data").await).await?;
+    wait_until(WAIT_TIMEOUT, "puts go on without it", async || client.put("more", "data").await).await?;
     Ok(cluster.end().await?)
 }
 

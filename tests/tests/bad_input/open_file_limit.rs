@@ -45,7 +45,7 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
         .stdin(Stdio::null())
         .spawn()?;
     let mut node = Killed(child);
-    let client = Client::builder([&address]).timeout(quorumkv_tests::cluster::PATIENCE).connect()?;
+    let client = Client::builder([&address]).timeout(quorumkv_tests::cluster::WAIT_TIMEOUT).connect()?;
     client.put("key", "value").await?;
 
     // Those that say nothing hold no place that others need.

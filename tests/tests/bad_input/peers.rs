@@ -15,7 +15,7 @@ use quorumkv_protocol::peer::{
     SnapshotPosition, Vote,
 };
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::healthy_client::Bystander;
@@ -125,7 +125,7 @@ async fn in_step(cluster: &Cluster, leader: usize, follower: usize) -> Result<()
         );
         Ok(())
     };
-    Ok(wait_until(PATIENCE, &format!("node {follower} has caught up"), caught_up).await?)
+    Ok(wait_until(WAIT_TIMEOUT, &format!("node {follower} has caught up"), caught_up).await?)
 }
 
 /// The node still answers on this connection, and what it answered before is no reply to the absurdity,

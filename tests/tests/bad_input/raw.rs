@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 /// The longest that a test waits for a connection, an answer or the end. Nothing depends on how long it
 /// takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Bytes of a frame that a node may send: whatever it likes.
 const ANY_LENGTH: u32 = 64 << 20;
@@ -32,11 +32,11 @@ pub(crate) struct Raw {
 impl Raw {
     /// Connects and says nothing.
     pub(crate) fn connect(address: &str) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&address.parse()?, PATIENCE)
+        let stream = TcpStream::connect_timeout(&address.parse()?, WAIT_TIMEOUT)
             .with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        stream.set_write_timeout(Some(WAIT_TIMEOUT))?;
         Ok(Self { stream, received: BytesMut::new() })
     }
 

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use anyhow::{Context, Result, ensure};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Response;
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 
 use crate::process::{expect_failure, run_kvd};
@@ -98,7 +98,7 @@ async fn a_node_waits_for_zookeeper_and_says_so() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     zookeeper.stop_all()?;
     let cluster = Cluster::builder().nodes(1).spawn(&zookeeper).await?;
-    let unready = wait_until(PATIENCE, "the node says what it waits for", async || {
+    let unready = wait_until(WAIT_TIMEOUT, "the node says what it waits for", async || {
         let answer = cluster.http(0, "/health/ready").await?;
         let server = zookeeper.connect_string();
         ensure!(
@@ -114,7 +114,7 @@ async fn a_node_waits_for_zookeeper_and_says_so() -> Result<()> {
     let answer = Raw::client(cluster.endpoint(0))?.ask(1, put("early", "never"))?;
     let Response::Failed(failure) = &answer else { anyhow::bail!("answered {answer:?}") };
     ensure!(failure.code == ErrorCode::NotReady && failure.message.contains("ZooKeeper"), "{failure:?}");
-    wait_until(PATIENCE, "the log says so too", async || {
+    wait_until(WAIT_TIMEOUT, "the log says so too", async || {
         let log = cluster.log(0)?;
         ensure!(log.lines().any(|line| line.contains("ZooKeeper")), "{log}");
         Ok(())

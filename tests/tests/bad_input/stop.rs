@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, kvd_binary, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, kvd_binary, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -47,7 +47,7 @@ impl Alone {
             ensure!(status.remarks.contains(words), "says {:?}", status.remarks);
             Ok(())
         };
-        Ok(wait_until(PATIENCE, &format!("kvd says {words:?}"), says).await?)
+        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd says {words:?}"), says).await?)
     }
 
     fn send(&self, signal: Signal) -> Result<()> {
@@ -58,7 +58,7 @@ impl Alone {
     async fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
         self.send(signal)?;
         let ended = async || self.child.try_wait()?.context("it still runs");
-        Ok(wait_until(PATIENCE, "kvd ends", ended).await?)
+        Ok(wait_until(WAIT_TIMEOUT, "kvd ends", ended).await?)
     }
 }
 
@@ -153,10 +153,10 @@ async fn a_node_that_stops_waits_for_the_writes_that_it_handed_on() -> Result<()
         ensure!(status.last > status.committed, "nothing waits for votes yet");
         Ok(())
     };
-    wait_until(PATIENCE, "the leader has the write", leads).await?;
+    wait_until(WAIT_TIMEOUT, "the leader has the write", leads).await?;
     let (ended, resumed) = tokio::join!(cluster.terminate(stops), async {
         let stopping = async || ensure_contains(&cluster.log(stops)?, "finishes what is under way");
-        wait_until(PATIENCE, "the node is stopping", stopping).await?;
+        wait_until(WAIT_TIMEOUT, "the node is stopping", stopping).await?;
         cluster.resume(other)
     });
     resumed?;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::cluster::{PATIENCE, kvd_binary, mutant_binary, wait_until};
+use quorumkv_tests::cluster::{WAIT_TIMEOUT, kvd_binary, mutant_binary, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, Slot};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -128,7 +128,7 @@ impl Dev {
             let line = whole.lines().filter(|line| line.contains(words)).nth(n - 1).map(str::to_owned);
             line.with_context(|| format!("it has printed:\n{printed}"))
         };
-        Ok(wait_until(PATIENCE, &format!("kvd dev prints {words:?} {n} times"), said).await?)
+        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd dev prints {words:?} {n} times"), said).await?)
     }
 
     /// Waits until it has told that all is well, and who leads.
@@ -187,7 +187,7 @@ impl Dev {
     pub(crate) async fn end(&mut self) -> Result<ExitStatus> {
         let child = &mut self.child;
         let ended = async || child.try_wait()?.context("it still runs");
-        Ok(wait_until(PATIENCE, "kvd dev ends", ended).await?)
+        Ok(wait_until(WAIT_TIMEOUT, "kvd dev ends", ended).await?)
     }
 
     /// Ends it like Ctrl-C does, with a second one behind; checks that it ends well and nothing is left.
@@ -256,5 +256,5 @@ pub(crate) async fn until_none_in(directory: &Path) -> Result<()> {
         ensure!(left.is_empty(), "{left:?} still run");
         Ok(())
     };
-    Ok(wait_until(PATIENCE, "all nodes have ended", gone).await?)
+    Ok(wait_until(WAIT_TIMEOUT, "all nodes have ended", gone).await?)
 }

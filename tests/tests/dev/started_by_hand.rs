@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::cluster::{PATIENCE, wait_until};
+use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ async fn one_that_is_not_ready_is_waited_for_at_the_end() -> Result<()> {
     // Alone it is no majority, so it is never ready.
     let mut by_hand = dev.start_by_hand(1).await?;
     let id = by_hand.id();
-    wait_until(PATIENCE, "the node has its directory", async || uses(id, &directory)).await?;
+    wait_until(WAIT_TIMEOUT, "the node has its directory", async || uses(id, &directory)).await?;
     dev.signal(Signal::INT)?;
     ensure!(dev.end().await?.code() == Some(0), "{}", dev.printed());
     dev.until("was started by hand, and stops as well").await?;
@@ -81,7 +81,7 @@ async fn restart_replaces_one_that_has_ended() -> Result<()> {
         let node = process_of(&directory, 0)?.context("node 0 does not run")?;
         uses(node, &directory)
     };
-    wait_until(PATIENCE, "node 0 was started again", replaced).await?;
+    wait_until(WAIT_TIMEOUT, "node 0 was started again", replaced).await?;
     dev.interrupt().await?;
     Ok(())
 }
@@ -90,7 +90,7 @@ async fn restart_replaces_one_that_has_ended() -> Result<()> {
 async fn replace(directory: &Path) -> Result<Child> {
     loop {
         let runs = async || process_of(directory, 0)?.context("it does not run");
-        let node = wait_until(PATIENCE, "node 0 runs", runs).await?;
+        let node = wait_until(WAIT_TIMEOUT, "node 0 runs", runs).await?;
         let line = String::from_utf8(fs::read(format!("/proc/{node}/cmdline"))?)?;
         let mut words = line.split_terminator('\0').filter(|&word| word != "--stop-with-stdin");
         send(node, Signal::KILL)?;
@@ -98,14 +98,14 @@ async fn replace(directory: &Path) -> Result<Child> {
             ensure!(process_of(directory, 0)? != Some(node), "it still runs");
             Ok(())
         };
-        wait_until(PATIENCE, "node 0 has ended", gone).await?;
+        wait_until(WAIT_TIMEOUT, "node 0 has ended", gone).await?;
         let mut command = Command::new(words.next().context("a program")?);
         let mut by_hand = command.args(words).stdin(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let decided = async || match by_hand.try_wait()? {
             Some(_) => Ok(false),
             None => uses(by_hand.id(), directory).map(|()| true),
         };
-        if wait_until(PATIENCE, "one of them has the directory", decided).await? {
+        if wait_until(WAIT_TIMEOUT, "one of them has the directory", decided).await? {
             return Ok(by_hand);
         }
     }

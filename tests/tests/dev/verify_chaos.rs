@@ -67,9 +67,12 @@ async fn paused_nodes_wake_up_although_kvctl_was_killed() -> Result<()> {
     dev.until("no longer pauses and kills").await?;
     for i in 0..3 {
         let process = async || process_of(&dev.directory()?, i)?.context("it is down");
-        let process =
-            quorumkv_tests::cluster::wait_until(quorumkv_tests::cluster::PATIENCE, "the node runs", process)
-                .await?;
+        let process = quorumkv_tests::cluster::wait_until(
+            quorumkv_tests::cluster::WAIT_TIMEOUT,
+            "the node runs",
+            process,
+        )
+        .await?;
         let state = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
         ensure!(!state.contains(") T "), "node {i} is still paused");
     }

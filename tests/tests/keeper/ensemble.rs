@@ -11,7 +11,7 @@ use quorumkv_tests::zookeeper::Slot;
 use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate, Error};
 
 /// How long a server may take until it says what is wrong.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The writes of each client in a row.
 const WRITES: usize = 10;
@@ -174,7 +174,7 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
     let refusal = "both have data that began without the other";
     let started = Instant::now();
     while !servers.iter().any(|server| server.log().contains(refusal)) {
-        ensure!(started.elapsed() < PATIENCE, "both go on: {}", servers[0].log());
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "both go on: {}", servers[0].log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -184,7 +184,7 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
 async fn says(server: &Keeperd, what: &str) -> Result<()> {
     let started = Instant::now();
     while !server.log().contains(what) {
-        ensure!(started.elapsed() < PATIENCE, "it does not say {what:?}: {}", server.log());
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "it does not say {what:?}: {}", server.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -241,7 +241,7 @@ async fn nonsense_and_a_full_disk_disturb_nobody() -> Result<()> {
     let started = Instant::now();
     while client.create("/more", b"", &mode).await.is_ok() {
         client.delete("/more", None).await?;
-        ensure!(started.elapsed() < PATIENCE, "writes go on although a disk is full");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "writes go on although a disk is full");
     }
     ensure!(client.get_data("/before-0").await?.0 == b"x");
     client.delete(&format!("/{}", written[1]), None).await?;

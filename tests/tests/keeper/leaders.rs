@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use quorumkv_tests::keeperd::Keeperd;
 
 /// How long a leader may serve.
-const REIGN: Duration = Duration::from_millis(300);
+const LEADER_LIFETIME: Duration = Duration::from_millis(300);
 
 /// How many leaders were killed, and the servers.
 type Killed = Result<(u32, Vec<Keeperd>)>;
@@ -49,7 +49,7 @@ impl Drop for Killer {
 fn kill_leaders(mut servers: Vec<Keeperd>, spared: Option<usize>, most: u32, stop: &AtomicBool) -> Killed {
     let mut killed = 0;
     while killed < most && !stop.load(Ordering::Relaxed) {
-        thread::sleep(REIGN);
+        thread::sleep(LEADER_LIFETIME);
         let leads = |server: &Keeperd| server.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
         let Some(leader) = servers.iter().position(leads) else { continue };
         // If the spared one leads, another one dies, and that is no change of the leader.

@@ -15,7 +15,7 @@ use crate::leaders::Killer;
 const CLIENTS: u32 = 3;
 /// Fewer than clients, so that they meet.
 const ZNODES: usize = 5;
-const LASTS: Duration = Duration::from_secs(12);
+const RUN_TIME: Duration = Duration::from_secs(12);
 const FEWEST_KILLS: u32 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,7 +27,7 @@ async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<
     for znode in 0..ZNODES {
         client.create(&path(znode), b"", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await?;
     }
-    let (begun, until) = (Instant::now(), Instant::now() + LASTS);
+    let (begun, until) = (Instant::now(), Instant::now() + RUN_TIME);
     let mut killer = Killer::start(servers, None, u32::MAX);
     let all = addresses.join(",");
     let mut workers = JoinSet::new();

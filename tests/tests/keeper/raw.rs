@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use quorumkv_keeper::jute::{Decoder, Encoder};
 
 /// How long anything may take that a server owes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a client says first.
 #[derive(Clone, Debug)]
@@ -99,8 +99,8 @@ impl Connection {
     pub(crate) fn open(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        stream.set_write_timeout(Some(WAIT_TIMEOUT))?;
         Ok(Self { stream, incoming: BytesMut::new() })
     }
 

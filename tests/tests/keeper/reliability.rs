@@ -18,7 +18,7 @@ const KILLS: u32 = 100;
 /// How long it may serve between two kills, at most.
 const SERVING_MS: u64 = 300;
 /// How long anybody waits for the server to be back.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// For sessions that are to live through everything.
 const LONG_MS: i32 = 60_000;
 /// For sessions that are left to die.
@@ -167,8 +167,12 @@ fn connect(world: &World, hello: &Hello) -> Result<Session> {
                 ensure!(welcome.timeout_ms > 0, "session {:x} is said to be over", hello.session);
                 return Ok(Session::over(connection, welcome, hello.last_zxid));
             }
-            Ok((_, None)) | Err(_) if started.elapsed() < PATIENCE => thread::sleep(Duration::from_millis(2)),
-            Ok((_, None)) => bail!("the server closes for {PATIENCE:?}: zxid {:x} unknown?", hello.last_zxid),
+            Ok((_, None)) | Err(_) if started.elapsed() < WAIT_TIMEOUT => {
+                thread::sleep(Duration::from_millis(2));
+            }
+            Ok((_, None)) => {
+                bail!("the server closes for {WAIT_TIMEOUT:?}: zxid {:x} unknown?", hello.last_zxid)
+            }
             Err(error) => return Err(error),
         }
     }
@@ -290,7 +294,7 @@ fn ephemerals_are_gone(world: &World) -> Result<()> {
             ensure!(left.len() == 1, "the znode of a session that may still come back is gone");
             return session.close();
         }
-        ensure!(started.elapsed() < PATIENCE, "left of dead sessions: {left:?}");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "left of dead sessions: {left:?}");
         thread::sleep(Duration::from_millis(20));
     }
 }

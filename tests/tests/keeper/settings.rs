@@ -10,7 +10,7 @@ use quorumkv_tests::keeperd::Keeperd;
 use crate::raw::{Session, body, op, open_acl};
 
 /// How long what is due may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
 fn used_containers_and_old_znodes_go_by_themselves_also_after_a_kill() -> Result<()> {
@@ -41,7 +41,7 @@ fn used_containers_and_old_znodes_go_by_themselves_also_after_a_kill() -> Result
         if names == ["fresh", "lasting", "parent"] {
             break;
         }
-        ensure!(started.elapsed() < PATIENCE, "{names:?} are left");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "{names:?} are left");
         thread::sleep(Duration::from_millis(10));
     }
     session.close()?;

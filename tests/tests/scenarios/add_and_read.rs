@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Outcome, Version};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{LOCAL, check, wait_identical};
@@ -61,7 +61,7 @@ async fn metrics_tell_what_is_asked_for_first(cluster: &Cluster, leader: usize) 
         }
         Ok(())
     };
-    wait_until(PATIENCE, "all metrics are there", told).await?;
+    wait_until(WAIT_TIMEOUT, "all metrics are there", told).await?;
     Ok(())
 }
 
@@ -74,7 +74,7 @@ async fn local_reads_say_how_old_they_are(cluster: &Cluster, version: Version) -
             got.age_ms.context("no age")?;
             Ok(())
         };
-        wait_until(PATIENCE, &format!("node {i} knows how old its state is"), aged).await?;
+        wait_until(WAIT_TIMEOUT, &format!("node {i} knows how old its state is"), aged).await?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -44,7 +44,7 @@ impl Server {
             let said = ask(&server.address, question).await.unwrap_or_default();
             if said.contains(answer) { Ok(()) } else { bail!("{said:?}; it logs:\n{}", server.log()) }
         };
-        wait_until(PATIENCE, &format!("{program} answers"), answers).await?;
+        wait_until(WAIT_TIMEOUT, &format!("{program} answers"), answers).await?;
         Ok(server)
     }
 

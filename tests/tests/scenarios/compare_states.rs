@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use quorumkv_client::{Client, Consistency, GetOptions, ReadError, ScanOptions, Version, Versioned};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
 /// A copy of all that a node, or the cluster, holds.
 pub(crate) type Contents = BTreeMap<Vec<u8>, Versioned>;
@@ -34,7 +34,7 @@ pub(crate) async fn wait_identical(cluster: &Cluster) -> Result<Contents> {
             ensure!(held == expected, "{}", difference(&expected, &held));
             Ok(())
         };
-        wait_until(PATIENCE, &format!("node {i} holds what the cluster does"), identical).await?;
+        wait_until(WAIT_TIMEOUT, &format!("node {i} holds what the cluster does"), identical).await?;
     }
     Ok(expected)
 }

@@ -9,7 +9,7 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// Much less than a client waits by itself for a node that says nothing, and much more than it takes to ask
 /// another.
-const SOON: Duration = Duration::from_secs(8);
+const REDIRECT_WITHIN: Duration = Duration::from_secs(8);
 
 /// Clients that know nothing of each other: some begin with the node that is cut off.
 const CLIENTS: usize = 12;
@@ -23,7 +23,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
 
     part(&cluster, cut_off, leader).await?;
     // Who knows this node only is told where the leader is.
-    let alone = cluster.client_of(&[cut_off]).with_timeout(SOON);
+    let alone = cluster.client_of(&[cut_off]).with_timeout(REDIRECT_WITHIN);
     for number in 0..3 {
         alone.put(format!("alone {number}"), "value").await.context("a client of that node alone")?;
     }
@@ -46,12 +46,12 @@ async fn part(cluster: &Cluster, one: usize, other: usize) -> Result<()> {
 async fn each_is_served(cluster: &Cluster, key: &'static str) -> Result<()> {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|number| {
-            let client = Client::builder(cluster.endpoints()).timeout(SOON).connect()?;
+            let client = Client::builder(cluster.endpoints()).timeout(REDIRECT_WITHIN).connect()?;
             let key = format!("{key} {number}");
             Ok(tokio::spawn(async move {
                 client.put(key.clone(), "value").await.context("a write")?;
                 let got = Client::builder(client.endpoints().iter().map(quorumkv_client::Endpoint::as_str))
-                    .timeout(SOON)
+                    .timeout(REDIRECT_WITHIN)
                     .connect()?;
                 let value = got.get(key).await.context("a read")?.value;
                 ensure!(value.is_some_and(|value| value.value == "value"));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{DamageFound, DamagedPart};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -68,7 +68,7 @@ async fn a_follower_whose_large_values_change_is_repaired_by_the_leader() -> Res
         }
         Ok(())
     };
-    wait_until(PATIENCE, "there are large values on the disk", changed).await?;
+    wait_until(WAIT_TIMEOUT, "there are large values on the disk", changed).await?;
     repaired(&cluster, follower, DamagedPart::State).await?;
     let record = load.stop().await?;
     record.verify_without_failures(&wait_identical(&cluster).await?)?;
@@ -136,7 +136,7 @@ async fn a_log_that_changes_is_got_rid_of_before_it_is_needed() -> Result<()> {
             ensure!(!segment.exists(), "{} is still there", segment.display());
             Ok(())
         };
-        wait_until(PATIENCE, "the damaged segment is removed", gone).await?;
+        wait_until(WAIT_TIMEOUT, "the damaged segment is removed", gone).await?;
         load.progress(50).await?;
         cluster.kill(i)?;
         cluster.start_node(i)?;
@@ -157,7 +157,7 @@ async fn repaired(cluster: &Cluster, i: usize, part: DamagedPart) -> Result<Dama
         ensure!(found.repaired_s.is_some() && status.ready, "it is not repaired: {}", status.remarks);
         Ok(found)
     };
-    Ok(wait_until(PATIENCE * 2, &format!("node {i} is repaired"), repaired).await?)
+    Ok(wait_until(WAIT_TIMEOUT * 2, &format!("node {i} is repaired"), repaired).await?)
 }
 
 /// Waits until a node's state has large tables, and changes a byte of each.
@@ -169,7 +169,7 @@ async fn flip_tables(cluster: &Cluster, i: usize) -> Result<()> {
         ensure!(!tables.is_empty(), "there are none in {}", directory.display());
         Ok(tables)
     };
-    for table in wait_until(PATIENCE, "there are tables on the disk", tables).await? {
+    for table in wait_until(WAIT_TIMEOUT, "there are tables on the disk", tables).await? {
         flip(&table, LARGE / 3)?;
     }
     Ok(())

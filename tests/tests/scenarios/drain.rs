@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
 use quorumkv_client::NodeRole;
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
@@ -94,7 +94,7 @@ async fn a_drained_node_votes_and_serves_again_when_it_is_told_to() -> Result<()
     cluster.client_of(&[drained]).put("key", "another").await?;
     cluster.kill(leader)?;
     cluster.start_node(other)?;
-    wait_until(PATIENCE, "one of the two leads", async || cluster.leader_among(&[other, drained]).await)
+    wait_until(WAIT_TIMEOUT, "one of the two leads", async || cluster.leader_among(&[other, drained]).await)
         .await?;
     Ok(cluster.end().await?)
 }

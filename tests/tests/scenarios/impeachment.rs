@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{check_serving, wait_identical};
@@ -76,7 +76,7 @@ async fn a_node_that_alone_does_not_hear_the_leader_costs_it_nothing() -> Result
             ensure!(status.epoch == epoch && status.ready, "{status:?}");
             Ok(())
         };
-        wait_until(PATIENCE, "the node follows the leader again", follows).await?;
+        wait_until(WAIT_TIMEOUT, "the node follows the leader again", follows).await?;
     }
     load.progress(50).await?;
     ensure!(cluster.leader().await? == leader && cluster.status(leader).await?.epoch == epoch);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::wait_identical;
@@ -70,7 +70,7 @@ async fn kill_leader_at(cluster: &Cluster, entries: u64) -> Result<()> {
         ensure!(committed >= entries, "{committed} of {entries} entries are committed");
         Ok(())
     };
-    wait_until(PATIENCE, "the import has come that far", reached).await?;
+    wait_until(WAIT_TIMEOUT, "the import has come that far", reached).await?;
     cluster.kill(leader)?;
     let next = cluster.leader().await?;
     ensure!(next != leader);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, SlowDisk, wait_until};
+use quorumkv_tests::cluster::{Cluster, SlowDisk, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::wait_identical;
@@ -40,7 +40,7 @@ async fn a_leader_whose_disk_is_nearly_full_gives_up_to_one_with_room() -> Resul
     let cluster = Cluster::builder().arg_of(full, "--min-free-mib=1000000000").start(&zookeeper).await?;
     let client = cluster.client();
     // The others go to the end of the line, until the full one's turn has come.
-    let gave_up = wait_until(PATIENCE, "the node without room leads and gives up", async || {
+    let gave_up = wait_until(WAIT_TIMEOUT, "the node without room leads and gives up", async || {
         if let Some(gave_up) = cluster.status(full).await?.gave_up {
             return Ok(gave_up);
         }
@@ -56,7 +56,7 @@ async fn a_leader_whose_disk_is_nearly_full_gives_up_to_one_with_room() -> Resul
     })
     .await?;
     ensure!(gave_up.why.contains("disk"), "it says {:?}", gave_up.why);
-    let leader = wait_until(PATIENCE, "a node with room leads", async || {
+    let leader = wait_until(WAIT_TIMEOUT, "a node with room leads", async || {
         let leader = cluster.leader().await?;
         ensure!(leader != full, "the full one leads");
         Ok(leader)

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Members, NodeId};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{LOCAL, wait_identical};
@@ -38,7 +38,7 @@ pub(crate) async fn wait_voters(cluster: &Cluster, nodes: &[usize]) -> Result<Me
         ensure!(all_vote && members.committed && found == expected, "the members are {:?}", members.members);
         Ok(members)
     };
-    Ok(wait_until(PATIENCE * 2, &format!("the voters are {nodes:?}"), as_expected).await?)
+    Ok(wait_until(WAIT_TIMEOUT * 2, &format!("the voters are {nodes:?}"), as_expected).await?)
 }
 
 pub(crate) fn id_at(members: &Members, address: &str) -> Result<NodeId> {
@@ -91,7 +91,7 @@ async fn a_node_that_lost_its_disk_comes_back_under_a_new_identity_during_writes
     cluster.start_node(lost)?;
     load.reach(10_000).await?;
     let members = wait_voters(&cluster, &[0, 1, 2]).await?;
-    wait_until(PATIENCE, "the old identity is gone", async || {
+    wait_until(WAIT_TIMEOUT, "the old identity is gone", async || {
         let members = cluster.client().members().await?;
         ensure!(id_at(&members, cluster.endpoint(lost))? != before, "{before:?} is still there");
         Ok::<_, anyhow::Error>(())
@@ -151,7 +151,7 @@ async fn a_node_whose_log_is_damaged_is_restored_and_what_it_had_is_kept() -> Re
     bytes[at] ^= 1;
     fs::write(&log, &bytes)?;
     cluster.start_node(1)?;
-    wait_until(PATIENCE, "it has another identity", async || {
+    wait_until(WAIT_TIMEOUT, "it has another identity", async || {
         let members = wait_voters(&cluster, &[0, 1, 2]).await?;
         ensure!(id_at(&members, cluster.endpoint(1))? != old, "it is who it was");
         Ok::<_, anyhow::Error>(())
@@ -203,10 +203,10 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     cluster.start_node(back)?;
     let local = cluster.client_of(&[back]);
     let read = async || Ok::<_, anyhow::Error>(local.get_with("key", LOCAL).await?.value);
-    let value = wait_until(PATIENCE, "it answers what it has", read).await?;
+    let value = wait_until(WAIT_TIMEOUT, "it answers what it has", read).await?;
     ensure!(value.is_none(), "it remembers {value:?}");
     [0, 1].into_iter().try_for_each(|i| cluster.resume(i))?;
-    wait_until(PATIENCE, "it is restored", async || {
+    wait_until(WAIT_TIMEOUT, "it is restored", async || {
         let value = read().await?.context("it does not know the key")?;
         ensure!(value.value == "value");
         Ok::<_, anyhow::Error>(())
@@ -290,7 +290,7 @@ async fn changes_that_make_no_sense_are_refused_and_change_nothing() -> Result<(
     let dead = (cluster.leader().await? + 1) % 3;
     let alive = (dead + 1) % 3;
     cluster.kill(dead)?;
-    wait_until(PATIENCE, "the dead one is missed", async || {
+    wait_until(WAIT_TIMEOUT, "the dead one is missed", async || {
         let members = cluster.client().members().await?;
         let missed = members.members.iter().any(|known| !known.live);
         ensure!(missed, "all of them are live");

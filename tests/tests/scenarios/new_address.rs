@@ -5,7 +5,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::NodeId;
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::wait_identical;
@@ -71,7 +71,7 @@ async fn all_nodes_move_at_once_and_two_exchange_their_places() -> Result<()> {
     fs::rename(cluster.data_dir(3), cluster.data_dir(0))?;
     carry(&cluster, 4, 3)?;
     carry(&cluster, 0, 4)?;
-    wait_until(PATIENCE, "they have exchanged their addresses", async || {
+    wait_until(WAIT_TIMEOUT, "they have exchanged their addresses", async || {
         let now = ids([4, 3, 5]).await?;
         ensure!(now == before, "they are {now:?}, and were {before:?}");
         Ok::<_, anyhow::Error>(())
@@ -97,7 +97,7 @@ async fn the_only_node_moves_and_a_learner_is_moved_by_hand() -> Result<()> {
     let refused = cluster.kvctl(&["member", "move", &old, &new]).await?;
     ensure!(refused.status.code() == Some(4), "a node that answers was moved to where nobody is");
     cluster.terminate(2).await?;
-    wait_until(PATIENCE, "it is missed", async || {
+    wait_until(WAIT_TIMEOUT, "it is missed", async || {
         let members = cluster.client().members().await?;
         ensure!(members.members.iter().any(|known| !known.live), "it is still there");
         Ok::<_, anyhow::Error>(())

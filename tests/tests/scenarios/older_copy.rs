@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Client;
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{check_serving, wait_identical};
@@ -33,7 +33,7 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     cluster.start_node(copied)?;
     cluster.start_node(behind)?;
     waits(&cluster, copied, "it waits for a leader").await?;
-    let got = cluster.client_of(&[copied, behind]).with_timeout(PATIENCE / 20).get("key").await;
+    let got = cluster.client_of(&[copied, behind]).with_timeout(WAIT_TIMEOUT / 20).get("key").await;
     ensure!(got.is_err(), "two nodes that lack the value answer {got:?}");
 
     // To make a new cluster of these two would lose it, and that is said.
@@ -134,7 +134,7 @@ async fn where_all_directories_are_lost_one_message_names_the_ways_out() -> Resu
     for i in 0..3 {
         waits(&cluster, i, "another root in --zookeeper").await?;
     }
-    let refusal = cluster.client().with_timeout(PATIENCE / 20).put("key", "value").await;
+    let refusal = cluster.client().with_timeout(WAIT_TIMEOUT / 20).put("key", "value").await;
     let refusal = refusal.err().context("a cluster of which nothing is left took a write")?.to_string();
     ensure!(refusal.contains("none of this cluster's members is left"), "{refusal}");
 
@@ -204,7 +204,7 @@ async fn waits(cluster: &Cluster, node: usize, why: &str) -> Result<()> {
         ensure!(remarks.contains(why), "{remarks}");
         Ok(())
     };
-    Ok(wait_until(PATIENCE, &format!("node {node} says {why:?}"), says).await?)
+    Ok(wait_until(WAIT_TIMEOUT, &format!("node {node} says {why:?}"), says).await?)
 }
 
 async fn value(client: &Client) -> Result<String> {

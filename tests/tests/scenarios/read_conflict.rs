@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_client::{Client, Evidence, GetOptions, Got, ReadError, Version, WriteError};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinHandle;
 
@@ -79,7 +79,7 @@ async fn without_zookeeper_the_leader_stays(
         ensure!(session != "connected", "its session is {session}");
         Ok(())
     };
-    wait_until(PATIENCE, "the leader has noticed that ZooKeeper is gone", noticed).await?;
+    wait_until(WAIT_TIMEOUT, "the leader has noticed that ZooKeeper is gone", noticed).await?;
     Ok(())
 }
 
@@ -98,7 +98,7 @@ async fn begin_conflicting_read(
         ensure!(cluster.metric(reader, CONFLICTS).await? >= before + 2.0, "too few conflicts were counted");
         Ok(())
     };
-    wait_until(PATIENCE, "the read meets a conflict and resamples", met).await?;
+    wait_until(WAIT_TIMEOUT, "the read meets a conflict and resamples", met).await?;
     Ok((read, before))
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::wait_identical;
@@ -53,7 +53,8 @@ async fn a_replica_that_was_away_for_longer_than_the_log_reaches_is_restored_by_
         ensure!(oldest > newest, "the oldest file is {oldest}");
         Ok(())
     };
-    wait_until(PATIENCE * 2, &format!("the leader has deleted its log up to file {newest}"), trimmed).await?;
+    wait_until(WAIT_TIMEOUT * 2, &format!("the leader has deleted its log up to file {newest}"), trimmed)
+        .await?;
     becomes_identical(&cluster, replica, load).await?;
     ensure!(cluster.metric(replica, SNAPSHOTS).await? > 0.0, "no snapshot was received");
     cluster.end().await?;
@@ -71,7 +72,7 @@ async fn becomes_identical(cluster: &Cluster, replica: usize, load: Load) -> Res
         ensure!(status.applied >= target, "it has applied {} of {target}", status.applied);
         Ok(())
     };
-    wait_until(PATIENCE * 2, "the replica has caught up", caught_up).await?;
+    wait_until(WAIT_TIMEOUT * 2, "the replica has caught up", caught_up).await?;
     ensure!(load.acknowledged() > before, "nothing was acknowledged while the replica was restored");
     cluster.wait_ready().await?;
     let record = load.stop().await?;

@@ -2,7 +2,7 @@
 //! never are.
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{LOCAL, check, wait_identical};
@@ -43,7 +43,7 @@ async fn a_returned_leader_reads_old_values_alone_and_never_with_a_quorum() -> R
         ensure!(local.as_ref().is_some_and(|value| value.version == new), "its own value is {local:?}");
         Ok(())
     };
-    wait_until(PATIENCE, "the returned node reads the new value alone", caught_up).await?;
+    wait_until(WAIT_TIMEOUT, "the returned node reads the new value alone", caught_up).await?;
     cluster.wait_ready().await?;
     wait_identical(&cluster).await?;
     cluster.end().await?;

@@ -3,7 +3,7 @@
 
 use anyhow::{Result, bail, ensure};
 use quorumkv_client::{NodeRole, WriteError};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{check, wait_identical};
@@ -54,7 +54,7 @@ async fn a_leader_that_wakes_up_after_another_was_elected_is_fenced() -> Result<
             ensure!(awake.role == NodeRole::Follower && awake.epoch == leads.epoch, "{awake:?}");
             Ok(())
         };
-        wait_until(PATIENCE, "the first leader follows the second", follows).await?;
+        wait_until(WAIT_TIMEOUT, "the first leader follows the second", follows).await?;
         cluster.wait_ready().await?;
     }
 

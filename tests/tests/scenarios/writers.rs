@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use quorumkv_client::{Client, Outcome, Version, Versioned, WriteError};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use tokio::task::JoinSet;
 
 use crate::compare_states::Contents;
@@ -66,7 +66,7 @@ impl Load {
             let now = self.acknowledged();
             if now >= target { Ok(()) } else { Err(format!("{now} of {target}")) }
         };
-        wait_until(PATIENCE * 2, "writes are acknowledged", reached).await?;
+        wait_until(WAIT_TIMEOUT * 2, "writes are acknowledged", reached).await?;
         Ok(())
     }
 

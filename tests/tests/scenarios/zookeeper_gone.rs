@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::compare_states::{check_serving, wait_identical};
@@ -43,7 +43,7 @@ async fn an_outage_of_zookeeper_stops_nothing_and_costs_the_incumbent_nothing() 
             );
             Ok(())
         };
-        wait_until(PATIENCE, &format!("node {i} has a session again"), back).await?;
+        wait_until(WAIT_TIMEOUT, &format!("node {i} has a session again"), back).await?;
     }
     load.progress(100).await?;
     ensure!(cluster.leader().await? == leader, "the incumbent lost its place");

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::cluster::{Cluster, PATIENCE, wait_until};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::zookeeper::ZooKeeper;
 
@@ -89,7 +89,7 @@ async fn lose_the_route() -> Result<()> {
             ensure!(status.zookeeper == "connected" && status.ready, "{status:?}");
             Ok(())
         };
-        wait_until(PATIENCE, &format!("node {i} has a session again"), back).await?;
+        wait_until(WAIT_TIMEOUT, &format!("node {i} has a session again"), back).await?;
     }
     cluster.kill(leader)?;
     ensure!(cluster.leader().await? != leader);

@@ -19,7 +19,7 @@ const MAX_MEMBERS: usize = 1_000;
 const MAX_METADATA: usize = 64 << 10;
 
 /// The first version whose clients come twice: first for an identity.
-const TWICE: i16 = 4;
+const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 
 /// What the group is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -218,7 +218,7 @@ impl Group {
             return Err((ErrorCode::GroupMaxSizeReached, None));
         }
         let name = who.name(group_instance_id.as_deref());
-        if who.version >= TWICE && group_instance_id.is_none() {
+        if who.version >= MEMBER_ID_REQUIRED_SINCE && group_instance_id.is_none() {
             // A client that never hears this answer leaves no member behind.
             self.invited.insert(name.clone(), now + u64::from(session_timeout_ms.unsigned_abs()));
             return Err((ErrorCode::MemberIdRequired, Some(name)));

@@ -55,12 +55,12 @@ impl Core {
                 let member =
                     Joining { id, version, client: client.to_string(), host: host.to_string(), entropy };
                 group.join(now, self.settings.group_delay_ms, member, request);
-                self.settle(now);
+                self.collect_answers(now);
             }
             Request::SyncGroup(request) => match self.groups.0.get_mut(&request.group_id) {
                 Some(group) => {
                     group.sync(now, id, request);
-                    self.settle(now);
+                    self.collect_answers(now);
                 }
                 None => {
                     let error_code = ErrorCode::UnknownMemberId.number();
@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Gives out what groups have answered, and forgets those that are empty.
-    fn settle(&mut self, now: u64) {
+    fn collect_answers(&mut self, now: u64) {
         for group in self.groups.0.values_mut() {
             group.go_on(now);
             self.answers.extend(group.take_answers().map(|(id, response)| (id, Answer::Message(response))));
@@ -110,7 +110,7 @@ impl Core {
     pub(super) fn tick_groups(&mut self) {
         let now = self.now.monotonic_ms;
         self.groups.0.values_mut().for_each(|group| group.tick(now));
-        self.settle(now);
+        self.collect_answers(now);
     }
 
     fn leave(&mut self, now: u64, (id, version): (RequestId, i16), request: LeaveGroupRequest) {
@@ -128,7 +128,7 @@ impl Core {
             });
             left.push(MemberResponse { member_id, group_instance_id, error_code: error.number() });
         }
-        self.settle(now);
+        self.collect_answers(now);
         // Older clients know only an error for the whole request.
         let of_one = left.first().map_or(0, |member| member.error_code);
         let (error_code, members) = if version >= MANY_LEAVE { (0, left) } else { (of_one, Vec::new()) };

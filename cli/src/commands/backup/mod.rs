@@ -145,7 +145,7 @@ impl Backup<'_> {
                     restarts += 1;
                     self.bar.reset();
                     let failure = failure.advise("the backup begins anew at another node");
-                    self.bar.suspend(|| failure.tell());
+                    self.bar.suspend(|| failure.print_warning());
                 }
                 Err(stopped) => {
                     Target::discard(path);

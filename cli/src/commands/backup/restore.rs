@@ -41,7 +41,7 @@ pub(crate) async fn run(
         }
         Some(mark) => {
             let message = format!("goes on after line {}, where an earlier restore has stopped", mark.lines);
-            Failure::new(Code::Other, message).tell();
+            Failure::new(Code::Other, message).print_warning();
         }
         None if !merge && !is_empty(client, timeout).await? => {
             return Err(Failure::new(Code::PreconditionFailed, "the cluster has keys, and nothing was changed")

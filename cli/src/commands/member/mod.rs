@@ -77,13 +77,13 @@ impl Cluster<'_> {
         let change = Change::AddLearner(new.clone());
         if how.dry_run {
             self.client.may_change(change, how.force).await.map_err(failure)?;
-            return self.tell(what, &new, voters, true, output);
+            return self.print_change(what, &new, voters, true, output);
         }
         self.change(change, how).await?;
         if !learner {
             self.vote(&new, how).await?;
         }
-        self.tell(what, &new, voters, false, output)
+        self.print_change(what, &new, voters, false, output)
     }
 
     async fn promote(&self, named: &str, how: Changing, output: &mut Output) -> Result<(), Failure> {
@@ -99,7 +99,7 @@ impl Cluster<'_> {
         } else {
             self.vote(&known.member, how).await?;
         }
-        self.tell("a voter", &known.member, voters, how.dry_run, output)
+        self.print_change("a voter", &known.member, voters, how.dry_run, output)
     }
 
     async fn remove(&self, named: &str, how: Changing, output: &mut Output) -> Result<(), Failure> {
@@ -111,7 +111,7 @@ impl Cluster<'_> {
         } else {
             self.change(change, how).await?;
         }
-        self.tell("removed", &known.member, voters, how.dry_run, output)
+        self.print_change("removed", &known.member, voters, how.dry_run, output)
     }
 
     async fn replace(
@@ -136,7 +136,7 @@ impl Cluster<'_> {
             self.wait(&new, goal, how, &advice).await?;
         }
         let what = format!("in the place of {}", name(&old.member));
-        self.tell(&what, &new, self.voters(), how.dry_run, output)
+        self.print_change(&what, &new, self.voters(), how.dry_run, output)
     }
 
     /// Waits until a learner has caught up, and makes it a voter.
@@ -179,7 +179,7 @@ impl Cluster<'_> {
     }
 
     async fn attempt(&self, change: Change, how: Changing) -> Result<Written, ChangeError> {
-        let until = Instant::now() + how.patience;
+        let until = Instant::now() + how.max_wait;
         loop {
             match self.client.change(change.clone(), how.force).await {
                 Err(ChangeError::Refused(
@@ -262,7 +262,7 @@ impl Cluster<'_> {
         self.members.members.iter().filter(|known| known.votes).count()
     }
 
-    fn tell(
+    fn print_change(
         &self,
         what: &str,
         member: &Member,

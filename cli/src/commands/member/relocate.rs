@@ -37,7 +37,7 @@ impl Cluster<'_> {
         let mut moved = known.member.clone();
         let from = format!("moved from {}", printable(moved.address.as_bytes()));
         to.as_str().clone_into(&mut moved.address);
-        self.tell(&from, &moved, self.voters(), how.dry_run, output)
+        self.print_change(&from, &moved, self.voters(), how.dry_run, output)
     }
 
     /// Whether the member answers at its new address. It need not have been started there yet. But no other

@@ -146,8 +146,8 @@ async fn record(
         // Requests in flight may wait for these nodes.
         chaos.wake_up();
     }
-    let patience = if interrupted { INTERRUPTED_GRACE } else { invocation.timeout + ANSWER_GRACE };
-    let drained = timeout(patience, async {
+    let max_wait = if interrupted { INTERRUPTED_GRACE } else { invocation.timeout + ANSWER_GRACE };
+    let drained = timeout(max_wait, async {
         while let Some(ended) = tasks.join_next().await {
             ended.expect("a client does not panic");
         }
@@ -208,13 +208,13 @@ async fn tell_who_is_silent(invocation: &Invocation, client: &Client, format: Fo
     let looks = invocation.endpoints.iter().map(|endpoint| asking.status(endpoint.as_str()));
     for (endpoint, status) in invocation.endpoints.iter().zip(join_all(looks).await) {
         if status.is_err() {
-            note(format, &format!("{endpoint} does not answer, and takes no part"));
+            print_note(format, &format!("{endpoint} does not answer, and takes no part"));
         }
     }
 }
 
 /// Prints a note for people. Programs read JSON on stderr, so they get none.
-fn note(format: Format, text: &str) {
+fn print_note(format: Format, text: &str) {
     if format != Format::Json {
         let _ = writeln!(io::stderr(), "kvctl: {text}");
     }
@@ -232,7 +232,10 @@ async fn clean_up(client: &Client, prefix: &str, operations: &[Operation], forma
     let deleting = cleanup::delete_all(client, prefix, unknown);
     let slow = async {
         tokio::time::sleep(SLOW_CLEANUP).await;
-        note(format, &format!("still deletes what was written below {prefix} (Ctrl-C leaves it there)"));
+        print_note(
+            format,
+            &format!("still deletes what was written below {prefix} (Ctrl-C leaves it there)"),
+        );
         std::future::pending().await
     };
     tokio::select! {

@@ -126,7 +126,7 @@ pub(super) async fn client(number: u32, client: Client, run: Arc<Run>, record: S
             known.insert(key, version);
         }
         let failed = error.is_some();
-        note(&record, returned, outcome, error);
+        record_answer(&record, returned, outcome, error);
         if failed {
             sleep(PAUSE).await;
         }
@@ -139,7 +139,7 @@ pub(super) async fn client(number: u32, client: Client, run: Arc<Run>, record: S
 }
 
 /// Records the answer to the last request.
-fn note(record: &Shared, returned: Option<u64>, outcome: Outcome, error: Option<Failure>) {
+fn record_answer(record: &Shared, returned: Option<u64>, outcome: Outcome, error: Option<Failure>) {
     let mut record = lock(record);
     let last = record.operations.last_mut().expect("it was written down when it was called");
     (last.returned, last.outcome) = (returned, outcome);

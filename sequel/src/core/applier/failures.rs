@@ -83,7 +83,7 @@ impl Applier {
         self.careful = TRANSACTIONS_WITH_SAVEPOINTS;
         if transaction.savepoints {
             transaction.fail(reply);
-            self.tell(transaction, outputs);
+            self.send_steps(transaction, outputs);
         } else {
             self.undo(now, *transaction, outputs);
         }

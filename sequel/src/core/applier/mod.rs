@@ -223,7 +223,7 @@ impl Applier {
         }
         let mut transaction = self.next_transaction(durable, sequencer);
         transaction.since = now;
-        self.tell(Box::new(transaction), outputs);
+        self.send_steps(Box::new(transaction), outputs);
     }
 
     /// Takes entries out of the queue, as many as one transaction should have.
@@ -276,7 +276,7 @@ impl Applier {
         transaction.end.senders.insert(batch.sender, batch.number);
     }
 
-    fn tell(&mut self, mut transaction: Box<Transaction>, outputs: &mut Vec<Output>) {
+    fn send_steps(&mut self, mut transaction: Box<Transaction>, outputs: &mut Vec<Output>) {
         outputs.push(Output::Run(transaction.steps(self.stored, self.restore)));
         self.state = State::Running(transaction);
     }
@@ -296,7 +296,7 @@ impl Applier {
                     None if transaction.is_finishing() => {
                         self.committed(now, *transaction, sequencer, outputs);
                     }
-                    None => self.tell(transaction, outputs),
+                    None => self.send_steps(transaction, outputs),
                     Some(failure) => self.failed(now, transaction, outcome.steps, failure, outputs),
                 }
             }

@@ -10,7 +10,7 @@ use super::{Applier, State};
 use crate::core::{Hold, Output};
 
 /// A transaction is overdue after this time, in microseconds.
-const OVERDUE: i64 = 10_000_000;
+const OVERDUE_MICROS: i64 = 10_000_000;
 
 /// An interruption that comes between two statements has no effect, so it is repeated after this time.
 const INTERRUPT_AGAIN: i64 = 1_000_000;
@@ -22,7 +22,7 @@ impl Applier {
     /// Whether the next batch takes long, for people.
     pub(super) fn overdue(&self, now: i64) -> Option<&'static str> {
         let State::Running(transaction) = &self.state else { return None };
-        (now - transaction.since >= OVERDUE && !transaction.has_several_batches())
+        (now - transaction.since >= OVERDUE_MICROS && !transaction.has_several_batches())
             .then_some("a write has been running for more than 10 s, and all others wait for it")
     }
 
@@ -31,7 +31,7 @@ impl Applier {
         let State::Running(transaction) = &self.state else { return };
         let positions = self.standing.position..transaction.end.position;
         let is_held = self.hold.is_some_and(|hold| positions.contains(&hold.position));
-        let is_slow = now - transaction.since >= OVERDUE && transaction.has_several_batches();
+        let is_slow = now - transaction.since >= OVERDUE_MICROS && transaction.has_several_batches();
         if is_slow {
             self.slow_until = positions.end + SLOW_FOR;
         }

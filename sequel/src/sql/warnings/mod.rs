@@ -38,7 +38,7 @@ const VIEWS_OF_SERVER: &[&str] = &[
 /// Each open parenthesis takes memory. PostgreSQL's own parser gives up at about this depth.
 const MAX_DEPTH: usize = 10_000;
 
-const MOMENT: &str =
+const TIME_WARNING: &str =
     "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
 
 /// What a client is warned of in the values of parameters. One whose type is not named may become a time.
@@ -70,7 +70,7 @@ fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
                 && rest.iter().all(|byte| b" :0123456789".contains(byte))
         })
     };
-    MOMENTS.iter().any(is_moment).then_some(MOMENT)
+    MOMENTS.iter().any(is_moment).then_some(TIME_WARNING)
 }
 
 /// What a client is warned of in a statement, or in the body of a function.
@@ -162,7 +162,7 @@ fn warning_of_call(context: &Context<'_>, at: usize) -> Option<String> {
     if words.is(at, "current_setting")
         && words.is_constant(at + 2)
         && !setting.contains(['.', '$'])
-        && !crate::postgres::USUAL.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(setting))
+        && !crate::postgres::DEFAULT_SETTINGS.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(setting))
     {
         return Some(format!(
             "current_setting('{setting}') is a setting of each server, and may differ between them"

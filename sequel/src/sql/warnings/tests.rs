@@ -61,10 +61,10 @@ fn rows_without_an_order_are_warned_of_by_name() {
 #[test]
 fn a_parameter_may_be_a_moment_unless_it_is_a_text() {
     let now = [None, Some(b"Now".to_vec())];
-    assert_eq!(warning_of_parameters(&[], &now), Some(MOMENT));
-    assert_eq!(warning_of_parameters(&[25, 1184], &now), Some(MOMENT));
+    assert_eq!(warning_of_parameters(&[], &now), Some(TIME_WARNING));
+    assert_eq!(warning_of_parameters(&[25, 1184], &now), Some(TIME_WARNING));
     assert_eq!(warning_of_parameters(&[1184, 25], &now), None);
-    assert_eq!(warning_of_value(b"tomorrow 08:00"), Some(MOMENT));
+    assert_eq!(warning_of_value(b"tomorrow 08:00"), Some(TIME_WARNING));
     assert_eq!(warning_of_value(b"today is fine"), None);
 }
 

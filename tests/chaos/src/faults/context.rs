@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::recorder::Recorder;
 
 /// How long a fault waits for what it needs before it is skipped.
-const SOON: Duration = Duration::from_secs(6);
+const PRECONDITION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Whether all faults are to come to their ends.
 pub type Calm = watch::Receiver<bool>;
@@ -154,7 +154,7 @@ impl Context {
 
     /// Waits until something is there that a fault needs, for a while.
     pub(super) async fn soon<T>(&self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + PRECONDITION_TIMEOUT;
         loop {
             let found = look();
             if found.is_some() || Instant::now() >= deadline {
@@ -171,7 +171,7 @@ impl Context {
 
     /// The right to change the members, or to take from a node what it had synced, if nobody has it soon.
     pub(super) async fn structure(&self) -> Option<MutexGuard<'_, ()>> {
-        timeout(SOON, self.structure.lock()).await.ok()
+        timeout(PRECONDITION_TIMEOUT, self.structure.lock()).await.ok()
     }
 
     /// Waits until it is time to look again whether something is so. There is no end to that: who waits for calm has one.

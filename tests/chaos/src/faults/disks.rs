@@ -13,7 +13,7 @@ use crate::disk::{Disk, FailedSync, Loss};
 const STALL: Duration = Duration::from_secs(7);
 
 /// As little as the disk of a node may have free; it refuses writes below 256 MiB.
-const LITTLE: u64 = 100 << 20;
+const MIN_FREE_BYTES: u64 = 100 << 20;
 
 /// Switches something on at disks, and off in the end. Another fault at the same disk may end it early.
 async fn switch(context: &Context, nodes: Vec<usize>, what: String, on: impl Fn(&Disk)) -> Result<Done> {
@@ -45,7 +45,7 @@ pub(super) async fn failing_sync(context: &Context) -> Result<Done> {
 }
 
 pub(super) async fn full(context: &Context) -> Result<Done> {
-    let free = if context.rng().bool() { 0 } else { LITTLE };
+    let free = if context.rng().bool() { 0 } else { MIN_FREE_BYTES };
     let what = format!("{} MiB are free", free >> 20);
     switch(context, one_or_all(context).await, what, |disk| disk.leave_free(free)).await
 }

@@ -14,13 +14,13 @@ use crate::disk::Disk;
 const LOG: &str = "data/log";
 
 /// How often a fault looks whether all is in order before it is skipped.
-const LOOKS: u32 = 20;
+const MAX_HEALTH_CHECKS: u32 = 20;
 
 /// What stands at the beginning of each.
 const HEADER: u64 = 4096;
 
 /// Of the newest segment so much has to be used: only where much was written and synced later, damage is no torn tail.
-const ENOUGH: u64 = 32 << 10;
+const MIN_USED_BYTES: u64 = 32 << 10;
 
 /// Whether everybody who is to be a voter is one, is heard and has caught up, and nothing is being changed.
 pub(super) fn is_settled(context: &Context, members: &Members) -> bool {
@@ -43,7 +43,7 @@ async fn settled(context: &Context) -> Option<Members> {
 
 /// The same, waiting for it for a while.
 pub(super) async fn settled_soon(context: &Context) -> Option<Members> {
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_HEALTH_CHECKS {
         if let Some(members) = settled(context).await {
             return Some(members);
         }
@@ -165,7 +165,7 @@ fn target(disk: &Disk, rng: &mut fastrand::Rng) -> Option<(String, u64)> {
     let mut segments: Vec<(String, u64)> = files.map(|(name, bytes)| (name, used(&bytes))).collect();
     // The newest is the last: names are numbers.
     segments.sort();
-    let newest = segments.pop().filter(|(_, used)| *used >= HEADER + ENOUGH);
+    let newest = segments.pop().filter(|(_, used)| *used >= HEADER + MIN_USED_BYTES);
     segments.retain(|(_, used)| *used > HEADER + 1024);
     segments.extend(newest);
     rng.choice(segments)

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     /// How long a packet may take that is not lost.
-    const ARRIVES: Duration = Duration::from_secs(5);
+    const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
     /// How long to wait for one that is.
     const LOST: Duration = Duration::from_millis(300);
@@ -243,19 +243,25 @@ mod tests {
         }
         let arrives = |from: usize, to: usize, within| arrives(&sockets[from], &sockets[to], within);
         for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 0)] {
-            ensure!(arrives(from, to, ARRIVES)?, "nothing was cut from {from} to {to}");
+            ensure!(arrives(from, to, DELIVERY_TIMEOUT)?, "nothing was cut from {from} to {to}");
         }
         network.harm(Harm::Cut, &[(places[0], places[1])])?;
         ensure!(!arrives(0, 1, LOST)?, "what was cut arrives");
-        ensure!(arrives(1, 0, ARRIVES)? && arrives(0, 2, ARRIVES)?, "another direction is cut as well");
+        ensure!(
+            arrives(1, 0, DELIVERY_TIMEOUT)? && arrives(0, 2, DELIVERY_TIMEOUT)?,
+            "another direction is cut as well"
+        );
         // A second fault cuts the same: the first one's end does not mend it.
         let both = between(&places[..1], &places[1..]);
         network.harm(Harm::Cut, &both)?;
         network.heal(Harm::Cut, &[(places[0], places[1])])?;
         ensure!(!arrives(0, 1, LOST)? && !arrives(2, 0, LOST)?, "what is still cut arrives");
-        ensure!(arrives(1, 2, ARRIVES)?, "another direction is cut as well");
+        ensure!(arrives(1, 2, DELIVERY_TIMEOUT)?, "another direction is cut as well");
         network.heal(Harm::Cut, &both)?;
-        ensure!(network.is_whole() && arrives(0, 1, ARRIVES)? && arrives(2, 0, ARRIVES)?, "it does not heal");
+        ensure!(
+            network.is_whole() && arrives(0, 1, DELIVERY_TIMEOUT)? && arrives(2, 0, DELIVERY_TIMEOUT)?,
+            "it does not heal"
+        );
         network.harm(Harm::Lossy, &both)?;
         let sent = 60;
         let to = sockets[1].local_addr()?;

@@ -10,10 +10,10 @@ use super::producers::Producer;
 use super::world::{Event, World};
 
 /// How long a client waits for an answer before it tries another connection.
-const PATIENCE: u64 = 1_500_000;
+const ANSWER_TIMEOUT: u64 = 1_500_000;
 
 /// After faults have ended, a client has to be served within this time.
-const SERVED: u64 = 4_000_000;
+const SERVED_WITHIN: u64 = 4_000_000;
 
 /// What a client does.
 pub(super) enum Role {
@@ -63,7 +63,7 @@ impl Client {
     }
 
     pub(super) fn expect_service(&self, now: u64) {
-        assert!(self.served + SERVED > now, "client {} is not served, though all is well", self.name);
+        assert!(self.served + SERVED_WITHIN > now, "client {} is not served, though all is well", self.name);
     }
 
     /// Gives up the connection. What is not answered is not known.
@@ -82,7 +82,7 @@ impl World {
         self.schedule(next, Event::ClientStep(name));
         let client = &self.clients[name];
         let is_over = |line: &Line| !self.lives(line.broker, line.incarnation);
-        let waits_long = client.asked.values().any(|(_, since)| since + PATIENCE < now);
+        let waits_long = client.asked.values().any(|(_, since)| since + ANSWER_TIMEOUT < now);
         if waits_long || client.line.as_ref().is_some_and(is_over) {
             self.clients[name].leave();
         }

@@ -32,16 +32,16 @@ const CHAOS: u64 = 20_000_000;
 const RECOVERY: u64 = 10_000_000;
 
 /// How long after the last request all brokers agree.
-const REST: u64 = 3_000_000;
+const AGREE_WITHIN: u64 = 3_000_000;
 
 /// Between two looks at the time.
 const TICK: u64 = 20_000;
 
 /// How often the leader looks for brokers that are to be members.
-const ARRANGE: u64 = 1_000_000;
+const MEMBERSHIP_INTERVAL: u64 = 1_000_000;
 
 /// The most brokers that come to be.
-const MOST: u8 = 5;
+const MAX_BROKERS: u8 = 5;
 
 /// The random part of an identity stands below the broker's number.
 const NUMBER_SHIFT: u32 = 56;
@@ -155,7 +155,7 @@ impl World {
             client.expect_service(self.now);
         }
         self.clients_rest = true;
-        self.run_until(CHAOS + RECOVERY + REST);
+        self.run_until(CHAOS + RECOVERY + AGREE_WITHIN);
         self.expect_one_state();
         self.summary.fingerprint = self.rng.u64(..);
         self.summary
@@ -178,7 +178,7 @@ impl World {
             }
             Event::Arrange(id, incarnation) if self.lives(id, incarnation) => {
                 self.arrange(id);
-                self.schedule(ARRANGE, Event::Arrange(id, incarnation));
+                self.schedule(MEMBERSHIP_INTERVAL, Event::Arrange(id, incarnation));
             }
             Event::Durable(id, incarnation, batch) if self.lives(id, incarnation) => self.durable(id, batch),
             Event::Report(id, incarnation, input) if self.lives(id, incarnation) => {
@@ -251,7 +251,7 @@ impl World {
                 self.crash(id);
                 self.new_broker(number(id));
             }
-            10 if self.machines.len() < usize::from(MOST) && self.rng.u32(0..4) == 0 => {
+            10 if self.machines.len() < usize::from(MAX_BROKERS) && self.rng.u32(0..4) == 0 => {
                 let next = self.machines.keys().last().expect("there are brokers") + 1;
                 self.new_broker(next);
             }

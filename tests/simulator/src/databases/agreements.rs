@@ -7,7 +7,7 @@ use super::servers::Server;
 use super::world::{Event, World};
 
 /// After so many looks at a ballot it is overdue, and after so many the server gives up.
-const OVERDUE: u32 = 10;
+const OVERDUE_POLLS: u32 = 10;
 const GIVE_UP: u32 = 30;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -28,7 +28,7 @@ impl World {
         let voters: Vec<Voter<'_>> = self.servers.iter().enumerate().map(voter).collect();
         let ballot = self.ballots.entry((question.position, question.time)).or_default();
         ballot.failed.insert(NAMES[id].to_owned());
-        match ballot.count(question.position, &voters, looks >= OVERDUE) {
+        match ballot.count(question.position, &voters, looks >= OVERDUE_POLLS) {
             Count::Agreed => {
                 ballot.agreed = true;
                 self.tell_core(id, Input::Consulted(Ok(())));

@@ -9,10 +9,10 @@ use super::content::COUNTERS;
 use super::world::{Event, World};
 
 /// How long a client waits before it asks elsewhere.
-const PATIENCE: u64 = 1_500_000;
+const ANSWER_TIMEOUT: u64 = 1_500_000;
 
 /// After faults have ended, a client has to be served within this time.
-const SERVED: u64 = 1_000_000;
+const SERVED_WITHIN: u64 = 1_000_000;
 
 /// What a client wants.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl Client {
         let waiting = self.asked.values().next();
         let oldest = waiting.map_or(now, |(_, since)| *since);
         assert!(
-            self.served + SERVED > now && oldest + SERVED > now,
+            self.served + SERVED_WITHIN > now && oldest + SERVED_WITHIN > now,
             "client {name} is not served by server {}, though all is well: {waiting:?}",
             self.server
         );
@@ -64,7 +64,7 @@ impl World {
         self.schedule(next, Event::ClientStep(name));
         let now = self.now;
         let client = &mut self.clients[name];
-        if client.asked.values().any(|(_, since)| since + PATIENCE < now) {
+        if client.asked.values().any(|(_, since)| since + ANSWER_TIMEOUT < now) {
             let asked = std::mem::take(&mut client.asked);
             client.again.extend(asked.into_values().map(|(call, _)| call.wish).filter(is_named));
             client.server = self.rng.usize(0..self.servers.len());

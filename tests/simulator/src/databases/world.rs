@@ -21,7 +21,7 @@ const CHAOS: u64 = 12_000_000;
 const RECOVERY: u64 = 8_000_000;
 
 /// How long after the last request all databases agree. A znode that is missing is doubted for 2 s.
-const REST: u64 = 5_000_000;
+const AGREE_WITHIN: u64 = 5_000_000;
 
 /// Between two looks at the time.
 const TICK: u64 = 100_000;
@@ -118,7 +118,7 @@ impl World {
             client.expect_service(name, self.now);
         }
         self.clients_rest = true;
-        self.run_until(CHAOS + RECOVERY + REST);
+        self.run_until(CHAOS + RECOVERY + AGREE_WITHIN);
         self.expect_one_state();
         self.summary.lost = self.servers.iter().map(|server| server.database.lost).sum();
         self.summary.fingerprint = self.rng.u64(..);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorumkv_protocol::{Epoch, NodeId};
 
 /// How often a node may begin. It begins again if what it has stored is of no use by then.
-const MOST: u32 = 5;
+const MAX_BEGINS: u32 = 5;
 
 /// The epoch in which each node last began a repair, and how often it has.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl Repairs {
             (*last, *times) = (epoch, 0);
         }
         *times += 1;
-        assert!(*times <= MOST, "{id} has begun {times} repairs in {epoch}");
+        assert!(*times <= MAX_BEGINS, "{id} has begun {times} repairs in {epoch}");
     }
 
     /// A node has started, or has its state back.

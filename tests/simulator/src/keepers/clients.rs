@@ -18,7 +18,7 @@ const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 
 /// A client without answers for so long after the last fault has been forgotten.
-const PATIENCE: u64 = 3_000_000;
+const SERVED_WITHIN: u64 = 3_000_000;
 
 /// What a client knows of its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,7 +121,11 @@ impl Client {
     }
 
     pub(super) fn expect_answers(&self, now: u64) {
-        assert!(now - self.answered < PATIENCE, "client {} gets no answers though all is well", self.name);
+        assert!(
+            now - self.answered < SERVED_WITHIN,
+            "client {} gets no answers though all is well",
+            self.name
+        );
     }
 
     /// Whether it has asked to be let go.

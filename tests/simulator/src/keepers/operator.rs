@@ -19,7 +19,7 @@ pub(super) const SUPER: &str = "super:secret";
 const NUMBERS: std::ops::RangeInclusive<u8> = 1..=6;
 
 /// The most servers that he wants.
-const MOST: usize = 5;
+const MAX_SERVERS: usize = 5;
 
 /// What he wants.
 pub(super) struct Operator {
@@ -98,7 +98,7 @@ impl World {
                 wanted.insert(number);
             }
         }
-        if wanted.is_empty() || wanted.len() > MOST || wanted == self.operator.wanted {
+        if wanted.is_empty() || wanted.len() > MAX_SERVERS || wanted == self.operator.wanted {
             return;
         }
         let is_listed = self.ids().iter().all(|id| self.servers[id].list.is_some());

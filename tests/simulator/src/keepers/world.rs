@@ -36,7 +36,7 @@ const RECOVERY: u64 = 10_000_000;
 const SETTLED: u64 = 60_000_000;
 
 /// How long after the last request all servers agree.
-const REST: u64 = 3_000_000;
+const AGREE_WITHIN: u64 = 3_000_000;
 
 /// Between two ticks of a server's replica.
 const HEARTBEAT: u64 = 10_000;
@@ -183,7 +183,7 @@ impl World {
             client.expect_answers(self.now);
         }
         self.clients_rest = true;
-        self.run_until(settled + RECOVERY / 2 + REST);
+        self.run_until(settled + RECOVERY / 2 + AGREE_WITHIN);
         self.expect_one_tree();
         self.summary.fingerprint = self.rng.u64(..);
         self.summary

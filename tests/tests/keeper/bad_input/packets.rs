@@ -9,7 +9,7 @@ use crate::raw::{Connection, Hello, Session, body, encode_hello, encoded, framed
 use crate::servers::{Kind, Server};
 
 /// ZooKeeper's `jute.maxbuffer`.
-const MOST: usize = 0xf_ffff;
+const MAX_PACKET_BYTES: usize = 0xf_ffff;
 
 #[test]
 fn what_is_no_hello_ends_the_connection_without_a_word() -> Result<()> {
@@ -283,7 +283,9 @@ fn lengths_of_packets_are_bounded_and_the_largest_one_is_served() -> Result<()> 
     let mut session = Session::start(&keeperd.address())?;
     session.create("/large", b"", 0)?;
     let around = body::set("/large", Some(&[]), -1).len() + 8;
-    for (length, fits) in [(MOST - 1, true), (MOST, true), (MOST + 1, false)] {
+    for (length, fits) in
+        [(MAX_PACKET_BYTES - 1, true), (MAX_PACKET_BYTES, true), (MAX_PACKET_BYTES + 1, false)]
+    {
         let data = vec![b'x'; length - around];
         let sent = session.connection.send(&request(9, op::SET_DATA, &body::set("/large", Some(&data), -1)));
         ensure!(sent.is_ok() || !fits, "a packet of {length} bytes is not taken");
@@ -292,11 +294,14 @@ fn lengths_of_packets_are_bounded_and_the_largest_one_is_served() -> Result<()> 
     }
     session.reattach(&keeperd.address())?;
     let read = session.ok(op::GET_DATA, &body::watched("/large", false))?;
-    ensure!(read.len() == 4 + MOST - around + 68, "{} bytes come back", read.len());
+    ensure!(read.len() == 4 + MAX_PACKET_BYTES - around + 68, "{} bytes come back", read.len());
     // A hundred at once are as many times a mebibyte, at most.
     for _ in 0..100 {
         let mut large = Session::start(&keeperd.address())?;
-        large.connection.send_bytes(&framed(&vec![0; MOST])[..MOST]).context("most of a large packet")?;
+        large
+            .connection
+            .send_bytes(&framed(&vec![0; MAX_PACKET_BYTES])[..MAX_PACKET_BYTES])
+            .context("most of a large packet")?;
     }
     bystander.end()?;
     check(&mut keeperd)

@@ -21,19 +21,19 @@ from kazoo.exceptions import (
 from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 
 HOSTS = sys.argv[1]
-PATIENCE = 30
+WAIT_SECONDS = 30
 
 
 def connect(timeout=10.0, **options):
     client = KazooClient(hosts=HOSTS, timeout=timeout, **options)
-    client.start(timeout=PATIENCE)
+    client.start(timeout=WAIT_SECONDS)
     return client
 
 
 def until(what, condition):
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + WAIT_SECONDS
     while not condition():
-        assert time.monotonic() < deadline, f"in vain for {PATIENCE} s: {what}"
+        assert time.monotonic() < deadline, f"in vain for {WAIT_SECONDS} s: {what}"
         time.sleep(0.01)
 
 
@@ -136,7 +136,7 @@ def permissions(client, other):
 
 def locks_and_elections(client, other):
     order, mine, theirs = [], client.Lock("/lock", "client"), other.Lock("/lock", "other")
-    assert mine.acquire(timeout=PATIENCE) and not theirs.acquire(blocking=False)
+    assert mine.acquire(timeout=WAIT_SECONDS) and not theirs.acquire(blocking=False)
 
     def wait():
         with theirs:
@@ -147,7 +147,7 @@ def locks_and_elections(client, other):
     until("the other one waits", lambda: mine.contenders() == ["client", "other"])
     order.append("client")
     mine.release()
-    waiting.join(PATIENCE)
+    waiting.join(WAIT_SECONDS)
     assert order == ["client", "other"], order
 
     leaders, hold = [], threading.Event()
@@ -155,7 +155,7 @@ def locks_and_elections(client, other):
     def lead(name):
         leaders.append(name)
         if name == "client":
-            hold.wait(PATIENCE)
+            hold.wait(WAIT_SECONDS)
 
     runs = [threading.Thread(target=client.Election("/election", "client").run, args=(lead, "client"))]
     runs[0].start()
@@ -165,7 +165,7 @@ def locks_and_elections(client, other):
     until("both contend", lambda: client.Election("/election").contenders() == ["client", "other"])
     hold.set()
     for run in runs:
-        run.join(PATIENCE)
+        run.join(WAIT_SECONDS)
     assert leaders == ["client", "other"], leaders
 
 
@@ -177,7 +177,7 @@ def recipes(client, other):
     queue = client.LockingQueue("/queue")
     queue.put_all([b"1", b"2"])
     taken = other.LockingQueue("/queue")
-    assert taken.get(timeout=PATIENCE) == b"1" and taken.consume()
+    assert taken.get(timeout=WAIT_SECONDS) == b"1" and taken.consume()
     party = client.Party("/party", "client")
     party.join()
     assert list(other.Party("/party")) == ["client"]
@@ -186,7 +186,7 @@ def recipes(client, other):
     barrier.create()
     assert not other.Barrier("/barrier").wait(0.05)
     barrier.remove()
-    assert other.Barrier("/barrier").wait(PATIENCE)
+    assert other.Barrier("/barrier").wait(WAIT_SECONDS)
 
 
 def reattachment(client, other):
@@ -218,9 +218,9 @@ def expiry(other):
         stat = other.exists("/silent", watch=lambda event: event.type == "DELETED" and gone.set())
         assert stat.owner_session_id != 0
         os.kill(child.pid, signal.SIGSTOP)
-        assert gone.wait(PATIENCE), "the session has not expired"
+        assert gone.wait(WAIT_SECONDS), "the session has not expired"
         os.kill(child.pid, signal.SIGCONT)
-        out, _ = child.communicate("done\n", timeout=2 * PATIENCE)
+        out, _ = child.communicate("done\n", timeout=2 * WAIT_SECONDS)
         assert out == "lost\nnew session\n", out
     finally:
         child.kill()
@@ -235,7 +235,7 @@ def silent_child():
     client.create("/silent", ephemeral=True)
     print("ready", flush=True)
     sys.stdin.readline()
-    assert lost.wait(PATIENCE)
+    assert lost.wait(WAIT_SECONDS)
     print("lost", flush=True)
     until("there is another session", lambda: client.connected and client.client_id[0] != session)
     assert client.exists("/silent") is None

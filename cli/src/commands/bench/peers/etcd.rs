@@ -227,7 +227,7 @@ impl System for Etcd {
         }
         for (i, (kv, _)) in self.members.iter().enumerate() {
             let before = self.before.get(i).cloned().unwrap_or_else(|| Err("not asked before".to_owned()));
-            syncs::tell(&mut facts, &kv.endpoint, "WAL", before, kv.syncs(load).await);
+            syncs::report(&mut facts, &kv.endpoint, "WAL", before, kv.syncs(load).await);
         }
         facts
     }

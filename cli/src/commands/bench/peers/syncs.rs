@@ -14,7 +14,7 @@ pub(super) struct Syncs {
 }
 
 /// Reports the syncs of a server's log between two measurements: before the load and after it.
-pub(super) fn tell(
+pub(super) fn report(
     facts: &mut Facts,
     endpoint: &Endpoint,
     log: &str,
@@ -54,11 +54,11 @@ mod tests {
         let at = |count, ms| Ok(Syncs { count, ms: Some(ms) });
         let counted = |count| Ok(Syncs { count, ms: None });
         let mut facts = Facts::default();
-        tell(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(15.0, 120.0));
-        tell(&mut facts, &endpoint, "log", counted(5.0), counted(6.0));
-        tell(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(5.0, 100.0));
-        tell(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(1.0, 20.0));
-        tell(&mut facts, &endpoint, "WAL", Err("connection refused".to_owned()), at(5.0, 100.0));
+        report(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(15.0, 120.0));
+        report(&mut facts, &endpoint, "log", counted(5.0), counted(6.0));
+        report(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(5.0, 100.0));
+        report(&mut facts, &endpoint, "WAL", at(5.0, 100.0), at(1.0, 20.0));
+        report(&mut facts, &endpoint, "WAL", Err("connection refused".to_owned()), at(5.0, 100.0));
         assert_eq!(
             facts.lines(),
             [

@@ -186,7 +186,7 @@ impl System for ZooKeeper {
         }
         for (i, endpoint) in self.endpoints.iter().enumerate() {
             let before = self.before.get(i).cloned().unwrap_or_else(|| Err("not asked before".to_owned()));
-            syncs::tell(&mut facts, endpoint, "log", before, synced(endpoint, load).await);
+            syncs::report(&mut facts, endpoint, "log", before, synced(endpoint, load).await);
         }
         facts
     }

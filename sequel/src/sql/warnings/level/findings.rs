@@ -5,7 +5,7 @@ use crate::sql::effects::Verb;
 use crate::sql::name;
 use crate::sql::warnings::context::{Context, Text};
 
-const DRAWN: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may be another one on every \
+const ROW_ORDER_WARNING: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may be another one on every \
     server: fill them one by one";
 const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: \
     ORDER BY …, id";
@@ -48,7 +48,7 @@ impl Level {
         } else if self.owner == Owner::Sum && self.has_floats && has_no_order {
             "a sum of floating-point numbers may be rounded differently on every server: write sum(x::numeric) or sum(x ORDER BY x)"
         } else if self.draws && (self.alters || is_unordered()) {
-            DRAWN
+            ROW_ORDER_WARNING
         } else if self.has_oid
             && (self.write.is_some() || context.words.is(0, "create") && context.words.is(1, "table"))
         {
@@ -94,7 +94,7 @@ impl Level {
             || table.filter(|_| verb == Verb::Delete).and_then(|table| catalog.cascading_trigger(table));
         let is_unique = |column: &&String| table.is_some_and(|table| table.unique.contains(column));
         Some(if changes_many && self.draws {
-            DRAWN.to_owned()
+            ROW_ORDER_WARNING.to_owned()
         } else if let Some(trigger) = trigger.filter(|_| changes_many).or_else(cascading) {
             format!(
                 "the trigger {trigger} depends on the order of its rows, which may be another one on every server: change them one by one"

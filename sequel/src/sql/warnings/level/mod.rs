@@ -27,7 +27,8 @@ const FLOATS: &[&str] =
     &["date_part", "double", "exp", "float", "float4", "float8", "ln", "log", "pow", "power", "real", "sqrt"];
 
 /// Window functions whose result depends on the place of a row.
-const PLACES: &[&str] = &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
+const POSITIONAL_FUNCTIONS: &[&str] =
+    &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
 
 /// Functions that return their rows in the same order everywhere.
 const SERIES: &[&str] = &[
@@ -130,7 +131,7 @@ pub(super) struct Level {
 impl Level {
     pub(super) fn open(&mut self, context: &Context<'_>, at: usize) -> Self {
         let words = context.words;
-        self.places |= words.follows(at, PLACES);
+        self.places |= words.follows(at, POSITIONAL_FUNCTIONS);
         let owners: [(&[&str], Owner); 8] = [
             (LISTS, Owner::List),
             (SUMS, Owner::Sum),
