@@ -1,7 +1,8 @@
-//! Tells a program the commit that it is built from, for `--version` and its metrics. All three programs use this.
+//! Tells a program the commit that it is built from, for `--version` and its metrics. All three programs use
+//! this.
 //!
-//! Only release builds name it, so that others need not be linked again after each commit. Where there is no repository,
-//! as in an image or a package of the source, the variable `QUORUMKV_COMMIT` may say it.
+//! Only release builds name it, so that others need not be linked again after each commit. Where there is no
+//! repository, as in an image or a package of the source, the variable `QUORUMKV_COMMIT` may say it.
 
 use std::env;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Checkpoints: the state and the sizes of the files of records, as they were after one entry of the log.
 //!
-//! A checkpoint counts when everything that it names is on disk. Then the log before it is not needed any more. A broker starts with the
-//! newest one, and carries out what the log has after it.
+//! A checkpoint counts when everything that it names is on disk. Then the log before it is not needed any
+//! more. A broker starts with the newest one, and carries out what the log has after it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -96,12 +96,13 @@ impl Checkpoints {
         Self { directory, store, last, logged: 0, begun: Instant::now(), sent: None, running: None }
     }
 
-    /// So many bytes were logged.
+    /// Counts bytes that were logged.
     pub const fn logged(&mut self, bytes: u64) {
         self.logged += bytes;
     }
 
-    /// Begins one if it is time, and returns the entry up to which the log is not needed any more when one is complete.
+    /// Begins one if it is time, and returns the entry up to which the log is not needed any more when one is
+    /// complete.
     ///
     /// # Errors
     /// One could not be made: then nothing is certain of these files.

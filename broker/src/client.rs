@@ -95,7 +95,8 @@ async fn ask(address: &str, request: &Request, version: i16) -> io::Result<Respo
     timeout(REQUEST_TIMEOUT, asked).await?
 }
 
-/// The brokers of a cluster, and which of them leads a topic, if any does. The topic is made if it is not there.
+/// The brokers of a cluster, and which of them leads a topic, if any does. The topic is made if it is not
+/// there.
 ///
 /// # Errors
 /// The broker does not answer.
@@ -115,8 +116,8 @@ pub async fn brokers(address: &str, topic: &str) -> io::Result<(Vec<Broker>, Opt
     Ok((brokers.collect(), leader.filter(|leader| *leader >= 0)))
 }
 
-/// Sends a record to the first partition of a topic, after these brokers in turn were asked who leads. If that changes it is sent again, so
-/// it may be there twice.
+/// Sends a record to the first partition of a topic, after these brokers in turn were asked who leads. If
+/// that changes it is sent again, so it may be there twice.
 ///
 /// # Errors
 /// [`SendError`].

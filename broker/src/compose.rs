@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use clap::Parser;
 
-/// Prints a compose file for a cluster of brokers and three keepers. Clients on this machine reach the brokers at localhost:9092 and the
-/// ports after it, and their pages at 8080 and after.
+/// Prints a compose file for a cluster of brokers and three keepers. Clients on this machine reach the
+/// brokers at localhost:9092 and the ports after it, and their pages at 8080 and after.
 #[derive(Parser, Clone, Copy, Debug)]
 #[command(
     name = "brokerd compose",

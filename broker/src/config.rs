@@ -14,8 +14,8 @@ use crate::server;
 
 /// A queue that any client of Kafka can use.
 ///
-/// Every flag has a variable (BROKERD_PORT for --port) and a key in the file of --config (port = 9092). Flags win over
-/// variables, and variables over the file.
+/// Every flag has a variable (BROKERD_PORT for --port) and a key in the file of --config (port = 9092). Flags
+/// win over variables, and variables over the file.
 #[derive(Parser, Deserialize, Clone, Debug, Default)]
 #[command(name = "brokerd", version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("COMMIT"), ")"), max_term_width = 110, after_help = EXAMPLE)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
@@ -41,10 +41,12 @@ pub struct Flags {
     /// Directory for the data of this broker; created at its first start
     #[arg(long, env = "BROKERD_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// TCP port for the page with brokers, topics and groups; 0 for any free port, which is printed [default: none]
+    /// TCP port for the page with brokers, topics and groups; 0 for any free port, which is printed [default:
+    /// none]
     #[arg(long, env = "BROKERD_PAGE_PORT", value_name = "PORT")]
     pub page_port: Option<u16>,
-    /// ZooKeeper or keeperd, where the brokers of a cluster find each other: HOST:PORT,…/PATH [default: this broker is alone]
+    /// ZooKeeper or keeperd, where the brokers of a cluster find each other: HOST:PORT,…/PATH [default: this
+    /// broker is alone]
     #[arg(long, env = "BROKERD_ZOOKEEPER", value_name = "HOST:PORT")]
     pub zookeeper: Option<String>,
     /// How many brokers begin a new cluster together: 3, 5, 7 or 9 survive the loss of some [default: 3]
@@ -56,7 +58,8 @@ pub struct Flags {
     /// Where other brokers reach this one, if that is not where clients do [default: as --advertised]
     #[arg(long, env = "BROKERD_PEER_HOST", value_name = "HOST")]
     pub peer_host: Option<String>,
-    /// Where this broker stands, such as a zone: consumers with the same client.rack read from it [default: none]
+    /// Where this broker stands, such as a zone: consumers with the same client.rack read from it [default:
+    /// none]
     #[arg(long, env = "BROKERD_RACK", value_name = "NAME")]
     pub rack: Option<String>,
     /// Number of this broker, 1 to 254, which clients show [default: 1]

@@ -11,7 +11,8 @@ use rand::seq::SliceRandom;
 use crate::client::{self, SendError};
 use crate::page::{GOALS, Goal};
 
-/// Plays a match: its goals are records of the topic "goals", each sent to a random broker. Every broker's page lists them.
+/// Plays a match: its goals are records of the topic "goals", each sent to a random broker. Every broker's
+/// page lists them.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "brokerd demo",

@@ -1,4 +1,4 @@
-//! The data directory: the lock that keeps other processes out, and who this broker is.
+//! The data directory: the lock that keeps other processes out, and the identity of this broker.
 //!
 //! | Path | Holds |
 //! |---|---|
@@ -63,7 +63,7 @@ pub enum HomeError {
     },
 }
 
-/// Who a broker is.
+/// The identity of a broker.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -73,8 +73,8 @@ pub struct Identity {
     /// Whether the broker has voted: then its log has to be there.
     #[serde(default)]
     pub has_log: bool,
-    /// The identity of the cluster, as 16 digits, and its first members: identities and addresses. `None` until the broker has been told
-    /// of them.
+    /// The identity of the cluster, as 16 digits, and its first members: identities and addresses. `None`
+    /// until the broker has been told of them.
     pub first: Option<First>,
 }
 
@@ -108,7 +108,7 @@ impl First {
 #[derive(Debug)]
 pub struct Home {
     path: PathBuf,
-    /// Who this broker is.
+    /// The identity of this broker.
     pub identity: Identity,
     _lock: File,
 }

@@ -1,4 +1,5 @@
-//! What the brokers log. The leader has decided everything about it, so that applying it cannot fail.
+//! The entries of the brokers' log. The leader has decided everything about an entry, so applying it cannot
+//! fail.
 
 use bytes::Bytes;
 use quorumkv_protocol::Parts;

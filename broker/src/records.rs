@@ -1,4 +1,5 @@
-//! What is in a batch. Only a search by time and people who look at records need that: neither producing nor fetching opens one.
+//! Decodes the records inside a batch, for a search by time and for the page. Neither producing nor fetching
+//! opens a batch.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -44,7 +45,8 @@ pub enum Unreadable {
     Malformed,
 }
 
-/// Has `each` look at the records of a batch, until it returns false. They may be millions, so they are not kept.
+/// Has `each` look at the records of a batch, until it returns false. They may be millions, so they are not
+/// kept.
 ///
 /// # Errors
 /// [`Unreadable`].

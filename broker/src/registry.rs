@@ -1,12 +1,13 @@
-//! How brokers find each other: each registers in ZooKeeper or keeperd, where Kafka's brokers have registered, and sees the others.
+//! The registry in ZooKeeper or keeperd, by which brokers find each other. They use the znodes that Kafka's
+//! brokers use.
 //!
 //! | Znode | Holds |
 //! |---|---|
 //! | `brokers/ids/<number>` | ephemeral: where clients and other brokers reach this one, in Kafka's form with additions |
 //! | `brokers/members` | the first members of the cluster; created once |
 //!
-//! Only the first start depends on it. From then on the members are in the log, and a broker whose coordination is away goes on with
-//! what it has seen last.
+//! Only the first start depends on it. From then on the members are in the log, and a broker whose
+//! coordination is away goes on with what it has seen last.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -34,7 +35,7 @@ const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it is said why a broker does not register.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Where the registry is, and who registers.
+/// The address of the registry, and the broker that registers.
 #[derive(Clone, Debug)]
 pub struct Registry {
     /// `host:port,…`
@@ -154,8 +155,8 @@ impl Registered {
 pub type First = (ClusterId, Configuration);
 
 impl Registry {
-    /// Keeps this broker registered, and says who else is. `first` gets the first members, which this broker decides with others if it is
-    /// the last of so many to come.
+    /// Keeps this broker registered, and says who else is. `first` gets the first members, which this broker
+    /// decides with others if it is the last of so many to come.
     pub async fn run(
         self,
         size: usize,

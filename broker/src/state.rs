@@ -1,4 +1,5 @@
-//! What a broker has applied, but for the records themselves: topics, the ends of their partitions, producers, and what groups have read.
+//! The applied state of a broker, without the records: topics, the ends of their partitions, producers, and
+//! the offsets of groups.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -195,7 +196,7 @@ impl State {
         Partition { has_forgotten: self.has_deleted, ..Partition::default() }
     }
 
-    /// Carries out a change. What it speaks of and is not there any more is left out.
+    /// Carries out a change. Topics and partitions that no longer exist are left out.
     pub fn apply(&mut self, change: &Change) {
         match change {
             Change::Append(parts) => {

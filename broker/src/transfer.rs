@@ -1,7 +1,7 @@
 //! A broker that lacks too much gets a checkpoint of another one, with all files that it names.
 //!
-//! It comes in pieces: first the checkpoint itself, then one file after the other. What has come stands beside the data until all of it is
-//! on disk, and then takes its place.
+//! It comes in pieces: first the checkpoint itself, then one file after the other. The pieces are stored
+//! beside the data until all are on disk, and then take its place.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -48,8 +48,8 @@ fn files(checkpoint: &Checkpoint) -> Vec<(PathBuf, u64)> {
     checkpoint.files.iter().flat_map(of).collect()
 }
 
-/// Reads the piece of the newest checkpoint of a directory that begins here. Without a place, or with one of an older checkpoint, it is the
-/// first. `None` if there is no checkpoint. Blocks.
+/// Reads the piece of the newest checkpoint of a directory that begins here. Without a place, or with one of
+/// an older checkpoint, it is the first. `None` if there is no checkpoint. Blocks.
 pub(crate) fn piece(home: &Path, resume: Option<&SnapshotPosition>) -> io::Result<Option<SnapshotChunk>> {
     let Some(checkpoint) = Checkpoint::read(home)? else { return Ok(None) };
     let snapshot = checkpoint.state.applied;
@@ -152,7 +152,8 @@ pub(crate) fn complete(home: &Path, snapshot: EntryId) -> io::Result<()> {
     File::open(home)?.sync_all()
 }
 
-/// Puts what is complete in the place of what was there, also after this was interrupted. Returns whether there was anything. Blocks.
+/// Puts what is complete in the place of what was there, also after this was interrupted. Returns whether
+/// there was anything. Blocks.
 pub(crate) fn adopt(home: &Path) -> io::Result<bool> {
     let complete = home.join(COMPLETE);
     if !complete.exists() {

@@ -1,4 +1,4 @@
-//! What a broker knows of the cluster, for people.
+//! A summary of the cluster as this broker sees it, for the page.
 
 use crate::core::{Broker, Core};
 use crate::log::PartitionId;

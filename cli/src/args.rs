@@ -43,8 +43,8 @@ pub(crate) struct Arguments {
     )]
     pub(crate) endpoints: Vec<String>,
 
-    /// How long an operation may take with all its retries, such as 500ms, 10s or 2min
-    /// [default: 10s; 1min for each step of import, export, backup and restore; 3s for status, leader and kill]
+    /// How long an operation may take with all its retries, such as 500ms, 10s or 2min [default: 10s; 1min
+    /// for each step of import, export, backup and restore; 3s for status, leader and kill]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_timeout, help_heading = GLOBAL)]
     pub(crate) timeout: Option<Duration>,
 

@@ -6,8 +6,8 @@
 //! {"quorumkv_backup":1,"cluster":"…","version":"42","taken":"…","records":"1","checksum":"…"}
 //! ```
 //!
-//! The last line shows that nothing is missing. The checksum covers keys and values only, so that clusters with
-//! the same content have the same one.
+//! The last line shows that nothing is missing. The checksum covers keys and values only, so that clusters
+//! with the same content have the same one.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;

@@ -21,7 +21,7 @@ use crate::handshake;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
 /// The longest pause between failures to connect.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of the connection.
 #[derive(Clone, Debug)]
@@ -186,7 +186,7 @@ impl Task {
     }
 
     async fn connect_whenever_wanted(&self) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
             self.wanted.notified().await;
             self.set_state(State::Connecting, Health::Connecting);

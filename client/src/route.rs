@@ -17,10 +17,10 @@ use crate::pool::{Node, Pool};
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
 /// The longest pause between attempts.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest time that an operation may take. The wire can carry it, and no clock overflows.
-const LONGEST_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
+const MAX_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
 
 /// The nodes that one operation has tried, and the time that it has left.
 #[derive(Debug)]
@@ -43,10 +43,10 @@ impl Route {
             begun,
             // With little time left, other nodes need a part of it.
             hedge_after: hedge_after.min(timeout / 3),
-            deadline: begun + timeout.min(LONGEST_TIMEOUT),
+            deadline: begun + timeout.min(MAX_TIMEOUT),
             tried: Vec::new(),
             barred: Vec::new(),
-            backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+            backoff: Backoff::new(FIRST_PAUSE, MAX_PAUSE),
         }
     }
 

@@ -76,8 +76,8 @@ impl Snapshot {
 /// Why there is no page of a snapshot.
 #[derive(Clone, Debug, Error)]
 pub enum SnapshotError {
-    /// The node no longer keeps the snapshot: it has started again, or no page was asked for in a minute. Only a new
-    /// snapshot helps.
+    /// The node no longer keeps the snapshot: it has started again, or no page was asked for in a minute.
+    /// Only a new snapshot helps.
     #[error("{0} no longer keeps the snapshot")]
     Gone(Endpoint),
     /// The page could not be read.

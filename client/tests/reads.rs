@@ -50,7 +50,7 @@ async fn a_read_moves_on_when_a_connection_is_lost_or_a_node_is_not_ready() {
     assert_eq!(fine.seen().len(), 48);
     assert!(
         unready.seen().len() <= 6,
-        "whoever it does not answer goes elsewhere, and so do those that follow"
+        "a read that it does not answer goes elsewhere, and so do those that follow"
     );
     assert!(!closing.seen().is_empty() && !unready.seen().is_empty());
 }

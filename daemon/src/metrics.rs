@@ -28,7 +28,7 @@ use answers::Answers;
 const SYNC_WINDOW: Duration = Duration::from_secs(60);
 
 /// The longest sync that the percentile distinguishes, in microseconds.
-const LONGEST_SYNC_US: u64 = 60_000_000;
+const MAX_SYNC_US: u64 = 60_000_000;
 
 /// All metrics of a node.
 #[derive(Debug)]
@@ -130,7 +130,7 @@ impl Metrics {
     pub(crate) fn new() -> Self {
         // Buckets from 32 µs to about 2 s.
         let log_sync = Histogram::new(exponential_buckets(32e-6, 2.0, 17));
-        let recorder = || Recorder::new_with_max(LONGEST_SYNC_US, 2).expect("the bounds are valid");
+        let recorder = || Recorder::new_with_max(MAX_SYNC_US, 2).expect("the bounds are valid");
         let requests = Family::default();
         let mut metrics = Self {
             registry: Registry::default(),

@@ -1,5 +1,5 @@
-//! What the answers say by themselves, before any order: who wrote which version, and the versions of each
-//! key.
+//! The facts that the answers state by themselves, before any order is sought: the writer of each version,
+//! and the versions of each key.
 
 use std::collections::HashMap;
 

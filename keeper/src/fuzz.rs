@@ -223,7 +223,7 @@ fn acl() {
         assert!(!fixed.is_empty() && fixed.len() <= asked.len() * me.len());
         assert!(permits(&fixed, 31, &[Id::new("super", "")]));
         let is_mine = permits(&fixed, 31, &me);
-        assert!(is_mine || !permits(&fixed, 31, &me[..1]), "who is more is permitted no less");
+        assert!(is_mine || !permits(&fixed, 31, &me[..1]), "more identities permit no less");
         assert_eq!(redacted(&fixed, &me).len(), fixed.len());
     });
 }

@@ -16,7 +16,8 @@ use rustix::time::{ClockId, clock_gettime};
 /// The content type of [`prometheus_client::encoding::text::encode`].
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Adds the metrics of this process, which was `started` then, under the names that Prometheus' own libraries use.
+/// Adds the metrics of this process, which was `started` then, under the names that Prometheus' own libraries
+/// use.
 pub fn register_process(registry: &mut Registry, started: SystemTime) {
     registry.register_collector(Box::new(Process { started }));
 }

@@ -179,7 +179,7 @@ mod tests {
         for (one, other) in names.iter().flat_map(|one| names.iter().map(move |other| (one, other))) {
             paths.extend([format!("/{one}/{other}"), format!("/a/{one}/{other}")]);
         }
-        // All sets of three of them, strange ones too: who watches may name any.
+        // All sets of three of them, strange ones too: a watch may name any.
         for path in paths.iter().filter(|path| validate(path).is_ok()) {
             for (index, third) in paths.iter().enumerate() {
                 let set: BTreeSet<&str> =

@@ -102,7 +102,8 @@ pub fn log_to_stderr(filter: &str, format: LogFormat, own: &[&str], silent: &[&s
     Ok(())
 }
 
-/// The level that other programs call by this name. As a filter, the name would be that of a crate, and turn off all others.
+/// The level that other programs call by this name. As a filter, the name would be that of a crate, and turn
+/// off all others.
 fn level_of_others(filter: &str) -> &str {
     match filter.trim().to_ascii_lowercase().as_str() {
         "warning" => "warn",

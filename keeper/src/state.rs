@@ -1,4 +1,4 @@
-//! What a server has applied: the tree, and up to where in the log.
+//! The applied state of a server: the tree, and its position in the log.
 
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, NodeId};
@@ -23,7 +23,8 @@ impl State {
         Self { tree: Tree::new(), applied: EntryId::ZERO, members }
     }
 
-    /// Whether nobody but the server `me` belongs to the ensemble. One that joins it knows others first, and not itself.
+    /// Whether nobody but the server `me` belongs to the ensemble. One that joins it knows others first, and
+    /// not itself.
     #[must_use]
     pub fn is_alone(&self, me: NodeId) -> bool {
         self.members.members().all(|member| member.node == me)

@@ -45,7 +45,8 @@ pub struct Asked {
     pub ticket: u64,
 }
 
-/// The data of a znode stays in memory of its own: a short one would otherwise keep all that was logged beside it.
+/// The data of a znode stays in memory of its own: a short one would otherwise keep all that was logged
+/// beside it.
 impl Parts for Logged {
     const ANY: bool = false;
 
@@ -115,8 +116,8 @@ pub enum Change {
     Check,
     /// All of these. None of them is another `Multi`.
     Multi(#[serde(deserialize_with = "flat")] Vec<Change>),
-    /// The client of the session has come to the server that asked, and is served by no other from now on. This takes no number
-    /// of its own.
+    /// The client of the session has come to the server that asked, and is served by no other from now on.
+    /// This takes no number of its own.
     ResumeSession {
         /// Its new timeout, in milliseconds.
         timeout_ms: i32,

@@ -1,7 +1,7 @@
 //! Deliberate bugs, each of which the simulator must find (docs/testing.md).
 //!
-//! Where safety or progress depends on an expression, [`mutant!`] names a bug that takes its place. Without the feature
-//! `switch`, which no build for users has, only the right expression is compiled.
+//! Where safety or progress depends on an expression, [`mutant!`] names a bug that takes its place. Without
+//! the feature `switch`, which no build for users has, only the right expression is compiled.
 
 #[cfg(feature = "switch")]
 mod switch;
@@ -9,7 +9,8 @@ mod switch;
 #[cfg(feature = "switch")]
 pub use switch::{switch_for_this_thread, switch_from_environment};
 
-/// Stands where the code could go wrong: `mutant!(Bug => wrong, else right)` is `right`, unless that [`Mutant`] is on.
+/// Stands where the code could go wrong: `mutant!(Bug => wrong, else right)` is `right`, unless that
+/// [`Mutant`] is on.
 ///
 /// There may be a second bug before the `else`. A bug that only does something in addition has none:
 /// `mutant!(Bug => wrong);`
@@ -142,7 +143,8 @@ mutants! {
     SegmentNameNotSynced,
     /// Checksums of records are not compared.
     ChecksumIgnored,
-    /// The checksum of the record before is not compared, and a torn end is not cleared: either alone is made good by the other.
+    /// The checksum of the record before is not compared, and a torn end is not cleared: either alone is made
+    /// good by the other.
     PredecessorIgnored,
     /// Damage is taken for the torn end that a crash leaves.
     DamageTakenForTorn,
@@ -228,7 +230,8 @@ mutants! {
     DamagedServes,
     /// A node whose state is damaged goes on applying.
     DamagedApplies,
-    /// A damaged state is replaced by one of what it had applied, not of what it had handed out to be applied.
+    /// A damaged state is replaced by one of what it had applied, not of what it had handed out to be
+    /// applied.
     RepairTooOld,
     /// Nothing is applied after a repair.
     RepairAppliesNothing,
@@ -270,7 +273,7 @@ mutants! {
     RecordsRepeated,
     /// A leader that others have followed goes on at the offsets that it had given out before.
     OffsetsOfLostRecords,
-    /// Who leads no more acknowledges what is not committed.
+    /// A broker that has lost the lead acknowledges records that are not committed.
     LostRecordsAcknowledged,
     /// A leader that others have given up says where partitions end and groups go on.
     DeposedLeaderAnswers,

@@ -49,7 +49,8 @@ impl AddressBook {
         Self(watch::Sender::new(BTreeMap::new()))
     }
 
-    /// Takes the members' addresses from their configurations; of a member that is there twice, the last counts.
+    /// Takes the members' addresses from their configurations; of a member that is there twice, the last
+    /// counts.
     pub fn configure<'a>(&self, members: impl Iterator<Item = &'a Member>) {
         let addresses: BTreeMap<NodeId, &String> =
             members.map(|member| (member.node, &member.address)).collect();

@@ -99,8 +99,8 @@ pub struct Reader {
     signs: Option<Signs>,
 }
 
-/// Says that the other side is alive while a long frame arrives from it, because heartbeats have to wait behind
-/// that.
+/// Says that the other side is alive while a long frame arrives from it, because heartbeats have to wait
+/// behind that.
 struct Signs {
     heard: Box<dyn Fn() + Send>,
     told: Instant,

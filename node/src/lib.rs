@@ -1,5 +1,5 @@
-//! What surrounds the replica of any cluster: the connections between nodes, and the log on disk. It knows neither keys
-//! nor znodes.
+//! The IO around a replica that kvd, keeperd and brokerd share: the connections between nodes, and the log on
+//! disk. It knows neither keys nor znodes.
 
 pub mod address_book;
 pub mod budget;

@@ -22,8 +22,8 @@ use crate::routes::{Inbound, OutgoingFrame, Routes};
 use crate::tasks::Tasks;
 
 /// The shortest and the longest pause between attempts to connect. The pause doubles each time.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the owner of a replica hears of another node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +45,8 @@ pub enum PeerEvent<P = EvaluatedWrite> {
     },
 }
 
-/// What connections with other nodes need: who this is, where the others are, and who takes their messages.
+/// The context of all connections with other nodes: this node's identity, the others' addresses, and the
+/// receiver of their messages.
 #[derive(Debug)]
 pub struct Peers<E, P = EvaluatedWrite> {
     /// This node.
@@ -119,14 +120,14 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
 async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterId, member: Member) {
     let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me });
     let events = &peers.events;
-    let mut pause = SHORTEST_PAUSE;
+    let mut pause = MIN_PAUSE;
     let mut reported = false;
     loop {
         match peers.address_book.reach(&member, |member| open(&hello, member)).await {
             Ok(((mut reader, writer), member)) => {
                 reader.notify(signs_of_life(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
-                (pause, reported) = (SHORTEST_PAUSE, false);
+                (pause, reported) = (MIN_PAUSE, false);
                 let (connection, messages) = peers.routes.connect(member.node);
                 if events.send(PeerEvent::Up(member.node).into()).await.is_err() {
                     return;
@@ -157,7 +158,7 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
         }
         // Nodes that lost each other at the same moment should not retry at the same moment.
         sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
     }
 }
 
@@ -211,8 +212,8 @@ async fn write<P: Payload>(
     ConnectionError::Closed
 }
 
-/// Serves a connection that another node has opened: hands its requests to the owner, and sends the replies, until
-/// the connection ends.
+/// Serves a connection that another node has opened: hands its requests to the owner, and sends the replies,
+/// until the connection ends.
 pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     peers: &Peers<E, P>,
     from: NodeId,

@@ -29,7 +29,8 @@ pub struct LogOptions {
     pub files: wal::Options,
     /// The bytes to keep for replicas that lag.
     pub retain_bytes: u64,
-    /// A version that the log is known to have reached durably; 0 if nothing is known. A log that ends before it is damaged.
+    /// A version that the log is known to have reached durably; 0 if nothing is known. A log that ends before
+    /// it is damaged.
     pub known_durable: u64,
 }
 
@@ -135,8 +136,8 @@ pub enum ReadEntriesError {
 impl<P: Payload> LogWriter<P> {
     /// Opens the log of a replica whose state has applied everything up to `applied`.
     ///
-    /// When batches are durable, `on_durable` gets the last of them, and then the messages are sent that depend on
-    /// them.
+    /// When batches are durable, `on_durable` gets the last of them, and then the messages are sent that
+    /// depend on them.
     ///
     /// # Errors
     /// See [`OpenLogError`].
@@ -152,7 +153,8 @@ impl<P: Payload> LogWriter<P> {
             return Err(OpenLogError::Missing);
         }
         // The state may be ahead of the log: entries are applied when a quorum holds them durably, and this
-        // node's own sync may not have ended by then. So the state alone does not prove what the log must hold.
+        // node's own sync may not have ended by then. So the state alone does not prove what the log must
+        // hold.
         let (log, found) = wal::Log::open(dir, options.files, options.known_durable)?;
         let reader = log.reader();
         let on_group = move |group: wal::DurableGroup<Ticket<P>>| {

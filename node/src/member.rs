@@ -1,5 +1,6 @@
-//! A server as a member of its ensemble: the replica, and what it needs to speak to others. It is for servers that decide about their
-//! clients' requests by themselves, and have the replica order and keep what they come to.
+//! A server as a member of its ensemble: the replica, and what it needs to speak to others. It is for servers
+//! that decide about their clients' requests by themselves, and have the replica order and keep what they
+//! come to.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -114,7 +115,8 @@ impl<P: Payload> Member<P> {
         self.handle(input);
     }
 
-    /// Logs transactions. If this server leads no more, they are dropped: their clients' requests are asked again.
+    /// Logs transactions. If this server leads no more, they are dropped: their clients' requests are asked
+    /// again.
     pub fn propose(&mut self, log: Vec<P>) {
         let now = self.now();
         for payload in log {
@@ -128,7 +130,7 @@ impl<P: Payload> Member<P> {
         members.is_voter(self.me) && members.replacements.iter().all(|replacement| replacement.new != self.me)
     }
 
-    /// Changes the members, as the leader. What cannot be done now is tried again later.
+    /// Changes the members, as the leader. A change that cannot be made now is tried again later.
     pub fn change(&mut self, change: Change) {
         // A server that has moved was seen at its new address.
         let force = matches!(&change, Change::Replace { old, new } if *old == new.node);
@@ -170,7 +172,7 @@ impl<P: Payload> Member<P> {
         }
     }
 
-    /// Other members count from now on: opens links to those that are new, and closes those to who is gone.
+    /// Follows a new configuration: opens links to new members, and closes those to removed ones.
     pub fn reconfigured(&mut self) {
         let latest = self.replica.configuration().clone();
         let committed = self.replica.committed_configuration().clone();

@@ -9,7 +9,8 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Starts tasks and knows when all have ended. Clones share the tasks.
 ///
-/// Each task is boxed, because tokio is compiled anew for every type that it spawns, and that makes builds slow.
+/// Each task is boxed, because tokio is compiled anew for every type that it spawns, and that makes builds
+/// slow.
 #[derive(Clone, Default, Debug)]
 pub struct Tasks(TaskTracker);
 

@@ -1,4 +1,4 @@
-//! What it costs to encode and decode what is sent most: `cargo bench -p quorumkv-protocol`.
+//! Measures encoding and decoding of the most frequent messages: `cargo bench -p quorumkv-protocol`.
 
 #![allow(missing_docs, reason = "criterion's macros make public functions")]
 

@@ -1,8 +1,8 @@
 //! Bounds on what decoding may allocate.
 //!
-//! postcard decodes what it is told to: a frame of tiny elements can become a structure many times its size. Each
-//! sequence on the wire therefore has a bound on its length, and all the sequences of one frame share a budget of
-//! bytes for their elements (docs/protocol.md#limits).
+//! postcard decodes what it is told to: a frame of tiny elements can become a structure many times its size.
+//! Each sequence on the wire therefore has a bound on its length, and all the sequences of one frame share a
+//! budget of bytes for their elements (docs/protocol.md#limits).
 
 use std::cell::Cell;
 use std::fmt;
@@ -75,7 +75,8 @@ impl<A: Array> Sequence for SmallVec<A> {
     }
 }
 
-/// Decodes a sequence of at most `MAX` elements, charging their memory to the frame's budget before it is taken.
+/// Decodes a sequence of at most `MAX` elements, charging their memory to the frame's budget before it is
+/// taken.
 pub(crate) fn bounded<'de, D, S, const MAX: usize>(deserializer: D) -> Result<S, D::Error>
 where
     D: Deserializer<'de>,

@@ -1,4 +1,4 @@
-//! What clients ask, and what nodes answer.
+//! The requests of clients, and the responses of nodes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -31,14 +31,14 @@ pub struct RequestEnvelope {
 /// The answer to a request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResponseEnvelope {
-    /// The request's.
+    /// The correlation of the request.
     pub correlation: u64,
     /// The answer.
     pub body: Response,
 }
 
-/// What a client asks. Variants are stable: their order is the wire format. [`request`](crate::request) says who
-/// answers which.
+/// What a client asks. Variants are stable: their order is the wire format. [`request`](crate::request) says
+/// who answers which.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Change something.
@@ -63,16 +63,16 @@ pub enum Request {
         /// How fresh the answer must be.
         consistency: Consistency,
     },
-    /// How is this node?
+    /// Asks for the status of this node.
     Status,
     /// Stop this daemon: resign, finish, exit. Answered before it dies.
     Stop {
         /// As SIGKILL does, instead: nothing is resigned, finished or answered.
         at_once: bool,
     },
-    /// Who belongs to the cluster, and how far is everybody? The leader answers; others ask it.
+    /// Asks for the members of the cluster and the progress of each. The leader answers; other nodes ask it.
     Members,
-    /// Change who belongs to the cluster. The leader answers; others hand it on.
+    /// Change the members of the cluster. The leader answers; other nodes forward it.
     Change {
         /// What to change.
         request: ChangeRequest,
@@ -84,8 +84,9 @@ pub enum Request {
         /// Serve and lead again.
         undo: bool,
     },
-    /// Read the keys that begin with a prefix, in order, all pages from one snapshot. The node keeps the snapshot between
-    /// the pages, so that a backup shows one moment. Since version [`KEEPS_SNAPSHOTS`](crate::hello::KEEPS_SNAPSHOTS).
+    /// Read the keys that begin with a prefix, in order, all pages from one snapshot. The node keeps the
+    /// snapshot between the pages, so that a backup shows one moment. Since version
+    /// [`KEEPS_SNAPSHOTS`](crate::hello::KEEPS_SNAPSHOTS).
     ScanSnapshot {
         /// The snapshot of the page before; `None` takes one of everything that is committed.
         snapshot: Option<u64>,
@@ -144,7 +145,8 @@ pub struct Written {
     pub outcome: Outcome,
     /// The version of its log entry, and of the key if it was set.
     pub version: Version,
-    /// Who led: a client goes there next time. `None` if the node that was asked leads itself.
+    /// The address of the leader: a client goes there next time. `None` if the node that was asked leads
+    /// itself.
     pub leader: Option<String>,
 }
 
@@ -153,10 +155,10 @@ pub struct Written {
 pub struct Got {
     /// The value with its version; `None` if the key is absent.
     pub value: Option<Versioned>,
-    /// For a local read: milliseconds since this node last heard that it holds all that is committed. `None` if it has
-    /// not since it started. A quorum read is never old.
+    /// For a local read: milliseconds since this node last heard that it holds all that is committed. `None`
+    /// if it has not since it started. A quorum read is never old.
     pub age_ms: Option<u64>,
-    /// Who said what, if it was asked for.
+    /// The answers of the sampled nodes, if the request asked for them.
     pub evidence: Option<Evidence>,
 }
 
@@ -252,7 +254,7 @@ pub struct Failure {
     pub code: ErrorCode,
     /// Why and what to do, for people.
     pub message: String,
-    /// Who leads, if this node knows and it would have helped to ask there.
+    /// The address of the leader, if this node knows it and it would have helped to ask there.
     pub leader: Option<String>,
     /// What a read that gave up had seen.
     pub evidence: Option<Evidence>,
@@ -356,7 +358,7 @@ pub struct DamageFound {
 pub enum DamagedPart {
     /// The applied state. Another node's takes its place.
     State,
-    /// The log. What is in the damaged part is needed no more once the state holds it durably.
+    /// The log. The entries in the damaged part are no longer needed once the state holds them durably.
     Log,
 }
 
@@ -382,10 +384,11 @@ pub struct GaveUp {
     pub ago_s: u64,
 }
 
-/// How a node came to lead: when it was at each step, in microseconds since it noticed that there was no leader.
+/// How a node came to lead: when it was at each step, in microseconds since it noticed that there was no
+/// leader.
 ///
-/// It notices that when its connection to the leader breaks, when a majority no longer hears the leader, or when its znode is the
-/// lowest, whichever is first.
+/// It notices that when its connection to the leader breaks, when a majority no longer hears the leader, or
+/// when its znode is the lowest, whichever is first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Takeover {
     /// The epoch that it leads.
@@ -405,7 +408,7 @@ pub struct Takeover {
 pub struct Members {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Who says so.
+    /// The leader that reports this.
     pub leader: NodeId,
     /// The epoch that it leads.
     pub epoch: Epoch,
@@ -423,7 +426,7 @@ pub struct Members {
 /// What the leader knows of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Who it is.
+    /// Its identity and address.
     pub member: Member,
     /// Whether its votes count.
     pub votes: bool,

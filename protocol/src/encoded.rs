@@ -28,8 +28,8 @@ pub trait Parts {
 
 /// A value that cannot be changed, with the bytes that it is encoded as.
 ///
-/// What is replicated is encoded once, by the leader that makes it. Every log and every frame on the way holds these same bytes:
-/// where it arrives they are a part of the frame, and go to the disk from there.
+/// What is replicated is encoded once, by the leader that makes it. Every log and every frame on the way
+/// holds these same bytes: where it arrives they are a part of the frame, and go to the disk from there.
 ///
 /// Within a message it is a byte string. Parts of the value share its memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -47,8 +47,8 @@ impl<T> Encoded<T> {
 }
 
 impl<T: Serialize + Parts> Encoded<T> {
-    /// Encodes `value` into `space` if it is short, which is replaced when there is no room: what is made in a row shares memory in that
-    /// way, and should be given up in a row.
+    /// Encodes `value` into `space` if it is short, which is replaced when there is no room: what is made in
+    /// a row shares memory in that way, and should be given up in a row.
     #[must_use]
     pub fn new(value: T, space: &mut BytesMut) -> Self {
         if !T::ANY {

@@ -1,7 +1,7 @@
-//! What the replicated log holds.
+//! The entries of the replicated log.
 //!
-//! Effects are replicated, not commands: the leader evaluates a compare-and-set once against its own latest state,
-//! so replicas apply without deciding anything (docs/design.md#writes).
+//! Effects are replicated, not commands: the leader evaluates a compare-and-set once against its own latest
+//! state, so replicas apply without deciding anything (docs/design.md#writes).
 
 use std::fmt;
 
@@ -31,14 +31,15 @@ pub const fn is_key(key: &[u8]) -> bool {
     !key.is_empty() && key.len() <= MAX_KEY_LENGTH
 }
 
-/// What entries carry for the state that a cluster replicates. The leader has decided everything about it, so that applying
-/// it cannot fail.
+/// What entries carry for the state that a cluster replicates. The leader has decided everything about it, so
+/// that applying it cannot fail.
 ///
-/// That of kvd is the [`EvaluatedWrite`], and types that hold entries mean that one unless they say otherwise.
+/// That of kvd is the [`EvaluatedWrite`], and types that hold entries mean that one unless they say
+/// otherwise.
 pub trait Payload:
     Clone + Eq + fmt::Debug + Serialize + DeserializeOwned + Parts + Send + Sync + 'static
 {
-    /// Whether it can be applied: what comes from the wire is checked before it reaches the log.
+    /// Whether it can be applied. Entries from the wire are checked before they reach the log.
     fn is_sound(&self) -> bool;
 
     /// The client's request that this carries out, with its result, if a retry has to get the same answer.
@@ -51,7 +52,7 @@ pub trait Payload:
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
 pub struct Entry<P = EvaluatedWrite> {
-    /// Its identity: who created it, and where it stands.
+    /// Its identity: the epoch that created it, and its version.
     pub id: EntryId,
     /// What it does.
     pub body: Encoded<Body<P>>,
@@ -92,8 +93,8 @@ impl<P: Payload> Entry<P> {
         }
     }
 
-    /// Whether this can be applied: what comes from the wire is checked before it reaches the log, so that applying
-    /// cannot fail.
+    /// Whether this can be applied. Entries from the wire are checked before they reach the log, so that
+    /// applying cannot fail.
     #[must_use]
     pub fn is_applicable(&self) -> bool {
         match &*self.body {
@@ -144,7 +145,7 @@ impl Parts for EvaluatedWrite {
 /// A change of the cluster's members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reconfiguration {
-    /// Who asked for it; `None` where the leader takes the next step of a replacement by itself.
+    /// The request that asked for it; `None` where the leader takes the next step of a replacement by itself.
     pub asked: Option<Asked>,
     /// The members from this entry on. Its id is that of the entry.
     pub configuration: Configuration,
@@ -175,8 +176,8 @@ pub struct Answered {
 pub struct EvaluatedWrite {
     /// Whose write this is; a retry with the same id is answered with `outcome` again.
     pub request: RequestId,
-    /// All requests of this client below this sequence number are finished and will never be retried, so their
-    /// results may be forgotten.
+    /// All requests of this client below this sequence number are finished and will never be retried, so
+    /// their results may be forgotten.
     pub floor: u64,
     /// The changes it came to; none if its condition did not hold.
     #[serde(deserialize_with = "bounded::<_, _, MAX_EFFECTS>")]

@@ -17,14 +17,15 @@ pub const HEADER_LENGTH: usize = 4;
 /// Largest body between a client and a node, unless configured otherwise.
 pub const CLIENT_FRAME_LIMIT: u32 = 10 << 20;
 
-/// Largest body between nodes, unless configured otherwise: more than a client's, so that what was accepted from a
-/// client can always be replicated.
+/// Largest body between nodes, unless configured otherwise: more than a client's, so that what was accepted
+/// from a client can always be replicated.
 pub const PEER_FRAME_LIMIT: u32 = 16 << 20;
 
 /// Largest body of a first frame: nobody is trusted with more before saying Hello.
 pub const HELLO_FRAME_LIMIT: u32 = 4 << 10;
 
-/// An empty frame. No message is empty: to a client it says that its node is at work on what it owes, however long that takes.
+/// An empty frame. No message is empty: to a client it says that its node is at work on what it owes, however
+/// long that takes.
 pub const AT_WORK: [u8; HEADER_LENGTH] = [0; HEADER_LENGTH];
 
 /// Why bytes from the other side were not understood. The connection cannot go on after any of these.
@@ -38,10 +39,12 @@ pub enum FrameError {
         /// What is permitted, in bytes.
         limit: u32,
     },
-    /// The body is not a message: an unknown variant, bad UTF-8, a length that lies, too many elements, an end too soon.
+    /// The body is not a message: an unknown variant, bad UTF-8, a length that lies, too many elements, an
+    /// end too soon.
     #[error("the frame is not a valid message: {0}")]
     Malformed(postcard::Error),
-    /// The body holds more bytes than the message in it needs: trailing bytes or numbers in a longer form than theirs.
+    /// The body holds more bytes than the message in it needs: trailing bytes or numbers in a longer form
+    /// than theirs.
     #[error("the frame has {length} bytes, but its message takes {canonical}")]
     NotCanonical {
         /// Bytes in the frame.
@@ -140,8 +143,8 @@ impl Flavor for Tracer<'_> {
     }
 }
 
-/// Has a buffer that was emptied begin at the front of its memory again: left to itself it goes on behind what was taken from it, and
-/// copies what it holds, or grows, whenever it comes to the end.
+/// Has a buffer that was emptied begin at the front of its memory again: left to itself it goes on behind
+/// what was taken from it, and copies what it holds, or grows, whenever it comes to the end.
 pub fn rewind(buffer: &mut BytesMut) {
     debug_assert!(buffer.is_empty(), "there is nothing to keep");
     // What is in front of the buffer is taken back for more than there is behind it.
@@ -157,8 +160,8 @@ pub fn encoded_length<T: Serialize>(message: &T) -> usize {
 /// Decodes the body of one frame. All of it must be used, in the one form that [`encode`] writes.
 ///
 /// # Errors
-/// [`FrameError::Malformed`] or [`FrameError::NotCanonical`]; never a panic, and never memory beyond the budget of a
-/// frame of this size.
+/// [`FrameError::Malformed`] or [`FrameError::NotCanonical`]; never a panic, and never memory beyond the
+/// budget of a frame of this size.
 pub fn decode<T: Serialize + DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     budget::grant(body.len());
     decode_within(body)
@@ -167,8 +170,9 @@ pub fn decode<T: Serialize + DeserializeOwned>(body: &[u8]) -> Result<T, FrameEr
 /// As [`decode`], for a part of a frame that is being decoded: it draws on the frame's budget.
 pub(crate) fn decode_within<T: Serialize + DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
     let message = postcard::from_bytes(body).map_err(FrameError::Malformed)?;
-    // postcard accepts numbers in overlong forms and ignores what follows the message. A canonical encoding is the
-    // shortest, so equal lengths prove that neither is there, at the price of counting instead of encoding.
+    // postcard accepts numbers in overlong forms and ignores what follows the message. A canonical encoding
+    // is the shortest, so equal lengths prove that neither is there, at the price of counting instead of
+    // encoding.
     let canonical = encoded_length(&message);
     if canonical == body.len() {
         Ok(message)
@@ -177,8 +181,8 @@ pub(crate) fn decode_within<T: Serialize + DeserializeOwned>(body: &[u8]) -> Res
     }
 }
 
-/// As [`decode`]. Keys and values of writes, and whole bodies of entries, are not copied, but are parts of the frame: they keep all of its
-/// memory.
+/// As [`decode`]. Keys and values of writes, and whole bodies of entries, are not copied, but are parts of
+/// the frame: they keep all of its memory.
 ///
 /// # Errors
 /// As for [`decode`].

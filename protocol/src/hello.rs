@@ -1,4 +1,5 @@
-//! The first frame each way: who are you, which version do we speak, is this the right cluster?
+//! The handshake, which is the first frame each way. It names the sender, agrees on a version, and keeps
+//! nodes and clients of one cluster out of another.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -51,9 +52,9 @@ pub struct Hello {
     pub versions: VersionRange,
     /// The cluster that it expects; `None` takes any (a client that was given only addresses).
     pub cluster: Option<ClusterId>,
-    /// Who it is and which messages it will send.
+    /// The kind of the sender, which decides the messages that it may send.
     pub role: Role,
-    /// Proof of who it is; empty where the cluster asks for none.
+    /// Proof of the sender's identity; empty where the cluster asks for none.
     pub credentials: Bytes,
 }
 
@@ -65,7 +66,7 @@ impl Hello {
         Self { magic: MAGIC, versions, cluster, role, credentials: Bytes::new() }
     }
 
-    /// The same in all versions of this crate: whoever sends it has to understand all that they brought.
+    /// The same in all versions of this crate: the sender has to understand the messages of all of them.
     #[must_use]
     pub fn in_all_versions(self) -> Self {
         Self { versions: VERSIONS, ..self }

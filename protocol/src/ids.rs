@@ -57,23 +57,25 @@ identity! {
     NodeId
 }
 identity! {
-    /// Identity of a cluster, made at random with its first configuration. Nodes and clients of another cluster
-    /// are refused in the handshake.
+    /// Identity of a cluster, made at random with its first configuration. Nodes and clients of another
+    /// cluster are refused in the handshake.
     ClusterId
 }
 identity! {
-    /// Identity of one client instance, drawn at random when it starts. Request numbers are counted per client.
+    /// Identity of one client instance, drawn at random when it starts. Request numbers are counted per
+    /// client.
     ClientId
 }
 
-/// How far above the highest epoch a node has seen an epoch may lie and still be believed. Epochs grow by one per
-/// election; a jump beyond this can only be a broken or hostile sender that would use up the number space.
+/// How far above the highest epoch a node has seen an epoch may lie and still be believed. Epochs grow by one
+/// per election; a jump beyond this can only be a broken or hostile sender that would use up the number
+/// space.
 const PLAUSIBLE_EPOCH_JUMP: u64 = 1 << 32;
 
 /// The reign of one leader: a counter that grows with every election, and the node that leads.
 ///
-/// Ordered by counter, then node. Two nodes that are handed the same counter (ZooKeeper was wiped, say) still hold
-/// different epochs, so there is one leader per epoch by construction.
+/// Ordered by counter, then node. Two nodes that are handed the same counter (ZooKeeper was wiped, say) still
+/// hold different epochs, so there is one leader per epoch by construction.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Epoch {
     counter: u64,
@@ -102,8 +104,8 @@ impl Epoch {
         self.node
     }
 
-    /// Whether a node whose highest known epoch is `known` should believe this one: absurd counters would use up
-    /// the number space for good.
+    /// Whether a node whose highest known epoch is `known` should believe this one: absurd counters would use
+    /// up the number space for good.
     #[must_use]
     pub const fn is_plausible_after(self, known: Self) -> bool {
         self.counter <= known.counter.saturating_add(PLAUSIBLE_EPOCH_JUMP)
@@ -167,10 +169,11 @@ impl fmt::Display for Version {
     }
 }
 
-/// Identity of a log entry. Entries are compared by this, never by version alone: two epochs can use one version.
+/// Identity of a log entry. Entries are compared by this, never by version alone: two epochs can use one
+/// version.
 ///
-/// Ordered by epoch, then version. Along one log both grow, so within a log this is the order of the log; between
-/// logs the greater last id is the better log (docs/design.md#takeover).
+/// Ordered by epoch, then version. Along one log both grow, so within a log this is the order of the log;
+/// between logs the greater last id is the better log (docs/design.md#takeover).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct EntryId {
     /// The epoch whose leader created the entry.
@@ -199,7 +202,7 @@ impl fmt::Display for EntryId {
 /// Identity of a write, chosen by the client: a retry carries the same one and returns the first result.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Who asks.
+    /// The client that asks.
     pub client: ClientId,
     /// Which of its requests, counted from 1.
     pub sequence: u64,

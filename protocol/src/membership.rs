@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that is changed (docs/design.md#members).
+//! The members of a cluster, and requests to change them (docs/design.md#members).
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -39,7 +39,8 @@ pub struct Member {
     pub address: String,
 }
 
-/// A member that takes the place of another: when it has caught up it becomes a voter and the other is removed.
+/// A member that takes the place of another: when it has caught up it becomes a voter and the other is
+/// removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Replacement {
     /// The member that goes.
@@ -60,8 +61,8 @@ impl Configuration {
         Self { voters, ..Self::UNKNOWN }
     }
 
-    /// Votes that commit a write, and voters that a read samples: ⌊N/2⌋+1 of N voters. It serves as Nw and as Nr, so
-    /// that Nr + Nw > N and Nr ≥ Nw.
+    /// Votes that commit a write, and voters that a read samples: ⌊N/2⌋+1 of N voters. It serves as Nw and as
+    /// Nr, so that Nr + Nw > N and Nr ≥ Nw.
     #[must_use]
     pub const fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
@@ -102,7 +103,8 @@ impl Configuration {
         self.learners.iter().any(|learner| learner.node == node)
     }
 
-    /// Whether this can be that of a cluster: what comes from the wire is checked before it reaches the log.
+    /// Whether this can be the configuration of a cluster. One from the wire is checked before it reaches the
+    /// log.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let ascends = |members: &[Member]| members.is_sorted_by(|one, next| one.node < next.node);
@@ -144,12 +146,12 @@ pub enum Change {
     Promote(NodeId),
     /// A voter or learner belongs to the cluster no longer.
     Remove(NodeId),
-    /// A new node takes the place of a member, which may be dead: it is added as a learner, and once it has caught up the
-    /// leader, whoever that is by then, makes it a voter and removes the other. The answer says that this has begun. A
-    /// learner's place is taken at once.
+    /// A new node takes the place of a member, which may be dead: it is added as a learner, and once it has
+    /// caught up the leader, whoever that is by then, makes it a voter and removes the other. The answer says
+    /// that this has begun. A learner's place is taken at once.
     ///
-    /// A member that takes its own place has moved: it stays what it is, at another address (see [`Change::relocate`]). Leaders of
-    /// 0.1.0 refuse that as [`Refusal::AlreadyMember`].
+    /// A member that takes its own place has moved: it stays what it is, at another address (see
+    /// [`Change::relocate`]). Leaders of 0.1.0 refuse that as [`Refusal::AlreadyMember`].
     Replace {
         /// The member that goes.
         old: NodeId,
@@ -159,8 +161,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// A member is at another address from now on. If another member is said to be there, it has to be forced, which is right
-    /// where this one was seen there: the other gets the address that this one leaves.
+    /// A member is at another address from now on. If another member is said to be there, it has to be
+    /// forced, which is right where this one was seen there: the other gets the address that this one leaves.
     #[must_use]
     pub fn relocate(node: NodeId, address: impl Into<String>) -> Self {
         Self::Replace { old: node, new: Member { node, address: address.into() } }

@@ -1,4 +1,4 @@
-//! What nodes say to each other (docs/protocol.md#between-nodes).
+//! The messages between nodes (docs/protocol.md#between-nodes).
 //!
 //! - [`Vote`] makes things certain: a quorum of promises elects a leader, and a quorum of accepted entries
 //!   commits them.
@@ -73,8 +73,9 @@ pub enum PeerMessage<P = EvaluatedWrite> {
         /// The epoch.
         epoch: Epoch,
     },
-    /// A voter follows nobody who is there. Where a quorum says so, one of them contends. Only clusters say this
-    /// whose voters elect by themselves. Repeated as long as it is so; needs no reply.
+    /// A voter has no live leader. Where a quorum says so, one of them contends. Only voters that elect by
+    /// themselves send it, and without it they would never elect. Repeated as long as it is so; needs no
+    /// reply.
     Leaderless {
         /// What the voter has promised: the next epoch must be higher.
         promise: Epoch,
@@ -148,7 +149,7 @@ pub struct Append<P = EvaluatedWrite> {
     pub committed: Version,
 }
 
-/// Answers a [`Vote`].
+/// The promise or the vote itself, or the reason for a refusal. Contenders and leaders count these.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum VoteReply {
     /// The promise to follow `epoch` is durable, and so is every entry up to `last`.
@@ -247,7 +248,7 @@ pub struct SnapshotPosition {
     pub cursor: Bytes,
 }
 
-/// Answers a [`Propagate`].
+/// Tells the leader how far a lagging replica has come, or brings a replica the data that it has pulled.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
 pub enum PropagateReply<P = EvaluatedWrite> {
@@ -420,7 +421,7 @@ pub const MAX_COMPARED_BYTES: u32 = 64 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Digest(pub u128);
 
-/// Answers a [`Compare`].
+/// The digest that a [`Compare`] asked for. The leader holds it against those of the other replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Compared {
     /// Its round.

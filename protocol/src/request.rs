@@ -1,4 +1,5 @@
-//! Who answers a client's request, and what all requests have in common.
+//! Sorts the requests of clients by the node that answers them, so that a server routes a new request without
+//! knowing it.
 //!
 //! A new request is added to [`Request`], here, and where it is answered: the compiler asks for nothing else.
 
@@ -19,7 +20,7 @@ pub enum Needs {
     Majority,
 }
 
-/// A request, by who answers it.
+/// A request, sorted by the node that answers it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Routed {
     /// The leader does. Any other node forwards it.
@@ -100,7 +101,7 @@ pub enum NodeRequest {
 }
 
 impl Request {
-    /// The request, by who answers it.
+    /// Sorts the request by the node that answers it.
     #[must_use]
     pub fn routed(self) -> Routed {
         match self {

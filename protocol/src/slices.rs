@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::de::{Deserializer, Error, Visitor};
 
 thread_local! {
-    /// The frame that this thread is decoding, if parts of it may be kept. serde offers no way to hand it to `deserialize_with`.
+    /// The frame that this thread is decoding, if parts of it may be kept. serde offers no way to hand it to
+    /// `deserialize_with`.
     static FRAME: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 

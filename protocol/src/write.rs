@@ -13,8 +13,8 @@ pub struct WriteRequest {
     pub request: RequestId,
     /// All requests of this client with lower sequence numbers are finished and will never be retried.
     pub floor: u64,
-    /// A version that the client knew to be committed before it sent this request for the first time. A node that
-    /// has forgotten results from after it cannot tell a retry from a first try, and answers
+    /// A version that the client knew to be committed before it sent this request for the first time. A node
+    /// that has forgotten results from after it cannot tell a retry from a first try, and answers
     /// [`ErrorCode::RequestExpired`](crate::ErrorCode::RequestExpired).
     pub since: Version,
     /// What to do.
@@ -22,8 +22,8 @@ pub struct WriteRequest {
 }
 
 impl WriteRequest {
-    /// The same in memory of its own, for whoever keeps it: what [`frame::decode_shared`](crate::frame::decode_shared) returns keeps all
-    /// of its frame's.
+    /// A copy in memory of its own, for keeping: the result of
+    /// [`frame::decode_shared`](crate::frame::decode_shared) holds on to its whole frame.
     #[must_use]
     pub fn detached(self) -> Self {
         let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);

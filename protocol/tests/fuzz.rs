@@ -1,5 +1,5 @@
-//! Arbitrary bytes into every decoder: no panic, and no more memory than the frame's budget. Random bytes seldom get past the
-//! first variant; damaged messages get everywhere.
+//! Arbitrary bytes into every decoder: no panic, and no more memory than the frame's budget. Random bytes
+//! seldom get past the first variant; damaged messages get everywhere.
 
 mod samples;
 
@@ -24,8 +24,8 @@ static ALLOCATOR: Counting = Counting;
 /// The longest frame that the decoder of streams is to take.
 const LIMIT: u32 = 1 << 10;
 
-/// The most bytes that decoding a frame may take: the budget of its sequences, twice because vectors double, and a
-/// copy of its texts and values.
+/// The most bytes that decoding a frame may take: the budget of its sequences, twice because vectors double,
+/// and a copy of its texts and values.
 fn allowance(frame: usize) -> usize {
     2 * ((8 << 20) + 4 * frame) + frame + (64 << 10)
 }

@@ -1,8 +1,9 @@
 //! Golden bytes: the format on the wire and on disk cannot change by accident.
 //!
-//! `golden/*.txt` hold one line per variant of every enum that crosses the wire, and one per message around them. A
-//! new variant does not compile until it is named here, and then fails until it has a sample. An old line must never
-//! change within a protocol version; new lines are written by running this test with `UPDATE_EXPECT=1`.
+//! `golden/*.txt` hold one line per variant of every enum that crosses the wire, and one per message around
+//! them. A new variant does not compile until it is named here, and then fails until it has a sample. An old
+//! line must never change within a protocol version; new lines are written by running this test with
+//! `UPDATE_EXPECT=1`.
 
 mod samples;
 
@@ -34,7 +35,8 @@ trait Variants: Sized + 'static {
     fn name(&self) -> &'static str;
 }
 
-/// Names all variants of enums. The match has no wildcard, so a variant that is missing here does not compile.
+/// Names all variants of enums. The match has no wildcard, so a variant that is missing here does not
+/// compile.
 macro_rules! variants {
     ($($type:ident { $($variant:ident),+ $(,)? })+) => {$(
         impl Variants for $type {

@@ -11,7 +11,8 @@ use quorumkv_protocol::frame::{self, FrameDecoder, FrameError, PEER_FRAME_LIMIT}
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Sends `message` through frames cut at `cut`, and checks that its neighbours in the space of bytes are refused.
+/// Sends `message` through frames cut at `cut`, and checks that its neighbours in the space of bytes are
+/// refused.
 fn check<T>(message: &T, cut: Index) -> Result<(), TestCaseError>
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug,

@@ -1,4 +1,5 @@
-//! What the replication state machine itself costs, of one leader and two followers: `cargo bench -p quorumkv-replica`.
+//! Measures the replication state machine by itself, with one leader and two followers:
+//! `cargo bench -p quorumkv-replica`.
 
 #![allow(missing_docs, reason = "criterion's macros make public functions")]
 #![allow(

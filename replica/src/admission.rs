@@ -1,9 +1,8 @@
-//! When a write goes into the leader's log: a short one at once, a long one in its turn.
+//! Admission of writes to the leader's log: a short one enters at once, a long one in its turn.
 //!
-//! What is logged has to be replicated before it can be answered. So long writes wait here while much is
-//! under way: then appends are answered soon however large the values are, no follower gets hundreds of
-//! megabytes before the next heartbeat, and of a write whose time is up meanwhile it is certain that it was
-//! not done.
+//! A logged write has to be replicated before it can be answered. So long writes wait here while much is
+//! under way. Then appends are answered soon, however large the values are. No follower gets hundreds of
+//! megabytes before the next heartbeat. And a write whose time runs out here is certainly not applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;

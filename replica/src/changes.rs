@@ -283,7 +283,7 @@ mod tests {
         }
     }
 
-    /// Learners afterwards, and who of them replaces whom.
+    /// Learners afterwards, and the member that each replaces.
     fn replaced(old: u64, new: &Member) -> Result<String, Refusal> {
         let mut next = configuration();
         replace(&mut next, node(old), new)?;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_replaced_must_be_a_member_and_stay_one() {
+    fn a_node_to_be_replaced_must_be_a_member_and_stay_one() {
         assert_eq!(replaced(4, &at(5, 5)), Err(Refusal::UnknownNode(node(4))));
         assert_eq!(replaced(3, &at(2, 5)), Err(Refusal::AlreadyMember(node(2))));
         let mut promoted = configuration();

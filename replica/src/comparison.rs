@@ -1,9 +1,9 @@
 //! The leader's comparison of all states, part by part (docs/design.md#damage).
 //!
 //! In each round all replicas digest one part of their state after one entry: the leader's last, which nobody
-//! has committed yet when it asks, so that nobody has gone past it. What a quorum of voters holds is right;
-//! who holds something else is told so, and has its state replaced (see `integrity`). The next round takes
-//! the next part, or the same once more if something was found.
+//! has committed yet when it asks, so that nobody has gone past it. The digest of a quorum of voters is
+//! right. A replica with another digest is told so, and has its state replaced (see `integrity`). The next
+//! round takes the next part, or the same once more if something was found.
 
 use std::collections::BTreeMap;
 
@@ -117,8 +117,8 @@ impl Comparison {
                 else configuration.is_quorum(|voter| group.contains(&voter)))
         };
         let right = groups.iter().find(|(_, group)| is_right(group)).map(|(&digest, _)| digest);
-        // What a quorum agrees on is compared again if somebody differs; what nobody can decide is not, so
-        // that the rest is.
+        // A part is compared again if a replica differs from a quorum. A part without a quorum is passed, so
+        // that the others get their turn.
         if let (true, Some(next)) = (right.is_some() == (groups.len() == 1), round.next) {
             if next.is_empty() {
                 self.due = now + period * PAUSES_BETWEEN_PASSES;

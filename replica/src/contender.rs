@@ -24,7 +24,7 @@ pub(crate) struct Contender {
     pub(crate) epoch: Epoch,
     /// The batch that makes its own promise durable. Nobody is asked before.
     promised_by: PersistId,
-    /// Who promised, with the last entry of its log and what it knew to be committed.
+    /// The voters that promised, each with the last entry of its log and the last commit that it knew.
     grants: BTreeMap<NodeId, Grant>,
     phase: Phase,
     asked: Option<Timestamp>,
@@ -199,9 +199,9 @@ impl Contender {
         self.go_on(core);
     }
 
-    /// Tells those that have promised, as often as a leader would, that this node is still at it: to catch up
-    /// may take long, and who hears nothing takes it for gone. They answer with what they promised, or with
-    /// what fences this node.
+    /// Repeats the request to the voters that have promised, as often as a leader sends heartbeats. Catching
+    /// up may take long, and a voter that hears nothing takes this node for gone. They answer with their
+    /// promise, or with a higher one that fences this node.
     fn go_on<M: Machine>(&mut self, core: &mut Core<M>) {
         let heartbeat = core.settings.heartbeat;
         let configuration = core.configurations.latest().id;
@@ -247,8 +247,8 @@ impl Contender {
     }
 }
 
-/// How many voters have to promise. A quorum of them has every committed entry, unless their data are older copies: then
-/// the one that goes furthest may be any of them.
+/// How many voters have to promise. A quorum of them has every committed entry, unless their data are older
+/// copies: then the one that goes furthest may be any of them.
 fn needed<M: Machine>(core: &Core<M>) -> usize {
     let configuration = core.configurations.latest();
     if core.only_copies { configuration.voters.len() } else { configuration.quorum() }

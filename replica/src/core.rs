@@ -1,4 +1,4 @@
-//! What all roles share: the log, and what follows from it.
+//! The state that all roles share: the log, and everything that is derived from it.
 //!
 //! A role is lent the core, and can change nothing else of the replica. The core knows no role.
 
@@ -143,7 +143,7 @@ impl<M: Machine> Core<M> {
     /// Appends an entry that this node made as a leader, and that brings no configuration.
     pub(crate) fn append_own(&mut self, entry: Arc<Entry<M::Payload>>) {
         let is_reconfigured = self.append(entry);
-        debug_assert!(!is_reconfigured, "whoever appends a configuration has to act upon it");
+        debug_assert!(!is_reconfigured, "a caller that appends a configuration has to act upon it");
     }
 
     /// Drops every entry after `version`, because a leader has others there. True if another configuration

@@ -1,4 +1,4 @@
-//! What the replica wants done.
+//! The effects that the replica asks its shell to carry out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,8 @@ pub struct Effects<P = EvaluatedWrite> {
     pub log: Vec<LogRecord<P>>,
     /// Names this batch of `log` and `when_durable`; set exactly if one of them is not empty.
     pub persist: Option<PersistId>,
-    /// Send these only when `log`, and the `log` of all batches before, is durable. Whatever may have come
-    /// because of them is handled after [`Input::Persisted`](crate::Input::Persisted): a vote may be what
+    /// Send these only when `log`, and the `log` of all batches before, is durable. Any input that they may
+    /// have caused is handled after [`Input::Persisted`](crate::Input::Persisted): a vote may be what
     /// acknowledges a write, and a read that begins after that must find the write durable here.
     pub when_durable: Vec<Outgoing<P>>,
     /// Send these at once.
@@ -105,7 +105,7 @@ pub enum Reply {
     Ready,
     /// This node does not lead; nothing was logged.
     NotLeader {
-        /// Who does, as far as it is known.
+        /// The leader, if it is known.
         leader: Option<NodeId>,
     },
     /// The members are not changed; nothing was logged.
@@ -131,11 +131,11 @@ pub enum Task {
     /// Read a piece of the state and send it as
     /// [`PropagateReply::Chunk`](quorumkv_protocol::peer::PropagateReply).
     ServeChunk {
-        /// Who asks.
+        /// The node that asks.
         to: NodeId,
-        /// Of its request.
+        /// The correlation of its request.
         correlation: u64,
-        /// Of its request.
+        /// The correlation of its request.
         epoch: Epoch,
         /// Where to go on; `None` begins a new snapshot.
         resume: Option<SnapshotPosition>,
@@ -171,7 +171,7 @@ pub struct LogRead {
     pub from: Version,
     /// Stop before the entries exceed this many bytes; but read at least one.
     pub max_bytes: usize,
-    /// Who needs them.
+    /// The node that needs them.
     pub to: NodeId,
     /// What for.
     pub purpose: LogPurpose,
@@ -187,9 +187,9 @@ pub enum LogPurpose {
     },
     /// A replica fetches what follows its log.
     Fetch {
-        /// Of the request.
+        /// The correlation of the request.
         correlation: u64,
-        /// Of the request.
+        /// The correlation of the request.
         epoch: Epoch,
     },
 }

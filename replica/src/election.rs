@@ -1,11 +1,11 @@
-//! How voters elect a leader by themselves (docs/design.md#own-election).
+//! The election among voters that have no ZooKeeper to name a leader (docs/design.md#own-election).
 //!
-//! A member that follows nobody who is there says so to the voters, with the end of its log. Where a quorum says so,
-//! the voter with the best log contends at once, and the others after it one by one, in case it fails. Who is alone
-//! with this does nothing: so one that was cut off disturbs nobody when it is back. A learner says it too: the log of
-//! another may have made it a voter already.
+//! A member without a live leader says so to the voters, with the end of its log. Where a quorum says so, the
+//! voter with the best log contends at once, and the others after it one by one, in case it fails. A single
+//! member without a leader does nothing, so one that was cut off disturbs nobody when it is back. A learner
+//! says it too: the log of another may have made it a voter already.
 //!
-//! All of this gives progress only. Whoever contends adopts the best log before it leads, and two that contend at
+//! All of this gives progress only. A contender adopts the best log before it leads, and two that contend at
 //! the same time are told apart by their epochs.
 
 use std::collections::BTreeMap;
@@ -55,8 +55,8 @@ impl Candidacy {
         self.others.insert(from, (last, core.now));
     }
 
-    /// Says that this voter has no leader, if that is so. Returns the epoch for which it is to contend, when its turn
-    /// has come.
+    /// Says that this voter has no leader, if that is so. Returns the epoch for which it is to contend, when
+    /// its turn has come.
     pub(crate) fn turn<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
         if !is_leaderless {
             (self.said, self.since) = (None, None);
@@ -79,7 +79,7 @@ impl Candidacy {
         let is_better =
             |voter: NodeId| self.others.get(&voter).is_some_and(|(last, _)| (*last, voter) > mine);
         let better = u32::try_from(configuration.count(is_better)).unwrap_or(u32::MAX);
-        // Who is there and has said nothing yet may be better than all others.
+        // A voter that is connected and has not spoken yet may have the best log.
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
         if core.now.since(since) < pause + heartbeat * HEARTBEATS_FOR_BETTER * better {

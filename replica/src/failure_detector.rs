@@ -3,8 +3,8 @@
 //!
 //! A follower *doubts* the leader of the epoch that it promised when nothing has come from it for
 //! [`Settings::failover`](crate::Settings::failover), or at once when its port refuses a connection: then the
-//! process is gone. Whoever doubts tells the other voters, and again as long as it does; a doubt that is not
-//! repeated is forgotten. Where a quorum of voters doubts, each of them that does is told to
+//! process is gone. A follower that doubts tells the other voters, and again as long as it does; a doubt that
+//! is not repeated is forgotten. Where a quorum of voters doubts, each of them that does is told to
 //! [impeach](Notice::Impeach) the leader: the election has only the next in line do so. A node that has
 //! promised and does not follow yet counts the contender's requests as signs of life. A node that is alone in
 //! its doubt does nothing, and one that stood still itself does not hold that silence against others.
@@ -56,7 +56,7 @@ pub(crate) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Another epoch was promised: what was known of the leader of the one before is of no use.
+    /// Another epoch was promised, so the knowledge of the former leader is void.
     pub(crate) fn begin(&mut self, now: Timestamp) {
         let Self { ticked, awake, .. } = *self;
         *self = Self { contended: now, ticked, awake, ..Self::default() };
@@ -125,8 +125,8 @@ impl FailureDetector {
         is_concerned && heard.is_some_and(|heard| self.is_gone(core, heard))
     }
 
-    /// Whether this member follows nobody who is there. So it may be after a start, when it has promised nobody
-    /// anything, or only itself.
+    /// Whether this member follows nobody who is there. So it may be after a start, when it has promised
+    /// nobody anything, or only itself.
     pub(crate) fn is_leaderless<M: Machine>(&self, core: &Core<M>, heard: Heard) -> bool {
         let is_alone = core.configuration().count(|voter| voter != core.me) == 0;
         let may_doubt = mutant!(FollowsItself => core.promise.node() != core.me, else true);

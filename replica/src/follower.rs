@@ -39,7 +39,7 @@ pub(crate) struct Follower {
 pub(crate) type Placed<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (Version, EntryId)>;
 
 impl Follower {
-    /// Another epoch was promised. Of the leader before, only how far it was is still of use.
+    /// Another epoch was promised. Only the position of the former leader is still of use.
     pub(crate) fn begin(&mut self, now: Timestamp) {
         let Self { fresh, last, committed, .. } = *self;
         *self = Self { fresh, last, committed, inquired: now, ..Self::default() };
@@ -145,8 +145,8 @@ impl<M: Machine> Core<M> {
         })
     }
 
-    /// Whether so much waits to be applied that nothing more can be taken in. What is not committed does not
-    /// count: it may be the next append that commits it, and it is bounded by what leaders take in.
+    /// Whether so much waits to be applied that nothing more can be taken in. Uncommitted entries do not
+    /// count: the next append may be the one that commits them, and leaders bound their number.
     pub(crate) fn is_backlogged(&self) -> bool {
         mutant!(BacklogRefusesCommit => true, else self.applied < self.committed) && self.is_full()
     }

@@ -1,4 +1,4 @@
-//! What the replica is told.
+//! The inputs of the replica, and its settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
     /// The link to a peer is open: requests reach it.
     PeerUp(NodeId),
-    /// The link to a peer broke: what was sent over it may be lost.
+    /// The link to a peer broke, so messages that were sent over it may be lost.
     PeerDown(NodeId),
     /// A part of a long message has come from a peer: it is there, even if it can say nothing else before the
     /// end of that.
@@ -47,7 +47,8 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
     /// Give up leading or contending.
     StandDown,
-    /// The data of all voters are older copies, as this node's are: only all of them know which goes furthest.
+    /// The data of all voters are older copies, as this node's are: only all of them know which goes
+    /// furthest.
     OnlyCopies,
     /// The disk of this node is nearly full, or has room again.
     DiskFull(bool),
@@ -167,7 +168,7 @@ impl<P> Recovered<P> {
     }
 }
 
-/// Who names the node that is to lead.
+/// The source of the decision which node is to lead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Election {
     /// Somebody outside, by [`Input::Elected`]. The replicas say when a leader is to be
@@ -181,7 +182,7 @@ pub enum Election {
 /// Times and sizes.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Who names the leader.
+    /// The source of the decision which node is to lead.
     pub election: Election,
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,

@@ -14,8 +14,8 @@ use crate::input::Recovered;
 /// What is known of this node's own state.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
-    /// While the state is damaged: what was committed here when that was found, and so all that may be on its
-    /// way to the state.
+    /// While the state is damaged: the commit at the time when that was found. No later entry is on its way
+    /// to the state.
     damaged: Option<Version>,
     /// In which way, if that is known: it was found since this node started.
     damage: Option<Damage>,
@@ -29,7 +29,7 @@ pub(crate) struct Integrity {
 }
 
 impl Integrity {
-    /// Of a node that has just started. If it is the only one that votes, nobody could repair it.
+    /// The integrity of a node that has just started. If it is the only voter, no other could repair it.
     pub(crate) fn recover<P>(recovered: &Recovered<P>, is_alone: bool) -> Self {
         let damaged = (recovered.damaged && !is_alone).then_some(recovered.applied.version);
         let found = (recovered.damaged && is_alone).then_some(Damage::Unreadable);
@@ -103,7 +103,7 @@ impl Integrity {
         true
     }
 
-    /// The state is not used any more. So much is committed, and may be on its way to it.
+    /// Takes the state out of use. Entries up to `committed` may still be on their way to it.
     pub(crate) fn set_aside(&mut self, damage: Damage, committed: Version) {
         self.damaged = Some(committed);
         self.damage = Some(damage);

@@ -172,7 +172,7 @@ impl Leader {
         if !self.is_established() {
             return;
         }
-        // Who has less time left than the last one took would probably be told that the outcome is unknown.
+        // A write with less time left than the last one took would probably end as unknown.
         let in_time = core.now + self.under_way.took;
         while core
             .queued
@@ -242,7 +242,8 @@ impl Leader {
         for peer in peers {
             self.replicate(core, peer);
         }
-        // Who was removed for certain has been told so now, if it could be. If not, it will ask.
+        // A node whose removal is committed has been told so by now, if it could be reached. If not, it will
+        // ask.
         self.progress.retain(|_, progress| progress.leaving.is_none_or(|removed| removed > core.committed));
         is_reconfigured
     }
@@ -274,7 +275,7 @@ impl Leader {
         if newly_established {
             core.out.notice(Notice::Established { epoch, opening });
         }
-        // Who leads only until its own removal was committed takes nothing more.
+        // A leader whose own removal is committed takes no more writes.
         if newly_established && core.removed.is_none() {
             for (token, request, deadline) in std::mem::take(&mut core.queued) {
                 if deadline > core.now {
@@ -362,8 +363,8 @@ impl Leader {
         }
     }
 
-    /// The last moment at which certainly no other epoch was established after this one: a quorum has answered
-    /// a heartbeat that was sent then, and had promised no other by that time.
+    /// The last moment at which certainly no other epoch was established after this one: a quorum has
+    /// answered a heartbeat that was sent then, and had promised no other by that time.
     pub(crate) fn lease<M: Machine>(&self, core: &Core<M>) -> Timestamp {
         let configuration = core.configurations.latest();
         let confirmed = |voter: &Member| match self.progress.get(&voter.node) {

@@ -17,8 +17,8 @@ pub struct Unreadable;
 
 /// What entries mean. The core orders, replicates and commits them; only its machine looks inside.
 ///
-/// The shell applies entries to the state. A machine sees that state, and beside it what the log holds and the
-/// state does not yet. One that decides about its requests before they come here
+/// The shell applies entries to the state. A machine sees that state, and beside it what the log holds and
+/// the state does not yet. One that decides about its requests before they come here
 /// ([`Replica::propose`](crate::Replica::propose)) has nothing to keep: the defaults are for that.
 pub trait Machine {
     /// What its entries carry.
@@ -85,7 +85,7 @@ pub trait Request: Clone + fmt::Debug {
     /// Bytes of the value that it brings; `None` if it brings none.
     fn value_bytes(&self) -> Option<usize>;
 
-    /// The same in memory of its own, for whoever keeps it.
+    /// A copy in memory of its own, for keeping.
     #[must_use]
     fn detached(self) -> Self;
 }

@@ -1,11 +1,10 @@
-//! What this node is to the cluster: how its place changes with the log, and how a node learns that it has
-//! none.
+//! This node's own membership: it follows the log, and a removed node has to learn that it was removed.
 //!
 //! A node takes its part from the newest configuration of its own log, and yet must not shut itself off from
-//! others because of it: that configuration may be dropped again, or be outdated (Ongaro 2014, §4.2). So
-//! everybody follows whoever leads, and who votes in any configuration that may yet count, from the committed
-//! one on, grants to whoever asks. Votes are counted by who asked for them, in its own newest configuration.
-//! Only what is committed is certain: a node that is no member of the committed configuration, and names one
+//! others because of it: that configuration may be dropped again, or be outdated (Ongaro 2014, §4.2). So a
+//! node follows any leader. A node that votes in any configuration that may yet count, from the committed one
+//! on, grants to any contender. The contender counts the grants in its own newest configuration. Only a
+//! committed configuration is certain: a node that is no member of the committed configuration, and names one
 //! that cannot count any more, is told so and comes to rest, or it would fence leaders for ever.
 
 use quorumkv_mutants::mutant;

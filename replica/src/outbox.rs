@@ -1,4 +1,4 @@
-//! Where effects gather until the next flush.
+//! The outbox, in which effects gather until the next flush.
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};

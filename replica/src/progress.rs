@@ -1,4 +1,4 @@
-//! What a leader knows of one replica's log, and what it sends there next: etcd's `Progress`.
+//! The leader's knowledge of one replica's log, which decides the next append: etcd's `Progress`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -126,7 +126,7 @@ impl Puller {
         self.pull = None;
     }
 
-    /// The log goes on by itself: what is pulled only for its sake is not needed.
+    /// Appends extend the log again, so a pull that only served that purpose is not needed.
     pub(crate) fn entries_came(&mut self) {
         if self.pull.as_ref().is_some_and(|pull| mutant!(EntriesEndRepair => true, else !pull.whole)) {
             self.cancel();

@@ -148,8 +148,8 @@ impl<M: Machine> Replica<M> {
         self.core.take_effects()
     }
 
-    /// Logs what the shell has decided, after everything that is in the log. Gives it back if this node does not
-    /// lead an established epoch.
+    /// Logs what the shell has decided, after everything that is in the log. Gives it back if this node does
+    /// not lead an established epoch.
     ///
     /// # Errors
     /// The payload: nothing was logged.
@@ -165,7 +165,8 @@ impl<M: Machine> Replica<M> {
         Ok(id)
     }
 
-    /// Whether there is room for more entries that are not committed and applied. [`Self::propose`] does not ask.
+    /// Whether there is room for more entries that are not committed and applied. [`Self::propose`] does not
+    /// ask.
     pub const fn has_room(&self) -> bool {
         !self.core.is_full()
     }
@@ -176,7 +177,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn receive(&mut self, from: NodeId, envelope: PeerEnvelope<M::Payload>) {
-        // Who is no member here may be one in a configuration that this log does not have yet.
+        // A sender that is no member here may be one in a configuration that this log does not have yet.
         if from == self.core.me {
             return self.core.protocol_violation(from, "it has this node's identity");
         }

@@ -75,7 +75,7 @@ impl Leader {
 
     /// Tells a replica that keeps up what is committed, if no append has. While more is under way, the next
     /// append does, or this when all of it is committed: a message for each commit would cost as much as the
-    /// appends. Who is being removed may not be there by then.
+    /// appends. A node that is being removed may not be there by then.
     fn tell_commit<M: Machine>(&mut self, core: &mut Core<M>, to: NodeId) {
         let Some(progress) = self.progress.get_mut(&to) else { return };
         let is_due = core.committed == core.log.last() || progress.leaving.is_some();

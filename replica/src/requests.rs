@@ -47,7 +47,7 @@ struct Client {
 /// A result that is remembered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Kept {
-    /// The floor of its client when it came: what is stored of it must not depend on when that is.
+    /// The floor of its client when it came. The stored result must not depend on the time of storing.
     floor: u64,
     done: Done,
 }
@@ -92,7 +92,7 @@ pub struct Row {
     pub outcome: Outcome,
 }
 
-/// What applying one entry changed, for whoever stores the table.
+/// The changes that one entry made, for the caller that stores the table.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changes {
     /// The new result.

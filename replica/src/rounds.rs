@@ -1,11 +1,11 @@
-//! When a leader sent its heartbeats: an answer proves something about that moment, not about the one at which it
-//! comes.
+//! The times at which a leader sent its heartbeats. An answer proves leadership at that time, not at the time
+//! of its arrival.
 
 use std::collections::VecDeque;
 
 use crate::time::Timestamp;
 
-/// Rounds that are remembered. Who answers later than that is not there.
+/// Rounds that are remembered. A node that answers later than that counts as absent.
 const MAX_ROUNDS: usize = 64;
 
 /// The last rounds of heartbeats: the first correlation of each, and when it was sent.

@@ -22,10 +22,11 @@ const ROOT: &str = "/sequel";
 /// The shortest pause between two comparisons, unless another one is given.
 pub const COMPARE_EVERY: Duration = Duration::from_secs(60);
 
-/// Keeps several databases equal: every write gets a place in one order, and every server executes all of them on its own database.
+/// Keeps several databases equal: every write gets a place in one order, and every server executes all of
+/// them on its own database.
 ///
-/// Every flag has a variable (SEQUELD_PORT for --port) and a key in the file of --config (port = 6432). Flags win over
-/// variables, and variables over the file.
+/// Every flag has a variable (SEQUELD_PORT for --port) and a key in the file of --config (port = 6432). Flags
+/// win over variables, and variables over the file.
 #[derive(Parser, Deserialize, Clone, Debug, Default)]
 #[command(name = "sequeld", version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("COMMIT"), ")"), max_term_width = 110, after_help = EXAMPLE)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]

@@ -1,4 +1,4 @@
-//! What this program needs of a database. PostgreSQL and SQLite each have it in their own module.
+//! The interface of a database. PostgreSQL and SQLite each implement it in a module of their own.
 
 use std::collections::BTreeMap;
 
@@ -57,12 +57,14 @@ pub trait Database: Send {
     /// How far it is.
     fn standing(&mut self) -> impl Future<Output = Result<Standing, DatabaseError>> + Send;
 
-    /// Returns when the connection breaks while nothing is done, and says why. Nothing is lost if this is dropped.
+    /// Returns when the connection breaks while nothing is done, and says why. Nothing is lost if this is
+    /// dropped.
     fn lost(&mut self) -> impl Future<Output = String> + Send {
         std::future::pending()
     }
 
-    /// Takes a snapshot of what is committed, on another connection, so that writes can go on while it is read.
+    /// Takes a snapshot of what is committed, on another connection, so that writes can go on while it is
+    /// read.
     fn snapshot(&mut self) -> impl Future<Output = Result<Summing, DatabaseError>> + Send;
 
     /// What interrupts the present connection, if there is one.

@@ -1,4 +1,4 @@
-//! What servers tell each other through the log: batches of requests.
+//! The entries of the log: batches of requests.
 
 use std::sync::Arc;
 
@@ -13,12 +13,13 @@ pub const MAX_BATCH: usize = 900 * 1024;
 /// The most requests of one batch: all of them stand in one transaction.
 pub const MAX_REQUESTS: usize = 128;
 
-/// Every batch begins with this. What does not is somebody else's.
+/// Every batch begins with this. A znode that does not is somebody else's.
 const MAGIC: &[u8] = b"sequel";
 const FORMAT: u8 = 2;
 
-/// Statements that leave something in their transaction which a later request would notice: a new value of an enum that cannot be used
-/// yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two equal ones once.
+/// Statements that leave something in their transaction which a later request would notice: a new value of an
+/// enum that cannot be used yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two
+/// equal ones once.
 const NEED_OWN_TRANSACTION: &[&str] =
     &["alter", "create", "declare", "do", "drop", "notify", "release", "rollback", "savepoint"];
 
@@ -58,7 +59,8 @@ pub enum Work {
     Statements(Vec<Statement>),
     /// Every server publishes what its tables hold at this position.
     Compare,
-    /// The same, ordered by a server from time to time. One that replays leaves it out, since another will come.
+    /// The same, ordered by a server from time to time. One that replays leaves it out, since another will
+    /// come.
     Audit,
 }
 
@@ -127,7 +129,8 @@ impl Request {
         })
     }
 
-    /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers, so none may notice the others.
+    /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers,
+    /// so none may notice the others.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         match &self.work {

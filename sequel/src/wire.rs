@@ -1,7 +1,7 @@
 //! Frames of PostgreSQL's protocol, version 3.
 //!
-//! Most of them pass through this program as they are, so a [`Frame`] keeps its bytes. Only what has to be understood is read, and only what
-//! a server says by itself is written.
+//! Most of them pass through this program as they are, so a [`Frame`] keeps its bytes. Only what has to be
+//! understood is read, and only what a server says by itself is written.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -71,7 +71,7 @@ impl Frame {
 pub struct Body<'a>(pub &'a [u8]);
 
 impl<'a> Body<'a> {
-    /// So many bytes.
+    /// The next `length` bytes.
     ///
     /// # Errors
     /// There are fewer.
@@ -268,7 +268,8 @@ impl Message {
     }
 }
 
-/// A field of an `ErrorResponse`: `C` is its code, `M` what it says, `R` the function of PostgreSQL that has found it.
+/// A field of an `ErrorResponse`: `C` is its code, `M` what it says, `R` the function of PostgreSQL that has
+/// found it.
 #[must_use]
 pub fn error_field(body: &[u8], field: u8) -> Option<&str> {
     let mut body = Body(body);

@@ -4,8 +4,8 @@
 //! scripts/bench election [ROUNDS]      # default 20
 //! ```
 //!
-//! `kvd dev --restart` keeps three nodes with default settings; between them and their ZooKeeper (see `KV_TEST_ZOOKEEPER`)
-//! stands a proxy that holds back all bytes for 0, 50 or 150 ms each way.
+//! `kvd dev --restart` keeps three nodes with default settings; between them and their ZooKeeper (see
+//! `KV_TEST_ZOOKEEPER`) stands a proxy that holds back all bytes for 0, 50 or 150 ms each way.
 
 use std::net::SocketAddr;
 use std::process::Stdio;

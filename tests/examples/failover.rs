@@ -1,12 +1,13 @@
-//! Measures how long nobody can write when the leader goes, and prints a line of JSON for each way in which it goes.
+//! Measures how long nobody can write when the leader goes, and prints a line of JSON for each way in which
+//! it goes.
 //!
 //! ```text
 //! scripts/bench failover [ROUNDS]      # default 20
 //! ```
 //!
-//! Three nodes with their default settings, one ZooKeeper (see `KV_TEST_ZOOKEEPER`), and a client that stays connected and
-//! writes without a pause, one write after the other. A round is the longest time between two acknowledged writes around the
-//! end of the leader.
+//! Three nodes with their default settings, one ZooKeeper (see `KV_TEST_ZOOKEEPER`), and a client that stays
+//! connected and writes without a pause, one write after the other. A round is the longest time between two
+//! acknowledged writes around the end of the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,8 +28,8 @@ enum Way {
     Asked,
 }
 
-/// When the last write was acknowledged, in microseconds since the beginning, and the longest time between two since it was
-/// asked last.
+/// When the last write was acknowledged, in microseconds since the beginning, and the longest time between
+/// two since it was asked last.
 #[derive(Debug, Default)]
 struct Writes {
     last: AtomicU64,

@@ -1,4 +1,5 @@
-//! A cluster for a test: real `kvd` processes on ports and directories of their own, in front of a real ZooKeeper.
+//! A cluster for a test: real `kvd` processes on ports and directories of their own, in front of a real
+//! ZooKeeper.
 //!
 //! ```no_run
 //! use quorumkv_tests::cluster::Cluster;
@@ -18,11 +19,11 @@
 //! # }
 //! ```
 //!
-//! A cluster that is dropped without [`Cluster::end`] belongs to a test that failed: its directories are kept, and
-//! where they are and how the nodes' logs end is printed. In both cases no process is left behind.
+//! A cluster that is dropped without [`Cluster::end`] belongs to a test that failed: its directories are
+//! kept, and where they are and how the nodes' logs end is printed. In both cases no process is left behind.
 //!
-//! Nodes are counted from 0. Waiting has deadlines for a slow machine and fails with what was seen last; no test
-//! needs to sleep or to measure time.
+//! Nodes are counted from 0. Waiting has deadlines for a slow machine and fails with what was seen last; no
+//! test needs to sleep or to measure time.
 
 mod admin;
 mod binaries;
@@ -277,8 +278,9 @@ impl Cluster {
         Ok(admin::metric(&self.http(i, "/metrics").await?.body, name))
     }
 
-    /// Holds back everything on the connections that node `from` has opened or will open to node `to`: its requests
-    /// and their answers. What was held is delivered once the link is healed, unless the connection was given up.
+    /// Holds back everything on the connections that node `from` has opened or will open to node `to`: its
+    /// requests and their answers. What was held is delivered once the link is healed, unless the connection
+    /// was given up.
     ///
     /// Needs [`ClusterBuilder::proxied`]. Clients are not affected.
     ///

@@ -148,7 +148,7 @@ impl Keeperd {
             OpenOptions::new().create(true).append(true).open(self.log_path()).map_err(io("open the log"))?;
         let errors = log.try_clone().map_err(io("share the log"))?;
         let mut command = Command::new(&self.binary);
-        // A setting of whoever runs the tests is none of the test's.
+        // The environment of the test run must not configure the servers.
         for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEEPERD_")) {
             command.env_remove(name);
         }

@@ -1,6 +1,7 @@
 //! A PostgreSQL server of a test: its port, its data, its log.
 //!
-//! All functions block. PostgreSQL refuses to run as root, so then it runs as the user that its package has made.
+//! All functions block. PostgreSQL refuses to run as root, so then it runs as the user that its package has
+//! made.
 
 use std::env;
 use std::fs;
@@ -62,7 +63,8 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts one with these settings, such as `fsync=off`, and waits until it serves. Everybody on this machine may log in as `postgres`.
+    /// Starts one with these settings, such as `fsync=off`, and waits until it serves. Everybody on this
+    /// machine may log in as `postgres`.
     ///
     /// # Errors
     /// [`PostgresError`].
@@ -151,7 +153,8 @@ impl Postgres {
         let log =
             fs::File::options().create(true).append(true).open(&log_path).map_err(io("open the log"))?;
         let errors = log.try_clone().map_err(io("share the log"))?;
-        // One that was killed leaves this file behind, and the number in it may belong to another process now.
+        // One that was killed leaves this file behind, and the number in it may belong to another process
+        // now.
         let _ = fs::remove_file(Path::new(&self.data()).join("postmaster.pid"));
         let mut command = command(&self.binaries.join("postgres"));
         command.args(["-D", &self.data(), "-k", &self.directory.path().display().to_string()]);
@@ -177,7 +180,8 @@ impl Postgres {
         Ok(())
     }
 
-    /// Kills all its processes at once, as a power failure would, but for what the system has still in memory.
+    /// Kills all its processes at once, as a power failure would, but for what the system has still in
+    /// memory.
     pub fn kill(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         let id = i32::try_from(process.id()).ok().and_then(Pid::from_raw);

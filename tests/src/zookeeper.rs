@@ -15,8 +15,8 @@
 //! - `KV_TEST_ZOOKEEPER=docker` (the default): containers. `KV_TEST_ZOOKEEPER_IMAGE` names the image;
 //!   otherwise it is `zookeeper:3.9` where that has been pulled, and else the image which
 //!   `tests/zookeeper-image/build` makes.
-//! - `KV_TEST_ZOOKEEPER=embedded`: this workspace's own keeper, one `keeperd` process with a port and a directory of its own.
-//!   `KEEPERD_BIN` names another one.
+//! - `KV_TEST_ZOOKEEPER=embedded`: this workspace's own keeper, one `keeperd` process with a port and a
+//!   directory of its own. `KEEPERD_BIN` names another one.
 //! - `KV_TEST_ZOOKEEPER=ensemble`: at least three of them, which elect a leader.
 //! - `KV_TEST_ZOOKEEPER=host:port[,host:port…]`: a ZooKeeper that runs already. Every test works below a path
 //!   of its own, and a test that stops ZooKeeper fails with [`ZooKeeperError::NeedsOwnServers`].
@@ -48,7 +48,8 @@ pub const ZOOKEEPER_VARIABLE: &str = "KV_TEST_ZOOKEEPER";
 /// The variable that names the image to use in Docker.
 pub const IMAGE_VARIABLE: &str = "KV_TEST_ZOOKEEPER_IMAGE";
 
-/// The image that containers are made of. It is there, unless [`IMAGE_VARIABLE`] names one that Docker will have to pull.
+/// The image that containers are made of. It is there, unless [`IMAGE_VARIABLE`] names one that Docker will
+/// have to pull.
 ///
 /// # Errors
 /// There is none, and none can be built.
@@ -56,10 +57,11 @@ pub fn image() -> Result<String, ZooKeeperError> {
     image::resolve()
 }
 
-/// A ZooKeeper ensemble that belongs to one test. Dropping it removes its containers or its process, or its znodes.
+/// A ZooKeeper ensemble that belongs to one test. Dropping it removes its containers or its process, or its
+/// znodes.
 ///
-/// At most two that were started exist at a time on a machine, over all test processes (see [`Slot`]): starting
-/// a third waits. A test that holds one and starts another may therefore wait for ever.
+/// At most two that were started exist at a time on a machine, over all test processes (see [`Slot`]):
+/// starting a third waits. A test that holds one and starts another may therefore wait for ever.
 #[derive(Debug)]
 pub struct ZooKeeper {
     backend: Backend,
@@ -78,9 +80,10 @@ impl ZooKeeper {
     ///
     /// A tick is 200 ms and sessions may have timeouts from 200 ms to 60 s.
     ///
-    /// With `KV_TEST_ZOOKEEPER=embedded` this is one server, however many are asked for: what a test then says about an
-    /// ensemble that serves, it says about that one. A test of what happens while one of several servers is away takes
-    /// [`Self::in_docker`] and stands in a module `docker_only`, which tells whoever chooses what to run.
+    /// With `KV_TEST_ZOOKEEPER=embedded` this is one server, however many are asked for: what a test then
+    /// says about an ensemble that serves, it says about that one. A test of what happens while one of
+    /// several servers is away takes [`Self::in_docker`] and stands in a module `docker_only`, which tells
+    /// whoever chooses what to run.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! How fast the log is next to a bare `fdatasync` loop on the same disk, in one run: `cargo run --profile dist -p
-//! quorumkv-wal --example bench -- [DIRECTORY] [SECONDS]`.
+//! Measures the log beside a bare `fdatasync` loop on the same disk, in one run:
+//! `cargo run --profile dist -p quorumkv-wal --example bench -- [DIRECTORY] [SECONDS]`.
 //!
 //! A group is 128 entries of 270 bytes. The bare loop writes as many bytes to a zero-filled file and syncs
 //! them.

@@ -1,5 +1,5 @@
-//! A bare quorum of logs, to compare with what is built on them: batches go to one node, which sends them to the others and confirms
-//! those that a majority has on disk. Nothing is elected, and nobody reads.
+//! A bare quorum of logs, to compare with what is built on them: batches go to one node, which sends them to
+//! the others and confirms those that a majority has on disk. Nothing is elected, and nobody reads.
 //!
 //! ```text
 //! quorum serve PORT DIRECTORY [PORT OF ANOTHER NODE …]
@@ -23,7 +23,7 @@ const IN_FLIGHT: usize = 16;
 /// Batches that stay in the log.
 const KEPT: u64 = 64;
 
-/// Who hears of confirmed batches, if anybody is connected.
+/// The client that hears of confirmed batches, if one is connected.
 type Client = Arc<Mutex<Option<TcpStream>>>;
 
 fn main() -> Result<(), Failure> {
@@ -132,7 +132,7 @@ fn connect(port: u16) -> io::Result<TcpStream> {
         }
     };
     stream.set_nodelay(true)?;
-    // Its position, which is 0 for whoever connects first.
+    // Its position, which is 0 for the first connection.
     stream.read_exact(&mut [0; 8])?;
     Ok(stream)
 }

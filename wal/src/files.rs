@@ -74,7 +74,7 @@ pub trait Files: fmt::Debug + Send + Sync {
     /// The medium's error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file. Whoever has it open can still read it.
+    /// Removes a file. Open handles can still read it.
     ///
     /// # Errors
     /// [`io::ErrorKind::NotFound`] if there is none.

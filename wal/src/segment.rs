@@ -17,7 +17,7 @@ use crate::format::SegmentHeader;
 /// Zeros are written in pieces of this size, so that a sync of the log never waits for more.
 const ZERO_CHUNK: u64 = 256 << 10;
 
-/// An open segment. Whoever holds it can still read the file after its removal.
+/// An open segment. Its holder can still read the file after its removal.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) sequence: u64,

@@ -1,6 +1,8 @@
-//! ZooKeeper sessions for the programs of this project: found on any server, resumed when a connection breaks, and with time limits.
+//! ZooKeeper sessions for the programs of this project: found on any server, resumed when a connection
+//! breaks, and with time limits.
 //!
-//! [`establish`] finds a server that answers, [`Session`] wraps the client with its traps, and [`Pace`] knows how long ZooKeeper takes.
+//! [`establish`] finds a server that answers, [`Session`] wraps the client with its traps, and [`Pace`] knows
+//! how long ZooKeeper takes.
 
 mod connect_string;
 mod numbered;
@@ -27,16 +29,17 @@ pub use zookeeper_client::SessionInfo;
 pub struct Config {
     /// The servers, and the znode that holds everything of this cluster.
     pub connect: ConnectString,
-    /// ZooKeeper ends our session after not hearing us for this time. The servers have bounds of their own (2 and 20 of their ticks) and
-    /// may grant more or less.
+    /// ZooKeeper ends our session after not hearing us for this time. The servers have bounds of their own (2
+    /// and 20 of their ticks) and may grant more or less.
     pub session_timeout: Duration,
     /// The time limit of one operation. Where operations usually take long, the limit is several times that.
     pub operation_timeout: Duration,
 }
 
 impl Config {
-    /// The longest pause between attempts, about a second at most. Servers that have restarted keep each session for its timeout. Several
-    /// attempts must fall into that time, so that the session can be resumed.
+    /// The longest pause between attempts, about a second at most. Servers that have restarted keep each
+    /// session for its timeout. Several attempts must fall into that time, so that the session can be
+    /// resumed.
     #[must_use]
     pub fn retry_cap(&self) -> Duration {
         (self.session_timeout / 8).min(Duration::from_millis(500))

@@ -16,8 +16,8 @@ pub fn number_text(number: i32) -> String {
 }
 
 impl Session {
-    /// Creates a persistent znode whose name is `prefix` and the next number, which is returned. If this is interrupted, it may have been
-    /// created.
+    /// Creates a persistent znode whose name is `prefix` and the next number, which is returned. If this is
+    /// interrupted, it may have been created.
     ///
     /// # Errors
     /// [`OperationError`].
@@ -49,7 +49,8 @@ impl Session {
         }
     }
 
-    /// The id of the transaction that has created a znode: later ones have greater ids. `None` if it does not exist.
+    /// The id of the transaction that has created a znode: later ones have greater ids. `None` if it does not
+    /// exist.
     ///
     /// # Errors
     /// [`OperationError`].
@@ -96,8 +97,8 @@ impl Session {
         }
     }
 
-    /// Replaces the data of `path` at this version and deletes other znodes, all of it or nothing. Returns false if `path` has another
-    /// version, or one of the others does not exist.
+    /// Replaces the data of `path` at this version and deletes other znodes, all of it or nothing. Returns
+    /// false if `path` has another version, or one of the others does not exist.
     ///
     /// # Errors
     /// [`OperationError`].

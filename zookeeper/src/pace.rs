@@ -16,7 +16,7 @@ const MAX_SILENT_SERVER_WAIT: Duration = Duration::from_secs(8);
 
 /// The longest session timeout that is asked for beyond the configured one. It is also the longest that
 /// ZooKeeper grants by default.
-const LONGEST_SESSION: Duration = Duration::from_secs(40);
+const MAX_SESSION: Duration = Duration::from_secs(40);
 
 /// The number of consecutive answers in the longest call, which reads members one by one.
 const ANSWERS_IN_A_CALL: u32 = 16;
@@ -63,8 +63,8 @@ impl Pace {
         let usually = usual.saturating_mul(2);
         let doubled =
             SILENT_SERVER_WAIT.min(configured * 2 / 5).max(usually).saturating_mul(1 << given_up.min(10));
-        let within = doubled.min(MAX_SILENT_SERVER_WAIT.max(usually)).min(LONGEST_SESSION * 3 / 5);
-        let needed = usual.saturating_mul(4).max(within * 5 / 3).min(LONGEST_SESSION);
+        let within = doubled.min(MAX_SILENT_SERVER_WAIT.max(usually)).min(MAX_SESSION * 3 / 5);
+        let needed = usual.saturating_mul(4).max(within * 5 / 3).min(MAX_SESSION);
         (within, configured.max(needed))
     }
 
@@ -128,7 +128,7 @@ mod tests {
         (0..9).for_each(|_| pace.given_up());
         assert_eq!(pace.for_session(configured).0, MAX_SILENT_SERVER_WAIT);
         pace.answered(20 * SECOND);
-        assert_eq!(pace.for_session(configured), (24 * SECOND, LONGEST_SESSION));
+        assert_eq!(pace.for_session(configured), (24 * SECOND, MAX_SESSION));
     }
 
     #[test]

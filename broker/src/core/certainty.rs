@@ -1,7 +1,7 @@
 //! Answers that must not be older than the question: where partitions end, and where groups go on.
 //!
-//! A leader that others have given up believes for a while that it leads, and lacks what they have written since. So it first has the
-//! replica find out that it has everything.
+//! A leader that others have given up believes for a while that it leads, and lacks what they have written
+//! since. So it first has the replica find out that it has everything.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ impl Core {
         mutant!(DeposedLeaderAnswers => self.leads(), else self.doubts.is_certain == Some(true))
     }
 
-    /// Keeps a request until the replica knows more, if its answer would be older than the question otherwise.
+    /// Keeps a request until the replica knows more, if its answer would be older than the question
+    /// otherwise.
     pub(super) fn doubt(&mut self, asked: Asked) -> Option<Asked> {
         let is_open = self.leads() && self.doubts.is_certain.is_none() && !self.is_certain();
         let needs_all = match &asked.request {

@@ -1,4 +1,5 @@
-//! What a broker says that does not lead, where only the leader can answer. Clients then ask who that is, and go there.
+//! A follower's answers to requests that only the leader can serve. They make clients look the leader up and
+//! go there.
 
 use crate::wire::codec::Uuid;
 use crate::wire::groups::{
@@ -65,7 +66,8 @@ fn of_groups(request: &Request) -> Option<Response> {
                 ..Default::default()
             });
             let groups = groups.collect();
-            // The oldest clients see only the errors of partitions, and would take an empty answer for one of a new group.
+            // The oldest clients see only the errors of partitions, and would take an empty answer for one of
+            // a new group.
             let topics = request.topics.iter().flatten().map(|topic| OffsetFetchResponseTopic {
                 name: topic.name.clone(),
                 partitions: topic

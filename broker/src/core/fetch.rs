@@ -1,4 +1,4 @@
-//! Fetching: what there is at once, or as soon as there is something.
+//! Answers fetches: at once if there are records, else as soon as some arrive.
 
 use std::collections::BTreeMap;
 
@@ -84,7 +84,8 @@ impl Core {
         Some(Answer::Fetch(Box::new(Fetching { response, reads, max_bytes, unfilled })))
     }
 
-    /// The broker that stands where the consumer does, if that is another one. The leader sends consumers there.
+    /// The broker that stands where the consumer does, if that is another one. The leader sends consumers
+    /// there.
     fn nearer(&self, rack: &str) -> Option<i32> {
         let is_there = |broker: &&Broker| broker.rack.as_deref() == Some(rack);
         let (me, leads) = (&self.settings.me, self.leads() && !rack.is_empty());
@@ -177,7 +178,7 @@ impl Core {
         partitions.into_iter().for_each(|partition| self.appended(partition));
     }
 
-    /// The state is another one: what was waited for may be there.
+    /// The state was replaced, so the records that fetches wait for may be there.
     pub(super) fn end_all_fetches(&mut self) {
         self.fetches.of.clear();
         let all: Vec<RequestId> = self.fetches.waiting.keys().copied().collect();

@@ -1,4 +1,4 @@
-//! What the core takes in and gives out.
+//! The inputs and outputs of the core.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -86,7 +86,8 @@ pub enum Input {
     StoodDown,
     /// By the settings of their topics, these partitions may begin at these offsets.
     Expired(Vec<(PartitionId, i64)>),
-    /// This broker has everything that was committed when [`Effects::settle`] had this number (true), or cannot find out.
+    /// This broker has everything that was committed when [`Effects::settle`] had this number (true), or
+    /// cannot find out.
     Settled(u64, bool),
     /// The disk is nearly full (true), or has room again.
     DiskFull(bool),

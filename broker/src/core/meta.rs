@@ -1,4 +1,5 @@
-//! What clients ask before everything else: what this broker understands, who the brokers are, and where a topic is.
+//! Answers to the requests that clients send first: the versions that this broker speaks,
+//! the brokers, and the leader of each topic.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ const OF_GROUPS: i8 = 0;
 
 /// What this broker understands.
 pub(super) fn api_versions(error: ErrorCode) -> ApiVersionsResponse {
-    // Who asks in a version of the future can read only what that request needs.
+    // A client that asks in a later version than ours can read only the versions of this one request.
     let offered = Key::ALL.iter().filter(|key| error == ErrorCode::None || **key == Key::ApiVersions);
     let api_keys = offered.map(|key| key.offer()).collect();
     ApiVersionsResponse { error_code: error.number(), api_keys, ..Default::default() }

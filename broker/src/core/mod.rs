@@ -1,8 +1,8 @@
-//! The broker: requests and committed changes go in, and what is to be logged and answered comes out. It has no socket, file, clock or
-//! source of chance.
+//! The broker: requests and committed changes go in, and what is to be logged and answered comes out. It has
+//! no socket, file, clock or source of chance.
 //!
-//! An answer that depends on a change is ready when the change is proposed, and is held until that is applied: by then a majority has it
-//! on disk.
+//! An answer that depends on a change is ready when the change is proposed, and is held until that is
+//! applied: by then a majority has it on disk.
 
 mod admin;
 mod certainty;

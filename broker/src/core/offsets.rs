@@ -1,4 +1,4 @@
-//! Where partitions begin and end, and where groups go on.
+//! Offsets: the first and the last of each partition, and those that groups have committed.
 
 use super::{Answer, Core, Lookup, RequestId};
 use crate::log::{Committed, PartitionId};

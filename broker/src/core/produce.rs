@@ -91,7 +91,8 @@ impl Core {
         if !parts.is_empty() {
             self.propose(Change::Append(parts));
         } else if is_out_of_order(&responses) {
-            // Clients give up for good. A leader that others have given up may miss what came before, and it gets nothing committed.
+            // Clients give up for good. A leader that others have given up may miss what came before, and it
+            // gets nothing committed.
             self.propose(Change::Trim(Vec::new()));
         }
         let answer = match (acks, problem) {
@@ -152,7 +153,8 @@ impl Core {
         Ok(Placed { base, start, part: Some(part) })
     }
 
-    /// Identities are random, so that any broker can give them out. They are short enough for clients that know only floating numbers.
+    /// Identities are random, so that any broker can give them out. They are short enough for clients that
+    /// know only floating numbers.
     pub(super) fn init_producer(&mut self, asked: &Asked) {
         let Request::InitProducerId(request) = &asked.request else { return };
         let mut response = InitProducerIdResponse::default();

@@ -258,7 +258,7 @@ fn consumers_read_where_they_stand_and_are_never_sent_back_by_a_broker_that_lags
 }
 
 #[test]
-fn who_leads_no_more_says_nothing_of_what_is_not_committed() {
+fn a_deposed_leader_acknowledges_nothing_uncommitted() {
     let mut bench = Bench::new();
     let id = bench.produce(0, record());
     bench.core.handle(bench.now, Input::StoodDown);

@@ -14,7 +14,7 @@ pub(crate) struct Goal {
     pub(crate) minute: u32,
     /// Counts the goals.
     pub(crate) id: u64,
-    /// Who has shot it.
+    /// The scorer.
     pub(crate) player: String,
     /// For whom.
     pub(crate) club: String,

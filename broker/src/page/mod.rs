@@ -1,4 +1,5 @@
-//! The page that every broker serves from its own data: brokers, topics with their newest records, groups, and the goals of the demo.
+//! The page that every broker serves from its own data: brokers, topics with their newest records, groups,
+//! and the goals of the demo.
 //!
 //! It is complete without a script. With one, what changes is shown at once.
 
@@ -45,8 +46,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How often a page hears of its broker if nothing changes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Nothing is loaded from elsewhere, and no text of a record can be a script. The other brokers' pages follow: a page whose broker is gone
-/// asks which of them are there.
+/// Nothing is loaded from elsewhere, and no text of a record can be a script. The other brokers' pages
+/// follow: a page whose broker is gone asks which of them are there.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; connect-src 'self'";
 
@@ -57,7 +58,8 @@ pub struct Page {
     pub view: watch::Receiver<Arc<View>>,
     /// Its records.
     pub store: Arc<Store>,
-    /// The names under which the page can be opened, besides addresses: others could be those of a page elsewhere that wants to read it.
+    /// The names under which the page can be opened, besides addresses: others could be those of a page
+    /// elsewhere that wants to read it.
     pub names: Arc<[String]>,
 }
 
@@ -162,7 +164,7 @@ async fn all_goals(State(page): State<Page>) -> Markup {
     html::goals(&view, &goals::sorted(records.iter().map(|(_, record)| record)))
 }
 
-/// Says whenever something has changed. Whoever hears it loads its page again.
+/// Sends an event whenever something has changed. The browser then loads its page again.
 async fn events(State(page): State<Page>) -> impl IntoResponse {
     let changes = unfold(page.view, async |mut view| {
         tokio::time::sleep(PAUSE).await;

@@ -67,7 +67,8 @@ pub(super) async fn find(
                 }
             }
         };
-        // Who came later has no vote before the log gives it one, so it knows the others alone.
+        // A broker that joined later has no vote before the log gives it one, so it begins with only the
+        // others as members.
         let is_founder = members.is_voter(home.node());
         let members = members.voters.into_iter().filter(|voter| is_founder || voter.node != home.node());
         let members = members.map(|voter| (voter.node.get(), voter.address)).collect();

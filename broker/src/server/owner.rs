@@ -178,7 +178,8 @@ impl Owner {
         Ok((owner, store))
     }
 
-    /// Runs until it is told to close, or until something cannot be written. `ready` is told when there is a leader.
+    /// Runs until it is told to close, or until something cannot be written. `ready` is told when there is a
+    /// leader.
     pub(super) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Event>,
@@ -232,7 +233,7 @@ impl Owner {
             if (self.core.leads() || self.member.leader().is_some())
                 && let Some(ready) = ready.take()
             {
-                // Who started the server may have given up.
+                // The caller that started the server may have given up.
                 let _ = ready.send(());
             }
         };
@@ -318,7 +319,7 @@ impl Owner {
         Ok(())
     }
 
-    /// The records come first: who hears of them may read them at once.
+    /// The records are stored first, since a client that hears of them may read them at once.
     fn apply(&mut self, entry: Arc<Entry<Change>>) -> io::Result<()> {
         if let Body::Write(change) = &*entry.body {
             self.store.apply(change, self.core.state())?;

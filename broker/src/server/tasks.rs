@@ -1,4 +1,4 @@
-//! What the replica wants done in the background, and what the core wants the leader to do.
+//! Carries out the replica's background tasks, and the core's requests to the leader.
 
 use std::io;
 use std::path::PathBuf;

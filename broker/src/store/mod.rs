@@ -1,7 +1,8 @@
 //! The records on disk: for each partition a folder with files of batches, as their producers have sent them.
 //!
-//! One task appends, when batches are committed; everybody may read. What is appended is not synced: the log has it until a checkpoint
-//! says that these files do. Files that are not needed any more are removed when a checkpoint does not name them.
+//! One task appends, when batches are committed; everybody may read. Appends are not synced: the log has the
+//! batches until a checkpoint says that these files do. Files that are not needed any more are removed when a
+//! checkpoint does not name them.
 
 mod partition;
 mod segment;
@@ -64,7 +65,7 @@ impl Unsynced {
 }
 
 impl Store {
-    /// Opens the files as a checkpoint has them: what is there beyond that is removed, since the log has it.
+    /// Opens the files as a checkpoint has them. Later batches are removed, since the log has them.
     ///
     /// # Errors
     /// A file cannot be read, or lacks what the checkpoint says that it has.
@@ -179,7 +180,8 @@ impl Store {
         !self.condemned.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// The files as they are now, what has to be durable before a checkpoint with them counts, and what can go once it does.
+    /// The files as they are now, what has to be durable before a checkpoint with them counts, and what can
+    /// go once it does.
     #[must_use]
     pub fn files(&self) -> (Files, Unsynced, Vec<PathBuf>) {
         let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);
@@ -195,7 +197,8 @@ impl Store {
         (files, unsynced, std::mem::take(&mut *self.condemned.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
-    /// Partitions that are longer or older than their topics' settings permit, with the offsets where they may begin.
+    /// Partitions that are longer or older than their topics' settings permit, with the offsets where they
+    /// may begin.
     #[must_use]
     pub fn expired(&self, state: &State, now_ms: i64) -> Vec<(PartitionId, i64)> {
         let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);

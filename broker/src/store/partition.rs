@@ -59,7 +59,8 @@ impl Partition {
         segments.drain(..superfluous).map(|segment| segment.path().to_owned()).collect()
     }
 
-    /// Where the partition may begin if it has to keep this much at least, and nothing that is older than this. It ends at `end`.
+    /// Where the partition may begin if it has to keep this much at least, and nothing that is older than
+    /// this. It ends at `end`.
     pub(super) fn begins_at(&self, least: Option<u64>, oldest_ms: i64, end: i64) -> Option<i64> {
         let segments = self.segments();
         let mut left: u64 = segments.iter().map(|segment| segment.bytes()).sum();

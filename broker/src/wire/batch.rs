@@ -1,4 +1,5 @@
-//! Batches of records: what a producer sends, a broker stores, and a consumer gets, without anybody opening them on the way.
+//! Batches of records: what a producer sends, a broker stores, and a consumer gets, without anybody opening
+//! them on the way.
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
@@ -49,7 +50,7 @@ pub struct Batch {
     pub last_delta: i32,
     /// The time of the newest record, in milliseconds since 1970.
     pub newest_ms: i64,
-    /// Who produced it; −1 if that producer does not number its batches.
+    /// The id of its producer; −1 if that producer does not number its batches.
     pub producer: i64,
     /// The epoch of the producer.
     pub epoch: i16,
@@ -86,7 +87,8 @@ impl Batch {
         Ok(Self { base, bytes, last_delta, newest_ms, producer, epoch, sequence, attributes, count })
     }
 
-    /// Checks what a client wants to append: one whole batch, undamaged, whose numbers fit each other. No record is read.
+    /// Checks what a client wants to append: one whole batch, undamaged, whose numbers fit each other. No
+    /// record is read.
     ///
     /// # Errors
     /// [`BadBatch`].

@@ -1,7 +1,8 @@
 //! Values as Kafka's protocol has them.
 //!
-//! A message has the same form in its requests' and answers' versions but for the fields that each version knows. From some version on a
-//! message is *flexible*: lengths are short, and each struct may end with fields that have numbers instead of places.
+//! A message has the same form in its requests' and answers' versions but for the fields that each version
+//! knows. From some version on a message is *flexible*: lengths are short, and each struct may end with
+//! fields that have numbers instead of places.
 
 use std::ops::RangeBounds;
 
@@ -9,12 +10,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Memory that a message may take beside its frame, and for each byte of that. A topic's name of one letter takes 4 bytes there, and 40 as
-/// a value.
+/// Memory that a message may take beside its frame, and for each byte of that. A topic's name of one letter
+/// takes 4 bytes there, and 40 as a value.
 const BUDGET: usize = 64 << 10;
 const BUDGET_PER_BYTE: usize = 16;
 
-/// The most memory that a message may take beside its frame. What is long in real messages is records, and they stay in the frame.
+/// The most memory that a message may take beside its frame. Only records make real messages long, and they
+/// stay in the frame.
 const MAX_BUDGET: usize = 64 << 20;
 
 /// Bytes from this length on are sent from where they are.
@@ -99,7 +101,8 @@ impl Reader {
         Err(Malformed::Length)
     }
 
-    /// The length of a text, which takes two bytes in messages that are not flexible, or of anything else, which takes four.
+    /// The length of a text, which takes two bytes in messages that are not flexible, or of anything else,
+    /// which takes four.
     fn length(&mut self, is_text: bool) -> Result<Option<usize>, Malformed> {
         let length = if self.is_flexible {
             i64::from(self.short()?) - 1
@@ -374,9 +377,9 @@ macro_rules! default {
 }
 pub(super) use default;
 
-/// Defines messages and their parts: each field with the versions that have it, and what it is in others. A field with a `+` has a number
-/// instead of a place. Names, places, versions and
-/// defaults are those of Kafka's schemas.
+/// Defines messages and their parts: each field with the versions that have it, and what it is in others. A
+/// field with a `+` has a number instead of a place. Names, places, versions and defaults are those of
+/// Kafka's schemas.
 macro_rules! messages {
     ($($name:ident {
         $($field:ident: $kind:ty [$versions:expr] $(= $default:expr)?;)*

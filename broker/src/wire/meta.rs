@@ -1,4 +1,4 @@
-//! What clients ask first: what a broker can do, and who has which topic.
+//! The messages that clients send first: the versions that a broker speaks, and the brokers of each topic.
 
 use super::codec::{Uuid, messages};
 

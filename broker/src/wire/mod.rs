@@ -234,7 +234,8 @@ impl Key {
     /// As a broker offers it.
     #[must_use]
     pub fn offer(self) -> ApiVersion {
-        // librdkafka compresses with gzip only if it sees version 0, which Kafka 4 offers and refuses as well.
+        // librdkafka compresses with gzip only if it sees version 0, which Kafka 4 offers and refuses as
+        // well.
         let min_version = if self == Self::Produce { 0 } else { *self.versions().start() };
         ApiVersion { api_key: self.number(), min_version, max_version: *self.versions().end() }
     }
@@ -243,7 +244,8 @@ impl Key {
 impl Request {
     /// Reads a frame, without its length.
     ///
-    /// A client that asks for `ApiVersions` in a version of the future gets the header alone, so that it can be told which there are.
+    /// A client that asks for `ApiVersions` in a version of the future gets the header alone, so that it can
+    /// be told which there are.
     ///
     /// # Errors
     /// [`Unanswerable`].

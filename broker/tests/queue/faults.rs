@@ -15,7 +15,8 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/queue/load.py")
 /// How long there are faults.
 const SECONDS: u64 = 15;
 
-/// Has a client produce meanwhile, and checks that every broker has everything that it was told of, once and in order.
+/// Has a client produce meanwhile, and checks that every broker has everything that it was told of, once and
+/// in order.
 fn survives(cluster: &mut Cluster, mut fault: impl FnMut(&mut Cluster, usize) -> Result<()>) -> Result<()> {
     let (python, addresses) = (newest()?, cluster.addresses());
     let seconds = SECONDS.to_string();

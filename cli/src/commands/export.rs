@@ -136,7 +136,8 @@ pub(super) struct Target {
     writer: BufWriter<File>,
 }
 
-/// The file behind a link. Anything but a file would be replaced by one, which nobody wants of a device or a pipe.
+/// The file behind a link. Anything but a file would be replaced by one, which nobody wants of a device or a
+/// pipe.
 fn ordinary(path: PathBuf) -> Result<PathBuf, Failure> {
     let Ok(metadata) = path.metadata() else { return Ok(path) };
     if metadata.is_file() {
@@ -207,7 +208,8 @@ impl Target {
         synced.map_err(|error| self.failed("write", &error))
     }
 
-    /// Removes what was written for `path`. A failure to do so does no harm: the next run begins with an empty file.
+    /// Removes what was written for `path`. A failure to do so does no harm: the next run begins with an
+    /// empty file.
     pub(super) fn discard(path: &Path) {
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let _ = std::fs::remove_file(with_suffix(&path, ".partial"));

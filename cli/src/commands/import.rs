@@ -121,10 +121,11 @@ fn open(input: &Input, kind: Kind) -> Result<Opened, Failure> {
     Ok(Opened { lines, unit: if converted.is_as_given { "line" } else { "record" }, bytes_read })
 }
 
-/// Whether the cluster lacks the last record that an earlier run has written. Somebody has then deleted its keys.
+/// Whether the cluster lacks the last record that an earlier run has written. Somebody has then deleted its
+/// keys.
 async fn is_gone(client: &Client, last: Option<Record>, timeout: Duration) -> Result<bool, Failure> {
     let Some(Record { key, .. }) = last else { return Ok(false) };
-    // Of the keys that begin with this one, it is the first.
+    // A key is the first of all keys that begin with it.
     let options = ScanOptions { after: None, limit: 1, consistency: Consistency::Quorum };
     let page = transfer::page(client, &key, &options, timeout).await?;
     Ok(page.items.first().is_none_or(|first| first.key != key))

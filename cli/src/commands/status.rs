@@ -62,8 +62,8 @@ pub(crate) fn problems(asked: &[Asked]) -> Vec<String> {
     problems
 }
 
-/// A node that is this many versions behind would delay all writes if another one failed. Nodes of a busy cluster are
-/// a few thousand behind, because the number is that of the last heartbeat.
+/// A node that is this many versions behind would delay all writes if another one failed. Nodes of a busy
+/// cluster are a few thousand behind, because the number is that of the last heartbeat.
 const FAR_BEHIND: u64 = 100_000;
 
 /// The problem of one endpoint.

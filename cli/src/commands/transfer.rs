@@ -16,7 +16,7 @@ use crate::exit::{Code, Failure};
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The longest pause between tries.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Retries with growing pauses until a deadline. The client library retries what another node may answer.
 /// This waits for what only time can repair, such as a lost quorum.
@@ -40,7 +40,7 @@ impl Retries {
             return false;
         }
         sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_PAUSE);
         true
     }
 }
@@ -73,8 +73,8 @@ pub(crate) async fn put(
     write(client, Write::Put { key, value }, timeout).await.map(drop)
 }
 
-/// Writes until it is certainly done, within `timeout`. It must do no harm to do it twice, because an unknown outcome
-/// is retried as well. If the last try does not settle it, it remains unknown.
+/// Writes until it is certainly done, within `timeout`. It must do no harm to do it twice, because an unknown
+/// outcome is retried as well. If the last try does not settle it, it remains unknown.
 pub(crate) async fn write(client: &Client, write: Write, timeout: Duration) -> Result<Written, WriteError> {
     let mut retries = Retries::new(timeout);
     let mut doubt = None;

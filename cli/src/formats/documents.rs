@@ -1,5 +1,5 @@
-//! JSON that is not one record a line: arrays, objects over several lines, and the answers of etcd. Records are read
-//! one by one, so that memory does not grow with the file.
+//! JSON that is not one record a line: arrays, objects over several lines, and the answers of etcd. Records
+//! are read one by one, so that memory does not grow with the file.
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Read};

@@ -95,8 +95,8 @@ fn is_cut_by_newline(text: &[u8]) -> bool {
     parsed.is_err_and(|error| error.is_eof())
 }
 
-/// The beginning of the input, at least up to the end of the first line that is not blank, and all of it again.
-/// It does not wait for more, because a pipe may have no more for long.
+/// The beginning of the input, at least up to the end of the first line that is not blank, and all of it
+/// again. It does not wait for more, because a pipe may have no more for long.
 fn look_ahead(mut input: Box<dyn BufRead + Send>) -> io::Result<(Vec<u8>, Box<dyn BufRead + Send>)> {
     let mut head = Vec::new();
     while head.len() < HEAD_BYTES && !head.trim_ascii_start().contains(&b'\n') {

@@ -68,7 +68,7 @@ impl Table {
     }
 }
 
-/// The columns that a table may have. What is no key or value is left out, as in JSON lines.
+/// The columns that a table may have. Those that hold no key or value are ignored, as in JSON lines.
 const KNOWN_COLUMNS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "version"];
 
 impl Records for Table {

@@ -101,7 +101,8 @@ pub struct Flags {
     /// Writes are refused when the disk has less free space than this, in MiB [default: 256]
     #[arg(long, env = "KVD_MIN_FREE_MIB", value_name = "MIB")]
     pub min_free_mib: Option<u64>,
-    /// What to log: error, warn, info, debug, trace, or a filter such as info,kvd::shell=debug [default: info]
+    /// What to log: error, warn, info, debug, trace, or a filter such as info,kvd::shell=debug [default:
+    /// info]
     #[arg(long, env = "KVD_LOG", value_name = "FILTER")]
     pub log: Option<String>,
     /// How to log [default: human]

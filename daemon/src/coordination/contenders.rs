@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(znode("c:1_0000000003", "a:1"), None, "b is the next");
         assert_eq!(znode("b:1_0000000002", "c:1"), None, "c is not the lowest");
         assert_eq!(znode("a:1_0000000001", "a:1"), None, "nobody impeaches itself");
-        assert_eq!(znode("d:1_0000000004", "a:1"), None, "who has no znode is not in line");
+        assert_eq!(znode("d:1_0000000004", "a:1"), None, "a node without a znode is not in line");
         assert_eq!(Listing::default().impeachable("b:1_0000000002", "a:1"), None);
         let twice = Listing::new(
             ["a:1_0000000001", "a:1_0000000002", "b:1_0000000003"].map(ToOwned::to_owned).into(),

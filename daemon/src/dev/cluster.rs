@@ -238,7 +238,7 @@ impl<'a> Cluster<'a> {
             let mut pause = self.processes[node].next_pause();
             if self.has_faults {
                 // The other program ends the node this often on purpose.
-                pause = restarts::SHORTEST_PAUSE;
+                pause = restarts::MIN_PAUSE;
             }
             self.due.insert(node, now + pause);
             Afterwards::Restart(pause)
@@ -253,7 +253,7 @@ impl<'a> Cluster<'a> {
     fn start_again(&mut self, node: usize) {
         // Somebody else has started the node already. When that process ends, this one can start it again.
         if self.home.is_in_use(node) {
-            self.due.insert(node, Instant::now() + restarts::SHORTEST_PAUSE);
+            self.due.insert(node, Instant::now() + restarts::MIN_PAUSE);
             return;
         }
         self.due.remove(&node);

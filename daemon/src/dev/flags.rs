@@ -36,8 +36,8 @@ pub struct DevFlags {
     /// Port of the keeper [default: 2181, or as --data-dir has it]
     #[arg(long, value_name = "PORT")]
     pub keeper_port: Option<u16>,
-    /// Number of keepers, which elect a leader among themselves: 1, 3, 5, 7 or 9. They have the ports from --keeper-port on, and
-    /// speak to each other 100 above [default: 1, or as many as --data-dir has]
+    /// Number of keepers, which elect a leader among themselves: 1, 3, 5, 7 or 9. They have the ports from
+    /// --keeper-port on, and speak to each other 100 above [default: 1, or as many as --data-dir has]
     #[arg(long, value_name = "N", conflicts_with = "zookeeper")]
     pub keepers: Option<usize>,
     /// Start nodes again that have ended, whatever the reason
@@ -152,8 +152,8 @@ pub(super) enum Coordination {
 }
 
 impl DevFlags {
-    /// The coordination service for a cluster of this shape. `keeper_port` is the chosen port of the first keeper, and
-    /// `keepers` how many the directory has.
+    /// The coordination service for a cluster of this shape. `keeper_port` is the chosen port of the first
+    /// keeper, and `keepers` how many the directory has.
     pub(super) fn coordination(
         &self,
         shape: Shape,

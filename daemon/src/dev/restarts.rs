@@ -10,8 +10,8 @@ const STEADY_RUN: Duration = Duration::from_secs(10);
 
 /// The shortest and the longest pause before a restart. The pause doubles each time that the process does not
 /// run steadily.
-pub(super) const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(32);
+pub(super) const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(32);
 
 /// The starts of one node or keeper.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Restarts {
 
 impl Restarts {
     pub(super) fn new() -> Self {
-        Self { started: None, next: SHORTEST_PAUSE }
+        Self { started: None, next: MIN_PAUSE }
     }
 
     /// It was started.
@@ -34,8 +34,8 @@ impl Restarts {
     /// It has ended, or cannot be started. Returns how long to wait.
     pub(super) fn ended(&mut self, now: Instant) -> Duration {
         let ran = self.started.take().map_or(Duration::ZERO, |started| now - started);
-        let pause = if ran >= STEADY_RUN { SHORTEST_PAUSE } else { self.next };
-        self.next = (pause * 2).min(LONGEST_PAUSE);
+        let pause = if ran >= STEADY_RUN { MIN_PAUSE } else { self.next };
+        self.next = (pause * 2).min(MAX_PAUSE);
         pause
     }
 }
@@ -58,8 +58,8 @@ mod tests {
         }
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 32, 32]);
         restarts.started(now);
-        assert_eq!(restarts.ended(now + STEADY_RUN / 2), LONGEST_PAUSE, "it ends again and again");
+        assert_eq!(restarts.ended(now + STEADY_RUN / 2), MAX_PAUSE, "it ends again and again");
         restarts.started(now);
-        assert_eq!(restarts.ended(now + STEADY_RUN), SHORTEST_PAUSE, "it ran");
+        assert_eq!(restarts.ended(now + STEADY_RUN), MIN_PAUSE, "it ran");
     }
 }

@@ -21,7 +21,8 @@ pub(crate) const NO_MEMBER_LEFT: &str = "none of this cluster's members is left:
      directory of a member is left, stop the node at its address and start it with that directory, or make a new cluster of what is left with \
      `kvctl recover`. To begin without the data, start all nodes with empty directories and another root in --zookeeper (HOST:PORT/NEW-ROOT)";
 
-/// The message of such a node where so many members have lost their directories that the others are no majority.
+/// The message of such a node where so many members have lost their directories that the others are no
+/// majority.
 pub(crate) fn quorum_lost(lost: usize, members: usize) -> String {
     format!(
         "{lost} of this cluster's {members} members have lost their data, and the others are no majority: nodes without the data run at their \

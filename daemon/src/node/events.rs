@@ -1,4 +1,5 @@
-//! The messages to the owner of the replica: events from outside, and reports of the tasks that it has started.
+//! The messages to the owner of the replica: events from outside, and reports of the tasks that it has
+//! started.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! How busy this node is with clients.
+//! A gauge of the clients' load on this node, by which background work is paced.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

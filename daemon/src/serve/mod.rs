@@ -1,4 +1,4 @@
-//! What a node serves: the listener, links to the other members, clients, and forwarding to the leader.
+//! The serving side of a node: the listener, the connections of clients, and forwarding to the leader.
 
 mod clients;
 mod forwarder;

@@ -136,7 +136,7 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
         force,
     };
     if node.leadership() == Leadership::Leading {
-        let force = who_is_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id == node.id);
+        let force = identity_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id == node.id);
         // The owner has ended only if the process is about to end.
         let _ = node.events.send(Event::Moved(change(node.committed(), force))).await;
         return Ok(());
@@ -155,7 +155,9 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
             // If this node answers at the address, its former owner has moved as well.
             Ok(Response::Refused(Refusal::AddressTaken { .. }))
                 if !force
-                    && who_is_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id == node.id) =>
+                    && identity_at(node, cluster, &node.address)
+                        .await
+                        .is_some_and(|(id, _)| id == node.id) =>
             {
                 force = true;
             }
@@ -192,7 +194,7 @@ async fn account(node: &Node, cluster: ClusterId) -> Result<(Box<Members>, Strin
 /// Fails if another process with this node's identity answers at `address`.
 async fn refuse_twin(node: &Node, cluster: ClusterId, address: &str) -> Result<(), RunError> {
     let is_twin = address != node.address
-        && who_is_at(node, cluster, address)
+        && identity_at(node, cluster, address)
             .await
             // This process itself may be reached there as well, for instance by name instead of number.
             .is_some_and(|(id, its_address)| id == node.id && its_address != node.address);
@@ -201,11 +203,11 @@ async fn refuse_twin(node: &Node, cluster: ClusterId, address: &str) -> Result<(
 
 /// Whether another node answers at this node's advertised address.
 async fn is_anothers(node: &Node, cluster: ClusterId) -> bool {
-    who_is_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id != node.id)
+    identity_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id != node.id)
 }
 
 /// The node that answers at an address, and the address that it advertises.
-async fn who_is_at(node: &Node, cluster: ClusterId, address: &str) -> Option<(NodeId, String)> {
+async fn identity_at(node: &Node, cluster: ClusterId, address: &str) -> Option<(NodeId, String)> {
     match timeout(DUPLICATE_CHECK_TIMEOUT, ask(node, cluster, address, Request::Status)).await {
         Ok(Ok(Response::Status(status))) => Some((status.node, status.address)),
         Ok(_) | Err(_) => None,

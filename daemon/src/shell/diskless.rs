@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_took_a_voters_address_is_a_newcomer() {
+    fn only_a_node_at_a_voters_address_is_a_newcomer() {
         let voter = |node: u64| Member { node: NodeId::new(node), address: format!("n{node}:1") };
         let configuration = Configuration::first(vec![voter(1), voter(2), voter(3)]);
         let registered = |entries: &[(u64, &str)]| -> Members {

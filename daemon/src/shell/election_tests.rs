@@ -81,7 +81,7 @@ async fn a_resignation_that_failed_is_repeated() {
 }
 
 #[tokio::test]
-async fn a_resignation_is_not_repeated_by_who_lost_the_place_or_leads_again() {
+async fn a_node_that_lost_its_place_or_leads_again_does_not_repeat_its_resignation() {
     let mut seat = seat();
     seat.election.resign();
     seat.election.on_resigned(false, &status(NodeRole::Leader));
@@ -92,7 +92,7 @@ async fn a_resignation_is_not_repeated_by_who_lost_the_place_or_leads_again() {
 }
 
 #[tokio::test]
-async fn who_waits_for_another_in_vain_doubts_what_zookeeper_says() {
+async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
     let mut seat = seat();
     let (follower, leader) = (status(NodeRole::Follower), status(NodeRole::Leader));
     let election = &mut seat.election;

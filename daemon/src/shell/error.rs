@@ -1,4 +1,4 @@
-//! Why a node ends without being told to.
+//! The errors with which a node ends, and their exit codes.
 
 use std::io;
 

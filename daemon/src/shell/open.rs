@@ -44,8 +44,8 @@ pub(super) fn open(
 ) -> Result<Opened, RunError> {
     let first =
         data_dir.identity().membership.as_ref().map(|membership| membership.configuration.voters.len());
-    // How many voters there are, as far as it is known. The state knows it better than the membership with which the
-    // node began.
+    // How many voters there are, as far as it is known. The state knows it better than the membership with
+    // which the node began.
     let voters = Cell::new(first);
     let open = |data_dir: &DataDir| {
         let state = open_state(&data_dir.state(), &data_dir.log(), Options::with_cache(config.cache_bytes))?;

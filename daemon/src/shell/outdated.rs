@@ -4,8 +4,8 @@
 //! Such a node does not know its latest votes. With its help, a majority could be found that lacks an
 //! acknowledged write. So there is a number beside the log and in ZooKeeper, which grows with each start and
 //! each stop, and every minute in between. A directory with a lower number than ZooKeeper's is an older copy,
-//! and counts as a lost disk. A copy that was made less than a minute before the process was killed looks like
-//! the original, and is not detected.
+//! and counts as a lost disk. A copy that was made less than a minute before the process was killed looks
+//! like the original, and is not detected.
 
 use std::io;
 use std::path::PathBuf;
@@ -57,8 +57,8 @@ pub(super) enum DirectoryCheck {
 enum Count {
     /// It was counted with this number, and the directory is the latest.
     Latest(u64),
-    /// It was counted with this number. The node has already gone on from an older copy, because all voters had one, and
-    /// there was no leader since.
+    /// It was counted with this number. The node has already gone on from an older copy, because all voters
+    /// had one, and there was no leader since.
     OnlyCopies(u64),
     /// It was not counted, because ZooKeeper has this higher number.
     Older(u64),
@@ -243,14 +243,14 @@ impl StartCounter {
         DirectoryCheck::OnlyCopies
     }
 
-    /// Goes on counting while the node runs. So a copy of the directory that is made now is recognised if it is put
-    /// back later.
+    /// Goes on counting while the node runs. So a copy of the directory that is made now is recognised if it
+    /// is put back later.
     fn keep_counting(&self, node: &Node, count: u64) {
         let (counter, mut leadership) = (self.clone(), node.watch_leadership());
         let stopping = node.stopping.clone();
         node.tasks.spawn(async move {
-            // Until there is a leader, ZooKeeper may have to show the others that this node has a copy. After that,
-            // it holds all that was acknowledged.
+            // Until there is a leader, ZooKeeper may have to show the others that this node has a copy. After
+            // that, it holds all that was acknowledged.
             let led =
                 async { leadership.wait_for(|leadership| *leadership != Leadership::Unknown).await.is_ok() };
             if stopping.run_until_cancelled(led).await != Some(true) {
@@ -265,8 +265,8 @@ impl StartCounter {
         });
     }
 
-    /// Raises the number, first in the directory and then in ZooKeeper. If that fails, the next time does it. A node
-    /// that stops does this before it leaves ZooKeeper.
+    /// Raises the number, first in the directory and then in ZooKeeper. If that fails, the next time does it.
+    /// A node that stops does this before it leaves ZooKeeper.
     pub(super) async fn advance(&self) {
         let count = self.number.load(Ordering::Relaxed);
         if count == 0 {

@@ -125,7 +125,8 @@ impl Owner {
                 () = stopping.cancelled(), if drain_until.is_none() => {
                     drain_until = Some(Instant::now() + STOP_TIMEOUT);
                     tracing::info!("stopping: leaves the election and finishes what is under way");
-                    // Until another node leads, this one goes on serving, so that nobody waits for the number.
+                    // Until another node leads, this one goes on serving, so that nobody waits for the
+                    // number.
                     let (counter, coordinator) = (self.counter.take(), self.election.coordinator().clone());
                     self.node.tasks.spawn(async move {
                         if let Some(counter) = counter {

@@ -17,7 +17,7 @@ use crate::data_dir::decode_membership;
 use crate::net::frames::{self, ConnectionError};
 use crate::node::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
 
-/// The pause between checks of who the members are.
+/// The pause between checks of the list of members.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The result of an attempt.
@@ -33,13 +33,13 @@ enum Outcome {
     Refused(String),
     /// No member answered. The reason is that of the last one.
     Unheard(String),
-    /// Nodes without the cluster's data run at the addresses of so many members that no majority is left. The text
-    /// says what to do.
+    /// Nodes without the cluster's data run at the addresses of so many members that no majority is left. The
+    /// text says what to do.
     Lost(String),
 }
 
-/// Runs until this node is a member for good. A configuration that is not committed may be lost with the leader
-/// that proposed it: the next leader does not know this node then, and never speaks to it.
+/// Runs until this node is a member for good. A configuration that is not committed may be lost with the
+/// leader that proposed it: the next leader does not know this node then, and never speaks to it.
 pub(super) async fn run(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
     let mut told = None;
     while !node.configurations().is_settled(node.id) {

@@ -1,9 +1,9 @@
 //! Frees the room of large values that were replaced or deleted.
 //!
-//! A value that is replaced stays in its [file](super::values). To note that at once, each write would have to
-//! look up what it replaces. Instead, a few values of each file are looked up now and then, and say how much of
-//! it is still in use. When too much is not, the values in use are copied out of the file that has the fewest,
-//! a few at a time, and the file is removed.
+//! A value that is replaced stays in its [file](super::values). To note that at once, each write would have
+//! to look up what it replaces. Instead, a few values of each file are looked up now and then, and say how
+//! much of it is still in use. When too much is not, the values in use are copied out of the file that has
+//! the fewest, a few at a time, and the file is removed.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,8 +16,8 @@ use super::format::{self, Place, Stored};
 use super::store::Store;
 use super::values::Files;
 
-/// Replaced values may take this part of the room of those in use, and so many bytes more. Less is freed while
-/// values are written, because each copy delays them.
+/// Replaced values may take this part of the room of those in use, and so many bytes more. Less is freed
+/// while values are written, because each copy delays them.
 const SPARE_WHILE_BUSY: (f64, u64) = (0.5, 32 << 20);
 const SPARE_WHILE_IDLE: (f64, u64) = (0.1, 8 << 20);
 
@@ -32,7 +32,7 @@ const IDLE_BYTES: u64 = 4 << 20;
 const MAX_BYTES: u64 = 32 << 20;
 
 /// What counts as in use of a file in which a sample has found nothing, if there is something after all.
-const LEAST_IN_USE: f64 = 0.01;
+const MIN_IN_USE: f64 = 0.01;
 
 /// The most values to go through at a time.
 const MAX_VALUES: usize = 2048;
@@ -107,7 +107,8 @@ impl Store {
         Ok(found)
     }
 
-    /// Frees room, if there are too many replaced values. Without `may_copy`, only files go that have nothing in use.
+    /// Frees room, if there are too many replaced values. Without `may_copy`, only files go that have nothing
+    /// in use.
     pub(super) fn clean_values(&self, may_copy: bool) -> fjall::Result<()> {
         let files = self.values().files();
         if files.lengths().len() == 0 {
@@ -136,7 +137,7 @@ impl Store {
                     return Ok(());
                 }
                 // The sample has missed something.
-                Some(_) => drop(notes.in_use.insert(file, LEAST_IN_USE)),
+                Some(_) => drop(notes.in_use.insert(file, MIN_IN_USE)),
                 None => {
                     notes.emptying.take_if(|(emptying, _)| *emptying == file);
                     notes.in_use.remove(&file);
@@ -182,8 +183,8 @@ impl Store {
         })
     }
 
-    /// Copies values out of a file, from this offset on, up to so many bytes. Returns the offset to go on from
-    /// and the copied bytes. If nothing is left in the file, it is removed.
+    /// Copies values out of a file, from this offset on, up to so many bytes. Returns the offset to go on
+    /// from and the copied bytes. If nothing is left in the file, it is removed.
     fn empty(&self, file: u64, offset: u64, max_bytes: u64) -> fjall::Result<(Option<u64>, u64)> {
         let (snapshot, files) = (self.database().snapshot(), self.values().files());
         let mut batch =
@@ -222,8 +223,8 @@ impl Store {
         Ok((next, copied))
     }
 
-    /// Reads large values back, from this row of `places` on, up to so many bytes. An error may say that one is
-    /// damaged.
+    /// Reads large values back, from this row of `places` on, up to so many bytes. An error may say that one
+    /// is damaged.
     pub(super) fn check_values(&self, from: &[u8], max_bytes: u64) -> Result<Checked, ReadError> {
         let (snapshot, _, files) = self.snapshot();
         let mut read = 0;

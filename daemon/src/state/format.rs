@@ -1,5 +1,5 @@
-//! What the bytes in the database mean. Version 3 of the format; `CURRENT` names it. In version 2, all values
-//! are in `data`.
+//! The format of the rows in the database, in version 3; `CURRENT` names the version. In version 2, all
+//! values are in `data`.
 //!
 //! All numbers are big-endian, so that the order of the bytes is that of the numbers.
 //!

@@ -85,7 +85,8 @@ pub struct Options {
     reserve_bytes: u64,
 }
 
-/// From this size on, a value costs less in a file than in a table, where it is copied whenever tables are merged.
+/// From this size on, a value costs less in a file than in a table, where it is copied whenever tables are
+/// merged.
 const LARGE_VALUE_BYTES: usize = 8 << 10;
 
 /// The file system that Linux keeps in memory. It gets no reserve.
@@ -215,8 +216,8 @@ impl State {
         self.store().gather(entries)
     }
 
-    /// Moves the applied entries from memory into the database, if there is room for them, and frees some of the
-    /// room that replaced values take.
+    /// Moves the applied entries from memory into the database, if there is room for them, and frees some of
+    /// the room that replaced values take.
     ///
     /// # Errors
     /// As for [`apply`](Self::apply).

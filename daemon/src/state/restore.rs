@@ -120,7 +120,7 @@ impl Staging {
         if identity.version < applied.version {
             return Err(InstallError::Behind { snapshot: identity.version, applied: applied.version });
         }
-        // Only little is written here: what is set aside is enough for that.
+        // Only little is written here, so the reserve is enough.
         shared.room.suffices();
         store.seal(identity)?;
         after(Step::Sealed);

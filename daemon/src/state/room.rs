@@ -16,8 +16,8 @@ use rustix::io::Errno;
 /// The name of the reserve file.
 const RESERVE: &str = "reserve";
 
-/// The name of the reserve file while it is made for the first time. A process that ends then leaves nothing that
-/// looks like a reserve in use.
+/// The name of the reserve file while it is made for the first time. A process that ends then leaves nothing
+/// that looks like a reserve in use.
 const DRAFT: &str = "reserve.new";
 
 /// With less free room than this, the database cannot write a batch to its journal, or its tables.
@@ -75,8 +75,8 @@ impl Room {
         }
     }
 
-    /// Whether there is room to write so many bytes to the database at once. Frees as much of the reserve as that takes,
-    /// but only if it is enough.
+    /// Whether there is room to write so many bytes to the database at once. Frees as much of the reserve as
+    /// that takes, but only if it is enough.
     pub(super) fn suffices_for(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(MIN_FREE_BYTES);
         loop {
@@ -90,13 +90,14 @@ impl Room {
         }
     }
 
-    /// Whether there is room to copy values before the room of replaced ones is freed. The reserve does not count.
+    /// Whether there is room to copy values before the room of replaced ones is freed. The reserve does not
+    /// count.
     pub(super) fn permits_copies(&self) -> bool {
         self.free() >= 4 * MIN_FREE_BYTES
     }
 
-    /// Whether there is room for a piece of another node's state. The reserve does not count: it is for the state
-    /// that is there, and only ends a write of a piece that has begun.
+    /// Whether there is room for a piece of another node's state. The reserve does not count: it is for the
+    /// state that is there, and only ends a write of a piece that has begun.
     pub(super) fn permits_restore(&self) -> bool {
         self.free() >= 2 * MIN_FREE_BYTES
     }

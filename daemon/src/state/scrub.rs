@@ -1,7 +1,8 @@
 //! Reads back the tables on disk, a little at a time, to find damage before the data is needed.
 //!
-//! A table is written once, and its checksum is stored apart from it. So is a large value. Memory and fjall's journal are not
-//! checked. The journal is read only after a crash, and damaged parts of it are applied again from the log.
+//! A table is written once, and its checksum is stored apart from it. So is a large value. Memory and fjall's
+//! journal are not checked. The journal is read only after a crash, and damaged parts of it are applied again
+//! from the log.
 
 use std::fs::File;
 use std::io::{self, Read};

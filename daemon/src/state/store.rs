@@ -288,8 +288,8 @@ impl Store {
         (self.database.snapshot(), self.gaps.known(), self.values.files())
     }
 
-    /// A snapshot between two entries, with the files of its values, the entries that the database lacks, and the
-    /// last applied entry.
+    /// A snapshot between two entries, with the files of its values, the entries that the database lacks, and
+    /// the last applied entry.
     pub(super) fn snapshot_with_recent(&self) -> (Snapshot, Files, BTreeMap<Bytes, Option<Record>>, EntryId) {
         let _nothing_moves = self.moving();
         let recent = self.read_recent();

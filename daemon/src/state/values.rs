@@ -25,8 +25,8 @@ use super::format::{self, Place, Stored};
 /// The directory of the files, in that of the database.
 const DIRECTORY: &str = "values";
 
-/// The size at which a file is complete. Its room is free only after everything in use was copied out of it, so on a
-/// disk that is nearly full, it must not be larger than what may still be copied.
+/// The size at which a file is complete. Its room is free only after everything in use was copied out of it,
+/// so on a disk that is nearly full, it must not be larger than what may still be copied.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// The part of a value that is compressed first, to see whether the rest is worth it.
@@ -287,7 +287,8 @@ impl Files {
     }
 }
 
-/// The value in fewer bytes, if that saves an eighth of it. A part of the value shows whether it is worth a try.
+/// The value in fewer bytes, if that saves an eighth of it. A part of the value shows whether it is worth a
+/// try.
 fn compressed(value: &[u8]) -> Option<Vec<u8>> {
     let is_smaller = |value: &[u8]| {
         let compressed = lz4_flex::block::compress(value);

@@ -27,7 +27,7 @@ impl Caretaker {
         let of_room = state.clone();
         let room = Rounds::start("room", move |_| of_room.look_after_room())?;
         let gaps = Rounds::start("gaps", move |stop| {
-            // Whoever needs the unreadable data will report the error.
+            // The next request for the unreadable data will report the error.
             if let Err(error) = state.find_gaps(stop) {
                 tracing::debug!("cannot look for gaps in the state: {error}");
             }

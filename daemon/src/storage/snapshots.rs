@@ -129,8 +129,8 @@ impl SnapshotServer {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Drops unused snapshots, or all of them if the database has to be reopened. Replicas that were reading one
-    /// begin with another.
+    /// Drops unused snapshots, or all of them if the database has to be reopened. Replicas that were reading
+    /// one begin with another.
     pub(crate) fn expire(&self) {
         let is_awaited = self.state.is_awaited();
         self.open

@@ -62,7 +62,7 @@ async fn a_node_alone_that_resigns_leads_again() {
 }
 
 #[tokio::test]
-async fn who_begins_anew_gets_another_session_and_enrols_at_the_tail() {
+async fn a_node_that_begins_anew_gets_another_session_and_enrols_at_the_tail() {
     let zookeeper = shared_zookeeper();
     let observer = Observer::connect(&zookeeper.connect_string(), "anew").await;
     let mut a = Node::start(&observer.place, 5000).await;

@@ -1,4 +1,4 @@
-//! What exactly one check notices and another does not.
+//! Histories that one check refuses and another accepts.
 
 use quorumkv_history::{Action, Operation, Order, Outcome, check, check_local, search, zones};
 

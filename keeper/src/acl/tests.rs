@@ -1,4 +1,4 @@
-//! Which lists are accepted, and what they permit to whom.
+//! Tests of valid ACLs, and of the permissions that they give.
 
 use super::*;
 

@@ -52,15 +52,15 @@ pub struct Flags {
     /// Directory for the data of this server; created at its first start
     #[arg(long, env = "KEEPERD_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// After a majority of the servers was lost for good: the directory of the one that is left with the most data. An empty --data-dir
-    /// begins a new ensemble with that, and the others join it
+    /// After a majority of the servers was lost for good: the directory of the one that is left with the most
+    /// data. An empty --data-dir begins a new ensemble with that, and the others join it
     #[arg(long, env = "KEEPERD_RESCUE", value_name = "DIR")]
     pub rescue: Option<PathBuf>,
     /// Number of this server in the list of --servers
     #[arg(long, env = "KEEPERD_ID", value_name = "N")]
     pub id: Option<u8>,
-    /// All servers of the ensemble, in ZooKeeper's syntax: the port for other servers stands first, that for clients
-    /// last [default: this server is alone]
+    /// All servers of the ensemble, in ZooKeeper's syntax: the port for other servers stands first, that for
+    /// clients last [default: this server is alone]
     #[arg(long, env = "KEEPERD_SERVERS", value_name = "server.1=HOST:2888:3888;2181 …")]
     #[serde(deserialize_with = "listed")]
     pub servers: Option<String>,

@@ -162,7 +162,8 @@ impl Keeper {
                 Item::Asked { answer: Answer::Applied(reply), wanted, .. } => {
                     (applied, Ok(reply), matches!(wanted, Wanted::End))
                 }
-                // Its client has never asked for that: an earlier attempt of it to come to another server has succeeded late.
+                // Its client has never asked for that: an earlier attempt of it to come to another server has
+                // succeeded late.
                 Item::Asked {
                     answer: Answer::Refused(Refused { code: ErrorCode::SessionMoved, .. }),
                     ..

@@ -1,7 +1,9 @@
-//! How a server has its clients' requests decided: by itself if it leads, and else by the leader, over a lane.
+//! Gets the requests of this server's clients decided: by this server if it leads, and else by the leader,
+//! over a lane.
 //!
-//! When a server has applied the opening entry of another epoch, everything asked before has been applied as well, or never will be:
-//! along a log epochs never decrease. So what is left is asked again, in its order, and no client notices that there is another leader.
+//! When a server has applied the opening entry of another epoch, everything asked before has been applied as
+//! well, or never will be: along a log epochs never decrease. So what is left is asked again, in its order,
+//! and no client notices that there is another leader.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
@@ -19,7 +21,7 @@ use crate::wire::{Request, Write};
 /// The way to the leader, and what was asked over it.
 #[derive(Debug, Default)]
 pub(super) struct Asks {
-    /// The epoch and the number of the last lane. What was asked over it may yet be applied.
+    /// The epoch and the number of the last lane. Requests that were sent over it may yet be applied.
     lane: Option<(Epoch, u32)>,
     /// Whether that lane is open.
     is_open: bool,
@@ -40,7 +42,8 @@ impl Asks {
         self.is_open
     }
 
-    /// The connection whose request this is, if it was asked over this lane. The request is not looked for again.
+    /// The connection whose request this is, if it was asked over this lane. The request is not looked for
+    /// again.
     pub(super) fn take(&mut self, epoch: Epoch, lane: u32, ticket: u64) -> Option<ConnectionId> {
         if self.lane != Some((epoch, lane)) {
             return None;
@@ -140,7 +143,7 @@ impl Keeper {
         mutant!(ResumesInThePast => self.resumed(id, resumption, true, i64::MAX));
     }
 
-    /// The opening entry of an epoch is applied: what was asked before it and is not applied never will be.
+    /// The opening entry of an epoch is applied. Earlier requests that are not applied by now never will be.
     pub(super) fn epoch_opened(&mut self, epoch: Epoch) {
         self.opened = epoch;
         if self.asks.lane.is_some_and(|(before, _)| before < epoch) {
@@ -210,7 +213,8 @@ impl Keeper {
         }
     }
 
-    /// There is a way to the leader of the epoch whose opening entry was applied last. Asks everything that is left.
+    /// There is a way to the leader of the epoch whose opening entry was applied last. Asks everything that
+    /// is left.
     fn enter(&mut self, lane: u32) {
         let same_leader = mutant!(LaneAskedAgain => false, else self.asks.lane.is_some());
         if same_leader {

@@ -1,4 +1,4 @@
-//! What the core takes in and gives out.
+//! The inputs and outputs of the core.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub enum Input {
     Elected(Epoch),
     /// This server leads no more.
     StoodDown,
-    /// So long ago, in milliseconds, this server certainly led.
+    /// The milliseconds since this server last certainly led.
     Lease(u64),
     /// The leader of an epoch has opened a lane with this number.
     Welcomed(Epoch, u32),
@@ -75,10 +75,11 @@ pub enum Input {
     Told(Tell),
     /// Another server has said something over the lane with this number to this one, which leads.
     Asked(u32, Ask),
-    /// Everything that was committed when [`Effects::syncs`] had this number is applied (true), or that cannot be
-    /// told: then the number comes again.
+    /// Everything that was committed when [`Effects::syncs`] had this number is applied (true), or that
+    /// cannot be told: then the number comes again.
     Synced(u64, bool),
-    /// The log of this server, which leads, has a change of the members that is not committed (true), or all are.
+    /// The log of this server, which leads, has a change of the members that is not committed (true), or all
+    /// are.
     Rearranging(bool),
     /// The disk is nearly full (true), or has room again. While it is full, no requests are accepted that add
     /// data.
@@ -102,8 +103,8 @@ pub struct Effects {
     pub sends: Vec<(ConnectionId, Bytes)>,
     /// Close these connections, after sending the rest.
     pub closes: Vec<ConnectionId>,
-    /// These connections have more answers than can be sent at once. Call [`Keeper::resume`](super::Keeper::resume) as soon as they
-    /// have room.
+    /// These connections have more answers than can be sent at once. Call
+    /// [`Keeper::resume`](super::Keeper::resume) as soon as they have room.
     pub waiting: Vec<ConnectionId>,
     /// Events for the log.
     pub notices: Vec<Notice>,
@@ -145,8 +146,8 @@ pub enum Notice {
     },
     /// A reconfiguration was given up.
     NotJoined {
-        /// Servers that could not be reached, or have not got all data in time. If there are none, too few of those that would be left
-        /// answer.
+        /// Servers that could not be reached, or have not got all data in time. If there are none, too few of
+        /// those that would be left answer.
         missing: Vec<u8>,
     },
     /// A malformed packet was received, and its connection is closed.

@@ -1,7 +1,8 @@
-//! What servers say to their leader about their clients, and what it answers. They say it over a *lane*, which ends when the leader
-//! does.
+//! The messages by which servers forward their clients' requests to the leader, and its answers. They travel
+//! over a *lane*: a connection that ends with the leader.
 //!
-//! What a leader logs for a lane needs no answer: the server finds its request in the log, by lane and [ticket](Asked).
+//! What a leader logs for a lane needs no answer: the server finds its request in the log, by lane and
+//! [ticket](Asked).
 
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
@@ -16,7 +17,8 @@ pub(super) const OWN: u32 = 0;
 /// How the leader calls itself among those that serve sessions. No server has this name.
 pub(super) const SELF: NodeId = NodeId::new(0);
 
-/// A server speaks to its leader. Tickets rise along a lane. Variants are stable: their order is the wire format.
+/// A server speaks to its leader. Tickets rise along a lane. Variants are stable: their order is the wire
+/// format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Ask {
     /// A client wants to change something.
@@ -71,7 +73,8 @@ pub enum Ask {
 /// A leader speaks to a server. Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Tell {
-    /// Nothing was logged for a request. For [`Ask::Resume`] this means that the session is over, or the password is wrong.
+    /// Nothing was logged for a request. For [`Ask::Resume`] this means that the session is over, or the
+    /// password is wrong.
     Refused {
         /// The request.
         ticket: u64,
@@ -84,7 +87,7 @@ pub enum Tell {
         report: u64,
         /// Those of them that other servers serve by now.
         moved: Vec<i64>,
-        /// So long ago, in milliseconds, the leader certainly led.
+        /// The milliseconds since the leader last certainly led.
         age_ms: u64,
     },
 }
@@ -100,7 +103,7 @@ pub struct Refused {
     pub after: i64,
 }
 
-/// Who asked, for the log.
+/// The lane and the number of a request, as the log holds them.
 pub(super) const fn asked(lane: u32, ticket: u64) -> Asked {
     Asked { lane, ticket }
 }

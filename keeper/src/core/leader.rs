@@ -85,7 +85,7 @@ impl Leader {
         }
     }
 
-    /// Others serve sessions as well from now on. What is said to their clients may reach them late.
+    /// Others serve sessions as well from now on. Answers may reach their clients late.
     pub(super) fn joined(&mut self, settings: &Settings, now: Now) {
         self.sessions.be_patient(grace_ms(settings), now.monotonic_ms);
     }
@@ -186,8 +186,9 @@ impl Deciding<'_> {
 
     /// A client resumes its session, if that lives and the password is right.
     ///
-    /// That is logged unless this server is alone: another one may still have requests of the same client, which nobody must carry
-    /// out after the client has come here. It learns from the log that it does not serve the session any more.
+    /// That is logged unless this server is alone: another one may still have requests of the same client,
+    /// which nobody must carry out after the client has come here. It learns from the log that it does not
+    /// serve the session any more.
     pub(super) fn resume(&mut self, asked: Asked, resumption: Resumption, is_alone: bool) -> Option<Refused> {
         let Resumption { session, timeout_ms, password } = resumption;
         let leader = &mut *self.leader;

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use crate::wire::{ErrorCode, op};
 
-/// The buckets, each twice as wide as the one before, from 1 ms to 16 s. What takes longer is in a further one.
+/// The buckets, each twice as wide as the one before, from 1 ms to 16 s. What takes longer is in a further
+/// one.
 const BUCKETS: usize = 15;
 
 /// How long requests of one kind took.

@@ -1,9 +1,9 @@
 //! The core of the keeper: sessions, the order of requests, and watches. It takes inputs and returns effects,
 //! and owns no clock, random source, socket, file or task.
 //!
-//! A request that changes something goes to the leader, which may be this very server. It decides at once what that comes to,
-//! which fixes its place in the order of all changes. When the change is committed, every server applies it and notifies its
-//! watchers, and the one that was asked answers.
+//! A request that changes something goes to the leader, which may be this very server. It decides at once
+//! what that comes to, which fixes its place in the order of all changes. When the change is committed, every
+//! server applies it and notifies its watchers, and the one that was asked answers.
 //!
 //! A request that changes nothing is answered at once, unless the same connection still waits for an earlier
 //! answer: each client is answered in the order of its requests. So nobody ever sees anything that a crash
@@ -255,7 +255,8 @@ impl Keeper {
         self.asks.is_open()
     }
 
-    /// The number for another server's lane, and the epoch that it belongs to, if this server leads the other one.
+    /// The number for another server's lane, and the epoch that it belongs to, if this server leads the other
+    /// one.
     pub fn open_lane(&mut self, server: NodeId) -> Option<(Epoch, u32)> {
         let leader = self.leader.as_mut().filter(|_| self.state.members.member(server).is_some())?;
         self.lanes += 1;
@@ -275,9 +276,9 @@ impl Keeper {
         })
     }
 
-    /// Whether a client may hear from this server. Who hears nothing for two thirds of its session's timeout takes the
-    /// connection for broken, and no longer relies on what its session holds. So it must not hear anything once the
-    /// session may have less time left than that.
+    /// Whether a client may hear from this server. A client that hears nothing for two thirds of its
+    /// session's timeout takes the connection for broken, and stops relying on its session. So the server
+    /// must be silent once the session may have less time left than that.
     fn may_speak(&self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get(&id) else { return false };
         if connection.session().is_none() || self.is_alone() {
@@ -403,8 +404,8 @@ impl Keeper {
         self.leaderless_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > limit_ms)
     }
 
-    /// Another state has taken the place of this server's: it was too far behind. Nobody can tell what became of the
-    /// requests of its clients, or which events they have missed, so they have to come again.
+    /// Another state has taken the place of this server's: it was too far behind. Nobody can tell what became
+    /// of the requests of its clients, or which events they have missed, so they have to come again.
     pub fn replace(&mut self, state: State) {
         self.state = state;
         self.committed.clear();

@@ -38,8 +38,8 @@ pub(super) struct Telling {
 }
 
 impl Keeper {
-    /// These entries are committed. Applies them, notifies the watchers, and answers the callers. Work beyond one
-    /// turn is left for later: see [`Self::is_behind`].
+    /// These entries are committed. Applies them, notifies the watchers, and answers the callers. Work beyond
+    /// one turn is left for later: see [`Self::is_behind`].
     pub(super) fn committed(&mut self, entries: Vec<Arc<Entry<Logged>>>) {
         self.committed.extend(entries);
         while self.told < MAX_EVENT_BYTES_PER_TURN
@@ -57,10 +57,10 @@ impl Keeper {
         self.go_on_reconfiguring();
     }
 
-    /// Whether committed entries remain to be applied or reported, because they were too much for one turn. In
-    /// that case, call [`Self::handle`] with `Input::Committed` again (without entries if there are no further
-    /// ones) as soon as the effects of the last turn are carried out, and accept no other inputs until nothing
-    /// remains.
+    /// Whether committed entries remain to be applied or reported, because they were too much for one turn.
+    /// In that case, call [`Self::handle`] with `Input::Committed` again (without entries if there are no
+    /// further ones) as soon as the effects of the last turn are carried out, and accept no other inputs
+    /// until nothing remains.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.telling.is_some() || !self.committed.is_empty()
@@ -156,7 +156,8 @@ impl Keeper {
 }
 
 impl Keeper {
-    /// A session is served from now on by the server that has asked for it, over this connection if that is this server.
+    /// A session is served from now on by the server that has asked for it, over this connection if that is
+    /// this server.
     fn session_resumed(&mut self, txn: &Txn, connection: Option<ConnectionId>) {
         if let Some(&before) = self.attached.get(&txn.session)
             && Some(before) != connection

@@ -9,7 +9,8 @@ use crate::wire::{ErrorCode, op};
 const LONG_MS: u64 = MIN_LEADERLESS_MS + 500;
 
 impl Bench {
-    /// A client comes; returns its session and whether it was told that it may only read. `None`: it was turned away.
+    /// A client comes; returns its session and whether it was told that it may only read. `None`: it was
+    /// turned away.
     fn reader(&mut self, number: u64, seen: i64, session: i64, may_only_read: bool) -> Option<(i64, bool)> {
         let connection = self.open(number);
         self.frame(connection, |encoder| {

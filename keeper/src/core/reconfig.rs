@@ -1,8 +1,8 @@
 //! Changes of the servers that clients ask for with `reconfig`.
 //!
-//! The leader changes the members of the replicated log first ([`Wanted`]), and then logs the new list as the data of
-//! `/zookeeper/config`, which answers the client. If the leader changes before that, the next one goes back to the old list, unless
-//! the client's server asks it again.
+//! The leader changes the members of the replicated log first ([`Wanted`]), and then logs the new list as the
+//! data of `/zookeeper/config`, which answers the client. If the leader changes before that, the next one
+//! goes back to the old list, unless the client's server asks it again.
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
@@ -18,7 +18,8 @@ use crate::tree::{Node, Tree};
 use crate::txn::{Asked, Change};
 use crate::wire::{ErrorCode, Id, Reconfig, permission};
 
-/// The version of `/zookeeper/config` as a znode after a reconfiguration, as in ZooKeeper. What anybody else writes there has another.
+/// The version of `/zookeeper/config` as a znode after a reconfiguration, as in ZooKeeper. What anybody else
+/// writes there has another.
 const CONFIG_VERSION: i32 = -1;
 
 /// Within so many milliseconds a server has to be found, or the next change to be possible.
@@ -37,8 +38,8 @@ pub(super) struct Reconfiguring {
     moved_ms: u64,
     /// The transaction with the new list, once that is logged, with which the client is answered.
     logged: Option<i64>,
-    /// The transaction with the same list from before the leader itself goes. Nobody but the client's server, if that stays, would tell the
-    /// next leader of it.
+    /// The transaction with the same list from before the leader itself goes. Nobody but the client's server,
+    /// if that stays, would tell the next leader of it.
     noted: Option<i64>,
 }
 
@@ -107,13 +108,14 @@ impl Keeper {
             return Some(Wanted::new(&reconfiguring.servers, true));
         }
         let (servers, _, is_stored) = present(&self.state.tree, &self.settings)?;
-        // A reconfiguration that the last leader has begun may go on here: nobody whom it has added is removed before.
+        // A reconfiguration that the last leader has begun may go on here: nobody whom it has added is
+        // removed before.
         let is_settled = self.now.monotonic_ms.saturating_sub(self.leader.as_ref()?.begun_ms) >= JOIN_MS;
         Some(Wanted::new(&servers, is_stored && is_settled))
     }
 
-    /// Changes of the members that this server can make at once, as the leader. It goes last itself, and not before the list without it is
-    /// applied.
+    /// Changes of the members that this server can make at once, as the leader. It goes last itself, and not
+    /// before the list without it is applied.
     #[must_use]
     pub fn steps(&self) -> Vec<Step> {
         let Some(wanted) = self.wanted() else { return Vec::new() };

@@ -91,8 +91,8 @@ impl Keeper {
         self.ask_to_resume(id, resumption);
     }
 
-    /// The leader says whether the session of a client lives. Everything up to the transaction `after` may have been
-    /// asked by it.
+    /// The leader says whether the session of a client lives. Everything up to the transaction `after` may
+    /// have been asked by it.
     pub(super) fn resumed(
         &mut self,
         id: ConnectionId,
@@ -165,7 +165,8 @@ impl Keeper {
             && let Some(connection) = self.connections.get_mut(&id)
             && connection.awaits_reconfiguration()
         {
-            // That may take longer than clients live without an answer. Theirs to a ping may come at any time.
+            // That may take longer than clients live without an answer. Theirs to a ping may come at any
+            // time.
             connection.reply(header.xid, self.state.tree.last_zxid(), &Ok(Reply::Empty));
             return connection.mark(id, &mut self.dirty);
         }

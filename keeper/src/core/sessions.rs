@@ -24,7 +24,8 @@ struct Live {
 #[derive(Debug)]
 pub(super) struct Sessions {
     interval_ms: u64,
-    /// Sessions live on for so long after their timeout: what was said to a client in time may reach it late.
+    /// The time for which sessions outlive their timeout, since an answer that was sent in time may reach its
+    /// client late.
     grace_ms: u64,
     live: HashMap<i64, Live>,
     by_deadline: BTreeMap<u64, BTreeSet<i64>>,
@@ -97,7 +98,8 @@ impl Sessions {
         self.heard_by(id, server, now_ms);
     }
 
-    /// This server has heard the session's client. False if another server serves the session: then it does not count.
+    /// This server has heard the session's client. False if another server serves the session: then it does
+    /// not count.
     pub(super) fn heard_by(&mut self, id: i64, server: NodeId, now_ms: u64) -> bool {
         let Some(live) = self.live.get_mut(&id) else { return true };
         if *live.server.get_or_insert(server) != server {

@@ -26,8 +26,8 @@ pub struct Settings {
     /// The most unanswered requests of one connection. Beyond it, nothing more should be read from the
     /// connection.
     pub outstanding: usize,
-    /// The list of servers that `/zookeeper/config` shows until there is a reconfiguration; `None` if this server was started
-    /// without one.
+    /// The list of servers that `/zookeeper/config` shows until there is a reconfiguration; `None` if this
+    /// server was started without one.
     pub configuration: Option<Bytes>,
     /// Whether the super user may change the servers.
     pub reconfig_enabled: bool,

@@ -1,12 +1,14 @@
 //! The first start of an ensemble, without anybody to coordinate it.
 //!
-//! Each server has made an identity for itself. The server with the lowest number, once it has heard those of all others, proposes
-//! them as the first members. Every server stores that, and an ensemble exists from the moment at which all have. After that a
-//! majority is enough. Until then a disk may be lost, and the proposer begins anew with the new identity.
+//! Each server has made an identity for itself. The server with the lowest number, once it has heard those of
+//! all others, proposes them as the first members. Every server stores that, and an ensemble exists from the
+//! moment at which all have. After that a majority is enough. Until then a disk may be lost, and the proposer
+//! begins anew with the new identity.
 //!
-//! A server that has begun never stores another proposal, and one that has not begun takes over whatever another has begun with, if it
-//! is among its members: it had stored that, and has promised nothing since. So does one that has the same list, which has lost its
-//! disk or is new, and one that an operator has added. It has no vote until the leader gives it one.
+//! A server that has begun never stores another proposal, and one that has not begun takes over whatever
+//! another has begun with, if it is among its members: it had stored that, and has promised nothing since. So
+//! does one that has the same list, which has lost its disk or is new, and one that an operator has added. It
+//! has no vote until the leader gives it one.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +32,8 @@ pub struct Introduction {
     pub ensemble: Option<(ClusterId, Vec<(NodeId, String)>)>,
     /// Whether it takes part in that.
     pub has_begun: bool,
-    /// Who belongs to the ensemble now, and where, as far as this server knows. Nobody, while it recovers its data.
+    /// The members of the ensemble and their addresses, as far as this server knows. Empty while it recovers
+    /// its data.
     pub members: Vec<(NodeId, String)>,
 }
 
@@ -65,7 +68,7 @@ impl Formation {
         Self { server, servers, identity, heard: BTreeMap::new() }
     }
 
-    /// Who this server is, as far as that is on disk.
+    /// The identity of this server, as far as it is on disk.
     #[must_use]
     pub fn introduction(&self) -> Introduction {
         introduce(self.server, &self.servers, &self.identity, &Configuration::UNKNOWN)
@@ -91,7 +94,7 @@ impl Formation {
             let Some((id, members)) = &other.ensemble else { continue };
             let includes =
                 |members: &[(NodeId, String)]| members.iter().any(|(node, _)| *node == self.identity.node);
-            // Who came later knows others that may have come with it, and have no vote yet either.
+            // A server that joined later may know others that came with it, and have no vote yet either.
             let is_founder = mutant!(NewcomersAreFounders => true,
                 else members.iter().any(|(node, _)| *node == other.node));
             let members = if let Some(own) = stored.filter(|own| own.id == *id) {
@@ -108,8 +111,8 @@ impl Formation {
                 silent.push(other.server);
                 continue;
             } else if other.servers == self.servers || includes(&other.members) {
-                // The first members may be gone. It has to find those that lead now. It is none of them: only the log gives it a
-                // vote, or it could lead with others that are as new.
+                // The first members may be gone. It has to find those that lead now. It is none of them: only
+                // the log gives it a vote, or it could lead with others that are as new.
                 let is_other = |(node, _): &&(NodeId, String)| mutant!(NewcomerVotes => true, else *node != self.identity.node);
                 let others: Vec<_> = other.members.iter().filter(is_other).cloned().collect();
                 if others.is_empty() {

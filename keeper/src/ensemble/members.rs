@@ -1,7 +1,8 @@
 //! The way from the members that an ensemble has to those that it is to have, one change at a time.
 //!
-//! The leader goes it, whoever that is: what is left to do follows from the members alone. First comes who is missing, then goes who
-//! is not wanted, and last the leader itself. So a change that is given up halfway costs no voter.
+//! Any leader can take the next step, since it follows from the members alone. Missing servers are added
+//! first, then unwanted ones are removed, and the leader itself last. So a change that is given up halfway
+//! costs no voter.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ impl Wanted {
         Self { servers: servers.addresses(), is_exact }
     }
 
-    /// The number of a member. The identity of a server that was alone at first has none: that is known by its address.
+    /// The number of a member. The identity of a server that was alone at first has none: that is known by
+    /// its address.
     fn number(&self, member: &Member) -> Option<u8> {
         match Identity::server_of(member.node) {
             0 => self.servers.iter().find(|(_, at)| **at == member.address).map(|(&server, _)| server),
@@ -55,8 +57,8 @@ impl Wanted {
         members.learners.iter().any(|learner| self.includes(learner))
     }
 
-    /// Whether all of them vote, at their addresses, and nobody else whose vote may be taken. Whoever is told so may switch off the
-    /// others at once, so not even the leader may still be counted.
+    /// Whether all wanted servers vote, at their addresses, and no other whose vote may be taken. An operator
+    /// who is told so may switch off the others at once, so not even the leader may still be counted.
     #[must_use]
     pub fn is_reached(&self, members: &Configuration) -> bool {
         self.is_reached_but_for(members, None)
@@ -77,7 +79,8 @@ impl Wanted {
         members.voters.iter().filter(|voter| self.is_exact && !self.includes(voter))
     }
 
-    /// Changes that the leader `me` can make at once. Some may be refused until a server has caught up, and they wait for each other.
+    /// Changes that the leader `me` can make at once. Some may be refused until a server has caught up, and
+    /// they wait for each other.
     #[must_use]
     pub fn steps(&self, members: &Configuration, me: NodeId) -> Vec<Change> {
         let replaces = |node: NodeId| members.replacements.iter().any(|replacement| replacement.new == node);
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_wanted_goes_last_and_the_leader_after_all() {
+    fn unwanted_servers_go_last_and_the_leader_after_all() {
         let mut members = Configuration::first((1..=3).map(|server| member(server, 1)).collect());
         let log = settle(&wanted(&[3, 4], false), &mut members.clone(), node(1, 1));
         assert_eq!(log, ["add h4:1", "promote 4"], "a list that is not exact removes nobody");

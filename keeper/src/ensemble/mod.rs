@@ -1,4 +1,4 @@
-//! Which servers there are, as the operator lists them, and how they become an ensemble.
+//! The operator's list of servers, and the steps by which they become an ensemble.
 
 mod formation;
 mod members;

@@ -62,7 +62,8 @@ pub enum NoServers {
 impl FromStr for Servers {
     type Err = NoServers;
 
-    /// Parses servers with spaces, commas or lines between them. The version in `/zookeeper/config` is skipped.
+    /// Parses servers with spaces, commas or lines between them. The version in `/zookeeper/config` is
+    /// skipped.
     fn from_str(text: &str) -> Result<Self, NoServers> {
         let mut servers = BTreeMap::new();
         let parts = split(text).filter(|part| !part.starts_with("version="));

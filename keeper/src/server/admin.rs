@@ -1,7 +1,7 @@
 //! Health and metrics over HTTP: `/health/live`, `/health/ready` and `/metrics`.
 //!
-//! The values of `mntr` have the names under which ZooKeeper's own provider for Prometheus shows them, so that
-//! dashboards for ZooKeeper work.
+//! The values of `mntr` have the names under which ZooKeeper's own provider for Prometheus shows them, so
+//! that dashboards for ZooKeeper work.
 
 use std::collections::BTreeMap;
 use std::fmt;

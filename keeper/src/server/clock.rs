@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crate::core::Now;
 
 /// If the clock was not read for longer than this, the process was stopped, or the machine was busy.
-const LONGEST_STEP: Duration = Duration::from_secs(1);
+const MAX_STEP: Duration = Duration::from_secs(1);
 
 /// The time since the start, without the time in which this process could not run. Requests from that time
 /// wait to be read, and their sessions must not expire before.
@@ -29,13 +29,13 @@ impl Clock {
 
     fn at(&mut self, monotonic: Instant, wall: SystemTime) -> Now {
         let step = monotonic.saturating_duration_since(self.last);
-        if step > LONGEST_STEP {
+        if step > MAX_STEP {
             tracing::warn!(
                 ?step,
                 "this process could not run for a while; sessions are extended by that time"
             );
         }
-        self.passed += step.min(LONGEST_STEP);
+        self.passed += step.min(MAX_STEP);
         self.last = monotonic;
         let since_1970 = wall.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.steady += step;

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_memory_for_a_large_packet_has_to_send_it() {
+    async fn a_client_that_holds_memory_for_a_large_packet_has_to_send_it() {
         let budget = Budget::new(2 << 20);
         let (reader, mut client) = tokio::io::duplex(64 << 10);
         let mut slow = Frames::new(reader, budget.clone(), Duration::from_secs(60));

@@ -38,7 +38,7 @@ enum FromLeader {
 /// What happens to the lane of this server.
 #[derive(Debug)]
 pub(super) enum LaneEvent {
-    /// The leader of this epoch has given it this number. What is to be said to the leader goes into the queue.
+    /// The leader of this epoch has given it this number. Messages for the leader go into the queue.
     Opened(Epoch, u32, mpsc::Sender<Vec<Ask>>),
     /// The leader has said something.
     Told(Tell),

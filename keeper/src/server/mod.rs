@@ -92,7 +92,8 @@ pub struct Config {
     pub admin_port: Option<u16>,
     /// The directory for the data of the server.
     pub data_dir: PathBuf,
-    /// The directory of a server whose ensemble is lost, to begin a new one with if `data_dir` is empty. Default none.
+    /// The directory of a server whose ensemble is lost, to begin a new one with if `data_dir` is empty.
+    /// Default none.
     pub rescue: Option<PathBuf>,
     /// The other servers, if there are any. Default none.
     pub ensemble: Option<ensemble::Config>,
@@ -249,8 +250,8 @@ impl Server {
         Self::boxed_start(config).await
     }
 
-    /// The code of a future is generated in the crate that polls it. Behind a box, the server is compiled here once, and not in every
-    /// program that has a keeper.
+    /// The code of a future is generated in the crate that polls it. Behind a box, the server is compiled
+    /// here once, and not in every program that has a keeper.
     #[inline(never)]
     fn boxed_start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::recover_and_serve(config))

@@ -1,5 +1,6 @@
-//! The leader looks for servers that are to belong to the ensemble, or that have lost their disks. These come back with new identities,
-//! because their promises and votes are lost too, and get the places of their predecessors.
+//! The leader looks for servers that are to belong to the ensemble, or that have lost their disks. These come
+//! back with new identities, because their promises and votes are lost too, and get the places of their
+//! predecessors.
 
 use std::time::{Duration, Instant};
 

@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_is_given_up_or_closed_does_not_wait_for_a_client_that_takes_nothing() {
+    async fn a_closed_connection_does_not_wait_for_a_client_that_takes_nothing() {
         let (ended, after) = blocked(Outbox::give_up).await;
         assert!(matches!(ended, ConnectionError::TooMuch) && after.as_secs() == 1, "{ended} after {after:?}");
         let (ended, after) = blocked(Outbox::close).await;

@@ -116,7 +116,8 @@ pub(super) struct Owner {
     unled: Option<(Instant, bool)>,
     /// For lanes.
     events: mpsc::Sender<Event>,
-    /// What the tasks of the replica report. That is always taken: there may be no room for requests until it is.
+    /// What the tasks of the replica report. That is always taken: there may be no room for requests until it
+    /// is.
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     connections: HashMap<ConnectionId, Connection>,
     /// Connections with packets that have to wait.
@@ -230,8 +231,8 @@ impl Owner {
                 () = sources.stopping.cancelled() => break,
                 _ = sources.failure.wait_for(Option::is_some) => return self.storage,
             }
-            // What is durable comes first. So committed transactions are reported at once, and nobody who asks this
-            // server after its vote has counted finds it without that.
+            // What is durable comes first. So committed transactions are reported at once, and nobody who
+            // asks this server after its vote has counted finds it without that.
             self.on_durable(&mut sources.durable);
             for message in messages.drain(..) {
                 self.member.on_peer(message);
@@ -308,7 +309,7 @@ impl Owner {
         }
     }
 
-    /// How often the replica is told the time. Who is alone has nobody to watch.
+    /// How often the replica is told the time. A single server has no others to watch.
     fn heartbeat(&self) -> Duration {
         let has_list = self.facts.settings.ensemble.is_some();
         if self.keeper.is_alone() && !has_list { self.tick } else { HEARTBEAT }
@@ -425,7 +426,8 @@ impl Owner {
             Event::LaneClosed { lane } => {
                 self.lanes.remove(&lane);
             }
-            // Only one of both may go on, and somebody has to decide which. A client's `reconfig` decides nothing.
+            // Only one of both may go on, and somebody has to decide which. A client's `reconfig` decides
+            // nothing.
             Event::Newcomer(Newcomer { server, node: None })
                 if self.keeper.is_alone() && self.keeper.wanted().is_some_and(|wanted| !wanted.is_exact) =>
             {

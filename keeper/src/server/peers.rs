@@ -23,7 +23,7 @@ use crate::ensemble::{Introduction, introduce};
 use crate::storage::Identity;
 use crate::txn::Logged;
 
-/// The most connections of other servers, and of who says that it is one.
+/// The most connections on the port for other servers, those of strangers included.
 const MAX_CONNECTIONS: usize = 256;
 
 /// The pause after the system had no file descriptor or memory for another connection.
@@ -89,7 +89,7 @@ impl PeerListener {
                     continue;
                 }
             };
-            // Who finds no place tries again.
+            // A server that finds no free slot connects again.
             let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
             let server = self.clone();
             self.peers.tasks.spawn(async move {

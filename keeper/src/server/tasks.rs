@@ -1,4 +1,4 @@
-//! What the replica wants done in the background: reading the log, and sending and receiving snapshots.
+//! Carries out the replica's background tasks: reading the log, and sending and receiving snapshots.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! Directories of version 1, which keeperd had until it became an ensemble: a log of transactions by zxid, and snapshots of the
-//! tree alone.
+//! Directories of version 1, which keeperd had until it became an ensemble: a log of transactions by zxid,
+//! and snapshots of the tree alone.
 //!
-//! All of it is read, and the new files are written beside the old ones. Then the file `format` gets its new version, which is the
-//! one moment that counts: before it nothing has happened, and after it the new files take the places of the old ones, at this start
-//! or the next.
+//! All of it is read, and the new files are written beside the old ones. Then the file `format` gets its new
+//! version, which is the one moment that counts: before it nothing has happened, and after it the new files
+//! take the places of the old ones, at this start or the next.
 
 use std::fs;
 
@@ -73,8 +73,8 @@ pub(super) fn begin(directory: &DataDirectory, options: &Options, state: &State)
 fn recover(directory: &DataDirectory) -> Result<Tree, OpenError> {
     let at = directory.snapshots();
     let mut snapshots = snapshot::list(&at).map_err(OpenError::Snapshot)?;
-    // A snapshot holds durable transactions only. So the log must have reached it, even if the snapshot can no longer be
-    // read.
+    // A snapshot holds durable transactions only. So the log must have reached it, even if the snapshot can
+    // no longer be read.
     let known_durable = snapshots.last().map_or(0, |newest| newest.version);
     let mut tree = Tree::new();
     while let Some(newest) = snapshots.pop() {

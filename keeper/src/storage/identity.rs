@@ -1,4 +1,4 @@
-//! `node.json`: who this server is, and which ensemble it belongs to.
+//! `node.json`: the identity of this server, and of its ensemble.
 
 use std::fmt::Display;
 use std::fs;
@@ -22,7 +22,8 @@ const RANDOM_BITS: u32 = 56;
 /// Where a server is that nobody was told of: it is alone.
 const NOWHERE: &str = "localhost:0";
 
-/// Who a server is. A data directory that is lost means a new identity, because promises and votes are lost with it.
+/// The identity of a server. A data directory that is lost means a new identity, because promises and votes
+/// are lost with it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {

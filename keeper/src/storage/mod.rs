@@ -176,8 +176,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory of the server with this number, and creates it if need be. A server that `is_alone` is an
-    /// ensemble by itself from then on.
+    /// Opens the directory of the server with this number, and creates it if need be. A server that
+    /// `is_alone` is an ensemble by itself from then on.
     ///
     /// # Errors
     /// See [`OpenError`]. Nothing is lost then.
@@ -200,13 +200,14 @@ impl Directory {
         Ok(opened)
     }
 
-    /// Who this server is.
+    /// The identity of this server.
     #[must_use]
     pub const fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The server was started with a list of servers. So it may vote with others from now on, and then its log has to be there.
+    /// The server was started with a list of servers. So it may vote with others from now on, and then its
+    /// log has to be there.
     pub const fn expect_others(&mut self) {
         self.has_list = true;
     }
@@ -232,9 +233,9 @@ impl Directory {
 impl Storage {
     /// Opens log and snapshots: loads the newest undamaged snapshot, and reads the log after it.
     ///
-    /// `on_durable` is called on the log's thread. `on_failure` is called at most once for the log and at most once for the
-    /// snapshots, with the problem, for people. From then on, nothing becomes durable, or no snapshot is made, and the
-    /// server should end.
+    /// `on_durable` is called on the log's thread. `on_failure` is called at most once for the log and at
+    /// most once for the snapshots, with the problem, for people. From then on, nothing becomes durable, or
+    /// no snapshot is made, and the server should end.
     ///
     /// # Errors
     /// See [`OpenError`]. Nothing is lost then, and nothing was changed except the torn end of the log.
@@ -261,8 +262,8 @@ impl Storage {
         Ok((storage, Opened { state, recovered }))
     }
 
-    /// Hands a batch to the log. Never waits: if the log's queue is full, it is kept until there is room. The messages in
-    /// `when_durable` are sent when the batch and all before it are on disk.
+    /// Hands a batch to the log. Never waits: if the log's queue is full, it is kept until there is room. The
+    /// messages in `when_durable` are sent when the batch and all before it are on disk.
     pub fn submit(
         &mut self,
         log: &[LogRecord<Logged>],
@@ -294,8 +295,8 @@ impl Storage {
         self.log.keeps_up()
     }
 
-    /// Begins a snapshot of the state if one is due, and trims the log when one is complete: returns the entry before the
-    /// first that is left. Never waits.
+    /// Begins a snapshot of the state if one is due, and trims the log when one is complete: returns the
+    /// entry before the first that is left. Never waits.
     pub fn maybe_snapshot(&mut self, state: &State) -> Option<EntryId> {
         let dispensable = self.snapshots.collect();
         self.snapshots.maybe_begin(state, &self.options, self.room.shortage());

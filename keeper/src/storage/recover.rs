@@ -32,7 +32,8 @@ pub(super) struct Found {
     pub(super) logged_bytes: u64,
 }
 
-/// Recovers the directory of the server `me`, of an ensemble that began with the members `first`. Whether it `has_log` says if one has to be there.
+/// Recovers the directory of the server `me`, of an ensemble that began with the members `first`. Whether it
+/// `has_log` says if one has to be there.
 pub(super) fn recover(
     directory: &DataDirectory,
     options: &Options,
@@ -47,8 +48,8 @@ pub(super) fn recover(
     let (found, damaged) = load_newest(&at, &mut snapshots)?;
     let mut state = found.unwrap_or_else(|| State::first(first));
     let snapshot = state.applied;
-    // The state of an ensemble may be ahead of this server's log. Who votes alone has applied only what was durable,
-    // so its log must have reached every snapshot, even one that can no longer be read.
+    // The state of an ensemble may be ahead of this server's log. A single voter has applied only what was
+    // durable, so its log must have reached every snapshot, even one that can no longer be read.
     let is_alone = state.is_alone(me);
     let known_durable = if is_alone { newest } else { 0 };
     let replayed = if is_alone { replay(&directory.log(), &mut state)? } else { 0 };
@@ -94,8 +95,8 @@ pub(super) fn recover(
     Ok(Found { state, recovered, log, snapshots, logged_bytes: replayed + waiting })
 }
 
-/// The state of the newest undamaged snapshot, if there is one. Damaged newer ones are removed from the list and
-/// returned.
+/// The state of the newest undamaged snapshot, if there is one. Damaged newer ones are removed from the list
+/// and returned.
 pub(super) fn load_newest(
     directory: &Path,
     snapshots: &mut Vec<Kept>,
@@ -120,8 +121,9 @@ pub(super) fn load_newest(
     Ok((None, damaged))
 }
 
-/// Applies what the log of the only voter has after the state: all of that is committed. Where another voter comes, the
-/// rest is not. What is wrong with a log is told when it is opened.
+/// Applies the entries that the log of the only voter has after the state, since all of them are committed.
+/// It stops where another voter joins: later entries may not be. Damage to the log is reported when it is
+/// opened.
 fn replay(path: &Path, state: &mut State) -> Result<u64, OpenError> {
     let Ok(Some((reader, found))) = wal::Log::read_only(path) else { return Ok(0) };
     let reaches = reader.mark(state.applied.version.get()).map(entry_id) == Some(state.applied);

@@ -16,8 +16,8 @@ use crate::state::State;
 const REPLAY_BYTES: u64 = 4 << 20;
 
 impl Directory {
-    /// Fills the empty directory `dir` with everything that the server of the directory `from` has, committed or not. `from` stays as it is.
-    /// Returns false if `dir` has data already: then this was done before.
+    /// Fills the empty directory `dir` with everything that the server of the directory `from` has, committed
+    /// or not. `from` stays as it is. Returns false if `dir` has data already: then this was done before.
     ///
     /// # Errors
     /// See [`OpenError`].

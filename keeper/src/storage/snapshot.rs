@@ -1,8 +1,9 @@
 //! A snapshot: a file with the state as it was right after an entry of the log.
 //!
-//! Magic (8 bytes), format (u32), version of the entry (u64), the place (its length as u32, then the entry's id and the members in
-//! postcard), the tree, the length of place and tree in bytes (u64), and the CRC-32C of everything before (u32). Integers are
-//! big-endian. The whole file is checked before any of it is decoded. In format 1 there was no place, and the version was the zxid.
+//! Magic (8 bytes), format (u32), version of the entry (u64), the place (its length as u32, then the entry's
+//! id and the members in postcard), the tree, the length of place and tree in bytes (u64), and the CRC-32C of
+//! everything before (u32). Integers are big-endian. The whole file is checked before any of it is decoded.
+//! In format 1 there was no place, and the version was the zxid.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};

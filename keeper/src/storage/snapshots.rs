@@ -133,7 +133,8 @@ impl Snapshots {
         }
     }
 
-    /// If a snapshot is complete, removes old ones, and returns the version up to which the log can be trimmed.
+    /// If a snapshot is complete, removes old ones, and returns the version up to which the log can be
+    /// trimmed.
     pub(super) fn collect(&mut self) -> Option<u64> {
         let running = self.running.take_if(|running| running.thread.is_finished())?;
         self.finish(running)

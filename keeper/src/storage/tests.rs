@@ -49,7 +49,7 @@ pub(super) fn open_with(dir: &Path, options: Options) -> Result<Server, OpenErro
     let directory = Directory::open(dir, options, 0, true)?;
     let (storage, opened) = Storage::open(directory, Arc::default(), on_durable, on_failure)?;
     let Opened { state, recovered } = opened;
-    assert!(recovered.unapplied.is_empty(), "who is alone has committed all of its log");
+    assert!(recovered.unapplied.is_empty(), "a single server has committed all of its log");
     Ok(Server { storage, state, durable, failures })
 }
 

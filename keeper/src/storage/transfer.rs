@@ -17,7 +17,8 @@ use crate::state::State;
 /// The bytes of one piece.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The file that receives a snapshot. Its name is that of an unfinished one, which is removed at the next start.
+/// The file that receives a snapshot. Its name is that of an unfinished one, which is removed at the next
+/// start.
 const INCOMING: &str = "snapshot.incoming.new";
 
 /// A snapshot that others can have. It stays readable when its file is removed.
@@ -67,7 +68,8 @@ impl Source {
 pub struct Incoming {
     directory: PathBuf,
     faults: Faults,
-    /// The snapshot that is coming, and how many bytes of it are there. A piece of an earlier one may come late.
+    /// The snapshot that is coming, and how many bytes of it are there. A piece of an earlier one may come
+    /// late.
     received: Arc<Mutex<Option<(EntryId, u64)>>>,
 }
 

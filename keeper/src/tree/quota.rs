@@ -63,7 +63,7 @@ impl Tree {
 
     /// Sets only the data of the znode. No client has asked for this change, so no watcher is notified.
     fn write_stats(&mut self, path: &str, stats: &Stats) {
-        let node = self.nodes.get_mut(path).expect("whoever writes stats has seen the znode");
+        let node = self.nodes.get_mut(path).expect("the writer of stats has seen the znode");
         let node = Arc::make_mut(node);
         let before = node.data_len();
         node.data = Some(Bytes::from(stats.to_string()));

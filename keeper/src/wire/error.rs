@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// ZooKeeper's error codes (`KeeperException.Code`) that a server sends. Servers send each other the place in this list, so it only
-/// grows at its end.
+/// ZooKeeper's error codes (`KeeperException.Code`) that a server sends. Servers send each other the place in
+/// this list, so it only grows at its end.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Error, Serialize, Deserialize)]
 #[repr(i32)]
 pub enum ErrorCode {

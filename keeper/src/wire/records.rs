@@ -202,7 +202,8 @@ pub struct ConnectResponse {
     pub session: i64,
     /// Its password.
     pub password: [u8; 16],
-    /// Whether this server only answers reads. Clients that have not sent a byte of their own must not get it.
+    /// Whether this server only answers reads. Clients that have not sent a byte of their own must not get
+    /// it.
     pub read_only: Option<bool>,
 }
 

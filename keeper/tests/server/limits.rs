@@ -56,7 +56,7 @@ async fn narrow(address: SocketAddr) -> Client<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_watches_and_does_not_read_is_closed_and_nobody_else_notices() {
+async fn a_watcher_that_does_not_read_is_closed_and_nobody_else_notices() {
     let dir = tempfile::tempdir().expect("a directory");
     let limits = Limits { outbox_bytes: 256 << 10, ..Limits::default() };
     let server = start(Config { limits, ..config(dir.path()) }).await;
@@ -85,7 +85,7 @@ async fn who_watches_and_does_not_read_is_closed_and_nobody_else_notices() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_for_much_and_does_not_read_is_read_no_further_and_closed_in_the_end() {
+async fn a_client_that_asks_for_much_and_does_not_read_is_paused_and_then_closed() {
     let dir = tempfile::tempdir().expect("a directory");
     let limits = Limits { progress_timeout: Duration::from_millis(500), ..Limits::default() };
     let server = start(Config { limits, ..config(dir.path()) }).await;
@@ -101,7 +101,7 @@ async fn who_asks_for_much_and_does_not_read_is_read_no_further_and_closed_in_th
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_for_much_and_reads_gets_it_all_in_order() {
+async fn a_client_that_asks_for_much_and_reads_gets_it_all_in_order() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;

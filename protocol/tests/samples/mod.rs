@@ -1,4 +1,5 @@
-//! One message of every variant, with telling numbers: the golden bytes and the hostile-input tests start from these.
+//! One message of every variant, with telling numbers: the golden bytes and the hostile-input tests start
+//! from these.
 
 #![allow(dead_code, reason = "each test binary uses its own part of the samples")]
 

@@ -21,9 +21,9 @@ const HASH_MASK: u64 = if cfg!(test) { 1 } else { u64::MAX };
 /// takes as long as to add it.
 #[derive(Debug)]
 pub(crate) struct Overlay {
-    /// By the hash of the key. Whoever looks a key up compares it with that of the entry. The hash is a
-    /// random one, since keys come from clients, who could attack another. The replica stays deterministic:
-    /// nobody sees which keys share a place.
+    /// By the hash of the key. A lookup compares the key with that of the entry. The hash is a random one,
+    /// since keys come from clients, who could attack another. The replica stays deterministic: nobody sees
+    /// which keys share a place.
     keys: HashMap<u64, Versions, RandomState>,
     requests: HashMap<RequestId, Version, RandomState>,
     /// Entries up to here are in the state.
@@ -149,9 +149,9 @@ mod tests {
         Append {
             key: usize,
         },
-        /// So many entries are applied.
+        /// Applies this number of entries.
         Apply(u64),
-        /// So many entries are dropped.
+        /// Drops this number of entries.
         Truncate(u64),
     }
 

@@ -1,4 +1,4 @@
-//! What the replica needs to see of the keys that the shell keeps.
+//! The replica's view of the keys, which the shell stores.
 
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{RequestId, Version};

@@ -16,8 +16,8 @@ use crate::effects::{Damage, Notice, Reply};
 use crate::machine::Machine;
 
 /// Time from one round of sampling to the next: it doubles from the first to the second of these.
-pub(super) const SHORTEST_ROUND: Duration = Duration::from_millis(10);
-pub(super) const LONGEST_ROUND: Duration = Duration::from_millis(500);
+pub(super) const MIN_ROUND: Duration = Duration::from_millis(10);
+pub(super) const MAX_ROUND: Duration = Duration::from_millis(500);
 
 impl Reader {
     /// Goes on with a read that its first answers did not decide.
@@ -39,8 +39,8 @@ impl Reader {
             value,
             held,
             rounds: Rounds { sampled: 1, conflicts: 1 },
-            next_round: core.now + SHORTEST_ROUND,
-            pause: SHORTEST_ROUND,
+            next_round: core.now + MIN_ROUND,
+            pause: MIN_ROUND,
         };
         core.out.notice(Notice::ReadConflict { rounds: 1 });
         let correlation = core.out.next_correlation();
@@ -48,7 +48,8 @@ impl Reader {
         self.ask_on(core, correlation, is_missing);
     }
 
-    /// Asks those that can bring the read on: who is behind, who was not asked, or (`all`) everybody.
+    /// Asks the voters that can bring the read on: those that are behind or were not asked, or with `all`
+    /// every voter.
     fn ask_on<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64, all: bool) {
         let Some(contested) = self.contested.get(&correlation) else { return };
         let position = contested.candidate.position();
@@ -141,7 +142,7 @@ impl Reader {
             }
             contested.rounds.sampled += 1;
             contested.rounds.conflicts += 1;
-            contested.pause = (contested.pause * 2).min(LONGEST_ROUND);
+            contested.pause = (contested.pause * 2).min(MAX_ROUND);
             contested.next_round = now + contested.pause;
             let rounds = contested.rounds.sampled;
             core.out.notice(Notice::ReadConflict { rounds });

@@ -146,7 +146,7 @@ impl Reader {
             && key_bytes + held < MAX_SAMPLE_BYTES
             && let Some(read) = self.waiting.pop_front()
         {
-            // Who does not count has the values sent along.
+            // A node without a vote has the values sent along.
             let unknown = KeyAnswer::Absent { deleted: None };
             let own = match if counts { core.holding(&read.key) } else { Ok(unknown.clone()) } {
                 Ok(own) => own,

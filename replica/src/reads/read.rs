@@ -76,8 +76,8 @@ pub(super) enum Found {
     Missing,
 }
 
-/// What the candidate's entry wrote. Whoever named it sent the value, unless the asker holds it too or the
-/// answer would have become too long.
+/// The value that the candidate entry wrote. The voter that named the entry sent the value, unless the asker
+/// holds it too or the answer would have become too long.
 pub(super) fn find_value(candidate: &Candidate, answers: &[Answer]) -> Found {
     let named = match candidate.entry {
         Some(entry) if candidate.is_present => entry,
@@ -100,7 +100,7 @@ pub(super) struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Who said what.
+    /// The answer of each sampled node.
     pub(super) fn evidence(
         &self,
         quorum: usize,

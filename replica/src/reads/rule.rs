@@ -1,19 +1,21 @@
-//! The rule by which a quorum read is answered (docs/design.md#reads). Nothing else decides what a read returns.
+//! The rule by which a quorum read is answered (docs/design.md#reads). Nothing else decides what a read
+//! returns.
 //!
-//! All answers were given after the read began, by different members, at least a quorum of them; a member's newer
-//! answer takes the place of its older one.
+//! All answers were given after the read began, by different members, at least a quorum of them; a member's
+//! newer answer takes the place of its older one.
 //!
-//! Let e be the highest accepted epoch among the answers. Within one epoch every log is a prefix of the leader's, so
-//! the answer from e with the highest last version knows the most: it decides, and the entry p that it names for the
-//! key is the read's *candidate*. Every write acknowledged before the read began is in its log. What remains is to
-//! make sure that p itself can never be lost:
+//! Let e be the highest accepted epoch among the answers. Within one epoch every log is a prefix of the
+//! leader's, so the answer from e with the highest last version knows the most: it decides, and the entry p
+//! that it names for the key is the read's *candidate*. Every write acknowledged before the read began is in
+//! its log. What remains is to make sure that p itself can never be lost:
 //!
 //! - p is *known committed* if it lies at or below the committed version of some answer from e;
-//! - p is *chosen* if a quorum of answers are from e, settled, with logs that reach p: that is the commit rule, seen
-//!   from outside. A settled answer is a vote, and votes are never taken back, so the answers need not be of one moment.
+//! - p is *chosen* if a quorum of answers are from e, settled, with logs that reach p: that is the commit
+//!   rule, seen from outside. A settled answer is a vote, and votes are never taken back, so the answers need
+//!   not be of one moment.
 //!
-//! A candidate stays valid for as long as no answer is from a higher epoch: p was the key's newest entry when the
-//! decider spoke, which was after the read began, and it is returned only once it is committed.
+//! A candidate stays valid for as long as no answer is from a higher epoch: p was the key's newest entry when
+//! the decider spoke, which was after the read began, and it is returned only once it is committed.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::Rule;
@@ -37,8 +39,8 @@ pub(crate) struct Candidate {
     pub(crate) node: NodeId,
     /// The accepted epoch of its answer.
     pub(crate) epoch: Epoch,
-    /// The entry that it named; `None` if the key is absent and whatever deleted it was applied, and so committed,
-    /// before.
+    /// The entry that it named; `None` if the key is absent and whatever deleted it was applied, and so
+    /// committed, before.
     pub(crate) entry: Option<EntryId>,
     /// Whether that entry gave the key a value.
     pub(crate) is_present: bool,
@@ -50,7 +52,8 @@ impl Candidate {
         self.entry.map_or(Version::ZERO, |entry| entry.version)
     }
 
-    /// The position that a log has reached if it holds the entry in the candidate's epoch, or belongs to a later one.
+    /// The position that a log has reached if it holds the entry in the candidate's epoch, or belongs to a
+    /// later one.
     pub(crate) fn position(&self) -> EntryId {
         EntryId::new(self.epoch, self.version())
     }
@@ -87,16 +90,16 @@ pub(crate) fn verdict(quorum: usize, candidate: &Candidate, answers: &[Answer]) 
     (votes.count() >= quorum).then_some(Rule::Chosen)
 }
 
-/// Whether an answer shows that the asker's newest configuration `ours` does not count, or not any more: the answering
-/// replica has a newer one; or it has another, and its durable log is better than one that ends with `ours`. Within an
-/// epoch all logs are prefixes of one, so such a log is of a later epoch whose leader did not adopt `ours`, and may have
-/// committed what a quorum of `ours` does not hold.
+/// Whether an answer shows that the asker's newest configuration `ours` does not count, or not any more: the
+/// answering replica has a newer one; or it has another, and its durable log is better than one that ends
+/// with `ours`. Within an epoch all logs are prefixes of one, so such a log is of a later epoch whose leader
+/// did not adopt `ours`, and may have committed what a quorum of `ours` does not hold.
 pub(crate) fn is_void(ours: EntryId, theirs: EntryId, last: EntryId) -> bool {
     theirs > ours || (theirs != ours && last > ours)
 }
 
-/// Two members that hold different values under one entry id, if there are any, or one whose value is not what its own checksum says:
-/// corruption.
+/// Two members that hold different values under one entry id, if there are any, or one whose value is not
+/// what its own checksum says: corruption.
 pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, EntryId)> {
     let values = || {
         answers.iter().filter_map(|answer| match answer.key {
@@ -110,7 +113,8 @@ pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, EntryId)>
     differing.or_else(|| answers.iter().find_map(changed).map(|(node, id)| (node, node, id)))
 }
 
-/// A value that is not what it was when its checksum was made. That is kept with it, so it may have changed in memory.
+/// A value that is not what it was when its checksum was made. That is kept with it, so it may have changed
+/// in memory.
 fn changed(answer: &Answer) -> Option<(NodeId, EntryId)> {
     match &answer.key {
         KeyAnswer::Present { id, checksum, value: Some(value) } if crc32c::crc32c(value) != *checksum => {

@@ -1,7 +1,8 @@
 //! The rule itself, and nearby rules that are wrong (docs/design.md#reads).
 //!
-//! Each wrong rule is written down here, and a situation shown in which it returns something that the situation after
-//! it takes back. The sound rule must not, so these tests fail when it is weakened in that way.
+//! Each wrong rule is written down here, and a situation shown in which it returns something that the
+//! situation after it takes back. The sound rule must not, so these tests fail when it is weakened in that
+//! way.
 
 use bytes::Bytes;
 use quorumkv_protocol::membership::{Configuration, Member};
@@ -91,7 +92,8 @@ fn a_commit_known_to_a_shorter_log_of_the_epoch_counts() {
 
 #[test]
 fn a_commit_known_in_an_earlier_epoch_says_nothing_about_the_candidate() {
-    // A's log is of epoch 2 and replaced version 3; B still holds, and knows committed, only what epoch 1 wrote.
+    // A's log is of epoch 2 and replaced version 3; B still holds, and knows committed, only what epoch 1
+    // wrote.
     let answers =
         [settled(A, id(2, 4), present(id(2, 3))), knowing(3, settled(B, id(1, 3), present(id(1, 1))))];
     assert_eq!(read(2, &answers), (Some(id(2, 3)), None));
@@ -141,16 +143,16 @@ fn different_data_under_one_id_is_corruption() {
     assert_eq!(differing(&[with(A, 7, id(1, 2)), changed]), Some((B, B, id(1, 2))));
 }
 
-/// Wrong rule (a): what all members sampled hold for the key, by value and version. The epochs of their logs are left
-/// out of the comparison.
+/// Wrong rule (a): what all members sampled hold for the key, by value and version. The epochs of their logs
+/// are left out of the comparison.
 fn without_the_epoch(quorum: usize, answers: &[Answer]) -> Option<EntryId> {
     let first = answers.first()?.key.id()?;
     (answers.len() >= quorum && answers.iter().all(|answer| answer.key.id() == Some(first))).then_some(first)
 }
 
-/// N = 5. The leader of epoch 1 wrote (1,2) to A and B. E led epoch 2, with promises from C and D, wrote (2,2) to itself
-/// and died. A leads epoch 3, with promises from C and D, where nothing was better than its own (1,2): it has carried
-/// that and its opening entry (3,3) to C, and to nobody else yet.
+/// N = 5. The leader of epoch 1 wrote (1,2) to A and B. E led epoch 2, with promises from C and D, wrote
+/// (2,2) to itself and died. A leads epoch 3, with promises from C and D, where nothing was better than its
+/// own (1,2): it has carried that and its opening entry (3,3) to C, and to nobody else yet.
 fn a_dead_leaders_entry_is_carried_on() -> [Answer; 3] {
     [
         settled(A, id(3, 3), present(id(1, 2))),
@@ -159,7 +161,8 @@ fn a_dead_leaders_entry_is_carried_on() -> [Answer; 3] {
     ]
 }
 
-/// What follows: A and C died. E is back and opened epoch 4 with promises from B and D: its (2,2) outdoes B's (1,2).
+/// What follows: A and C died. E is back and opened epoch 4 with promises from B and D: its (2,2) outdoes B's
+/// (1,2).
 fn a_rival_replaced_it() -> [Answer; 3] {
     [B, D, E].map(|node| knowing(3, settled(node, id(4, 3), present(id(2, 2)))))
 }
@@ -198,7 +201,8 @@ fn a_read_quorum_smaller_than_the_write_quorum_goes_back() {
         "and then what was before"
     );
 
-    // The sound rule samples as many as a write needs: whichever they are, nobody sees (1,2), or nobody returns anything older.
+    // The sound rule samples as many as a write needs: whichever they are, nobody sees (1,2), or nobody
+    // returns anything older.
     assert_eq!(quorum_of(4), 3);
     assert_eq!(read(3, &[a.clone(), b.clone()]).1, None, "two are no quorum");
     for sample in [[&a, &b, &c], [&a, &b, &d], [&a, &c, &d], [&b, &c, &d]] {
@@ -244,7 +248,8 @@ fn counting_unsettled_logs(quorum: usize, answers: &[Answer]) -> Option<EntryId>
 
 #[test]
 fn counting_unsettled_logs_returns_what_a_rival_replaces() {
-    // The situation of (a) a moment earlier: A's opening entry is durable nowhere yet, so all three logs are of epoch 1.
+    // The situation of (a) a moment earlier: A's opening entry is durable nowhere yet, so all three logs are
+    // of epoch 1.
     let before = [A, B, C].map(|node| settled(node, id(1, 2), present(id(1, 2))));
     let before = before.map(|answer| if answer.node == B { answer } else { promised(3, answer) });
     assert_eq!(counting_unsettled_logs(3, &before), Some(id(1, 2)), "the wrong rule returns it");
@@ -268,7 +273,7 @@ fn an_answer_by_a_newer_configuration_voids_the_sample_and_one_by_an_older_does_
         "it counts though its entry is not durable there yet"
     );
     assert!(!is_void(id(1, 3), id(1, 3), id(1, 9)));
-    assert!(!is_void(id(1, 3), EntryId::ZERO, id(1, 2)), "who is behind answers as usual");
+    assert!(!is_void(id(1, 3), EntryId::ZERO, id(1, 2)), "a node that is behind answers as usual");
 }
 
 /// Wrong rule (e): only a newer configuration voids a sample.
@@ -278,10 +283,10 @@ fn only_newer_voids(ours: EntryId, theirs: EntryId) -> bool {
 
 #[test]
 fn a_majority_of_a_dropped_configuration_misses_what_another_commits() {
-    // A led epoch 1 over A to D and made E a fifth voter by (1,3), which only A and E hold. D leads epoch 2 without that
-    // entry: its opening entry (2,3) is on B, C and D. It made another node the fifth voter by (2,4), and that node, B and
-    // D have committed (2,5), which wrote the key. C has heard of neither, and A, which still counts in its own
-    // configuration, asks C and E.
+    // A led epoch 1 over A to D and made E a fifth voter by (1,3), which only A and E hold. D leads epoch 2
+    // without that entry: its opening entry (2,3) is on B, C and D. It made another node the fifth voter by
+    // (2,4), and that node, B and D have committed (2,5), which wrote the key. C has heard of neither, and A,
+    // which still counts in its own configuration, asks C and E.
     let ours = id(1, 3);
     let (a, e) = (settled(A, ours, present(id(1, 2))), settled(E, ours, present(id(1, 2))));
     let c = knowing(3, settled(C, id(2, 3), present(id(1, 2))));

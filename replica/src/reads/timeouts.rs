@@ -19,7 +19,7 @@ const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 const HEDGE_FACTOR: u32 = 4;
 
 impl Reader {
-    /// A link broke: who waits for that member asks another at the next tick.
+    /// A link broke: a read that waits for that member asks another at the next tick.
     pub(crate) fn lost_link(&mut self, node: NodeId) {
         for sample in self.samples.values_mut() {
             if sample.asked.contains(&node) && sample.answers.iter().all(|(answered, _)| *answered != node) {
@@ -110,8 +110,8 @@ impl Reader {
     }
 }
 
-/// The answer to who has waited long enough. A node whose samples were void is too far behind to know its
-/// cluster: another one may well answer.
+/// The answer to a read whose deadline has passed. A node whose samples were void is too far behind to know
+/// its cluster: another one may well answer.
 fn timed_out(voids: u32) -> Reply {
     let code = if voids > 0 { ErrorCode::NotReady } else { ErrorCode::ReadTimedOut };
     Reply::Failed { code, differing: None, evidence: None }

@@ -10,7 +10,7 @@
 use quorumkv_protocol::{EntryId, ErrorCode};
 
 use super::Reader;
-use super::contested::{LONGEST_ROUND, SHORTEST_ROUND};
+use super::contested::{MAX_ROUND, MIN_ROUND};
 use super::read::Resample;
 use crate::core::Core;
 use crate::effects::{Notice, Reply};
@@ -29,8 +29,8 @@ impl Reader {
             *count += 1;
             voids = voids.max(*count);
         }
-        let pause = SHORTEST_ROUND * (1 << voids.saturating_sub(1).min(10));
-        again.due = core.now + pause.min(LONGEST_ROUND);
+        let pause = MIN_ROUND * (1 << voids.saturating_sub(1).min(10));
+        again.due = core.now + pause.min(MAX_ROUND);
         self.void.push(again);
     }
 

@@ -117,9 +117,9 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Puts `entries`, which follow `previous`, into the log: what is there already stays, what differs is
-    /// replaced. `previous` must be in the log. Returns the last version that is now known to equal the
-    /// sender's log.
+    /// Puts `entries`, which follow `previous`, into the log: entries that are there already stay, and those
+    /// that differ are replaced. `previous` must be in the log. Returns the last version that is now known to
+    /// equal the sender's log.
     pub(super) fn splice(&mut self, previous: EntryId, entries: Vec<Arc<Entry<M::Payload>>>) -> Version {
         let mut matched = previous.version;
         self.core.out.effects.log.reserve(entries.len());

@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
             return self.core.refuse_vote(from, correlation, epoch);
         }
         if epoch == self.core.promise {
-            // It was asked before: whoever asks is still at it.
+            // The request is a repeated one, so the contender is still alive.
             self.detector.spoke(self.core.now);
         }
         if self.puller.is_installing() {
@@ -110,8 +110,8 @@ impl<M: Machine> Replica<M> {
         self.core.out.notice(Notice::StoodDown { epoch, reason });
     }
 
-    /// A peer has promised `promise`, which fences whoever asked it with a lower epoch. What a node that is
-    /// no member has promised concerns nobody: it would fence one leader after the other.
+    /// A peer has promised `promise`, which fences a node that asked it with a lower epoch. The promise of a
+    /// node that is no member is ignored, or it would fence one leader after the other.
     pub(super) fn on_promise_seen(&mut self, from: NodeId, epoch: Epoch, promise: Epoch) {
         if promise.is_plausible_after(self.core.highest_seen) {
             self.core.highest_seen = self.core.highest_seen.max(promise);

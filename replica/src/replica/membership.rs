@@ -1,4 +1,4 @@
-//! How this node learns that it is no member any more ([`crate::membership`] says when that is certain).
+//! Handles the news that this node is no member any more ([`crate::membership`] says when that is certain).
 
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{PeerMessage, ReadSample};

@@ -18,7 +18,7 @@ pub struct Status {
     pub promise: Epoch,
     /// The highest epoch seen anywhere.
     pub highest_seen: Epoch,
-    /// Who leads in the promised epoch, if the leader has been heard.
+    /// The leader of the promised epoch, if it has been heard.
     pub leader: Option<NodeId>,
     /// When that leader was last heard; now, if it is this node.
     pub leader_heard: Timestamp,
@@ -144,7 +144,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// While this node leads an established epoch: the last moment at which certainly no later one was
-    /// established. What this node answers from its own state may be outdated by what has happened since.
+    /// established. This node's state may lack writes that were committed since.
     pub fn lease(&self) -> Option<Timestamp> {
         match &self.role {
             Role::Leader(leader) if leader.is_established() => Some(leader.lease(&self.core)),
@@ -152,8 +152,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether nothing should be logged that makes the data larger: the disk of this node is nearly full, or, if it
-    /// leads, that of a voter.
+    /// Whether nothing should be logged that makes the data larger: the disk of this node is nearly full, or,
+    /// if it leads, that of a voter.
     pub fn is_disk_full(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.is_disk_full(&self.core),

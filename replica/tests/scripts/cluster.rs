@@ -68,8 +68,8 @@ pub(crate) struct Cluster {
     output: Vec<String>,
 }
 
-/// Every append carries one entry, and no applied entry stays in memory. States are compared only where that is shown, a few
-/// pieces at a time.
+/// Every append carries one entry, and no applied entry stays in memory. States are compared only where that
+/// is shown, a few pieces at a time.
 fn settings(compare: Option<Duration>) -> Settings {
     let compare = compare.unwrap_or(Duration::from_secs(1_000_000));
     Settings { cache_bytes: 0, append_bytes: 1, compare, compare_bytes: 4, ..Settings::default() }

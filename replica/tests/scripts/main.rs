@@ -1,8 +1,9 @@
 //! Conversations between a few replicas, step by step, with everything that each step comes to.
 //!
-//! Each `.txt` beside this file has those about one subject. A title after `##` and the command `cluster` begin one. There is prose
-//! after `#`, a command after `>`, and below it the whole list of effects.
-//! `UPDATE_EXPECT=1 cargo test -p quorumkv-replica --test scripts` writes the effects anew; read the difference.
+//! Each `.txt` beside this file has those about one subject. A title after `##` and the command `cluster`
+//! begin one. There is prose after `#`, a command after `>`, and below it the whole list of effects.
+//! `UPDATE_EXPECT=1 cargo test -p quorumkv-replica --test scripts` writes the effects anew; read the
+//! difference.
 //!
 //! ```text
 //! cluster 3 [comparing [10ms]] starts nodes 1 to 3, connected; their states are compared every second, or so often, or never

@@ -9,8 +9,9 @@ use crate::config::place;
 use crate::postgres::hazards::{Report, report};
 use crate::server::Place;
 
-/// Lists what in a PostgreSQL database could come out differently on each server, with statements that mend it. Run it before a database
-/// takes part, and when its definitions have changed. Ends with 1 if there is something.
+/// Lists what in a PostgreSQL database could come out differently on each server, with statements that mend
+/// it. Run it before a database takes part, and when its definitions have changed. Ends with 1 if there is
+/// something.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld check",

@@ -17,8 +17,8 @@ use crate::server::log::number;
 use crate::server::servers::list;
 use crate::server::sums::{self, Summed};
 
-/// Has every server sum up its tables at the same position, and names those that differ. Reads and writes go on meanwhile.
-/// Ends with 1 if there is a difference.
+/// Has every server sum up its tables at the same position, and names those that differ. Reads and writes go
+/// on meanwhile. Ends with 1 if there is a difference.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld compare",
@@ -98,7 +98,8 @@ impl Compare {
     }
 }
 
-/// Orders a comparison, and returns what each running server has found at its position, or at that of a later one.
+/// Orders a comparison, and returns what each running server has found at its position, or at that of a later
+/// one.
 async fn ask(
     session: &Session,
     root: &str,

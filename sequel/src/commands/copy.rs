@@ -17,8 +17,8 @@ use crate::postgres::{Address, column};
 use crate::server::Place;
 use crate::server::servers::{About, list};
 
-/// Copies the database of another server of the log, which goes on serving. Use it for a server that is new, or was away for so long that
-/// requests which it lacks are deleted.
+/// Copies the database of another server of the log, which goes on serving. Use it for a server that is new,
+/// or was away for so long that requests which it lacks are deleted.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld copy",
@@ -136,8 +136,8 @@ async fn expect_empty(target: &Place) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Arguments that have `pg_dump` leave out the extensions which a superuser has installed in the target: an ordinary role may not even
-/// comment on them.
+/// Arguments that have `pg_dump` leave out the extensions which a superuser has installed in the target: an
+/// ordinary role may not even comment on them.
 async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, CommandError> {
     let all = "SELECT quote_ident(extname) FROM pg_extension";
     let foreign =

@@ -1,4 +1,4 @@
-//! What the program does besides serving.
+//! The commands of `sequeld` besides serving.
 
 mod check;
 mod compare;

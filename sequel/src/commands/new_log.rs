@@ -13,8 +13,8 @@ use crate::server::Place;
 use crate::server::servers::list;
 use crate::sqlite;
 
-/// Has a database begin a new log, if ZooKeeper has lost the old one or has an older state of it. Choose the database whose position is the
-/// highest, and copy it to the other servers afterwards.
+/// Has a database begin a new log, if ZooKeeper has lost the old one or has an older state of it. Choose the
+/// database whose position is the highest, and copy it to the other servers afterwards.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld new-log",

@@ -14,8 +14,8 @@ use crate::request::{Batch, Work};
 use crate::server::log::{hold_path, number, request_path};
 use crate::server::servers::{About, list};
 
-/// Takes a batch of writes out of the log that no server can execute, or that never ends, so that all go on. This is refused if one of them has executed it:
-/// then give the others a copy of its database.
+/// Takes a batch of writes out of the log that no server can execute, or that never ends, so that all go on.
+/// This is refused if one of them has executed it: then give the others a copy of its database.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld skip",
@@ -38,7 +38,7 @@ const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 /// How long the servers may take to stop before the batch.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// So many characters of each statement are shown.
+/// The most characters of a statement that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
 impl Skip {

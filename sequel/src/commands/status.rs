@@ -8,7 +8,8 @@ use super::{CommandError, close, say, session};
 use crate::config::connect_string;
 use crate::server::servers::{differing_installations, list};
 
-/// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve, or their databases differ.
+/// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve, or their
+/// databases differ.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld status",

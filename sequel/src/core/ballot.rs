@@ -1,7 +1,8 @@
-//! Whether a request fails on all servers, or only on some.
+//! The ballot that decides whether a request fails on all servers, or only on some.
 //!
-//! `CREATE EXTENSION x` fails everywhere if the name is misspelt, and on one server if only that one lacks the package. The error is the
-//! same. So a server that meets it casts a vote and waits. A server on which the request succeeds does not vote, and goes past it.
+//! `CREATE EXTENSION x` fails everywhere if the name is misspelt, and on one server if only that one lacks
+//! the package. The error is the same. So a server that meets it casts a vote and waits. A server on which
+//! the request succeeds does not vote, and goes past it.
 
 use std::collections::BTreeSet;
 
@@ -26,11 +27,13 @@ pub struct Question {
 pub struct Ballot {
     /// Their names.
     pub failed: BTreeSet<String>,
-    /// Whether the error is the request's result. That is stored before any server goes on, and holds for all who come later.
+    /// Whether the error is the request's result. That is stored before any server goes on, and holds for all
+    /// who come later.
     pub agreed: bool,
 }
 
-/// What is known of a server. It has to be read before the ballot, or a server that has agreed and gone on would seem to have succeeded.
+/// What is known of a server. It has to be read before the ballot, or a server that has agreed and gone on
+/// would seem to have succeeded.
 #[derive(Clone, Copy, Debug)]
 pub struct Voter<'a> {
     /// Its name.
@@ -63,9 +66,10 @@ impl Ballot {
         voters.iter().filter(|voter| self.failed.contains(voter.name)).count() > voters.len() / 2
     }
 
-    /// Counts the votes for a request at this position. Nobody waits for a server that is away or replays, since a misspelt statement would
-    /// stop all others until it is back. One that is slow or stuck is waited for until the ballot `is_overdue`. After that only those count
-    /// that serve, and of them only the sender, if a majority has voted.
+    /// Counts the votes for a request at this position. Nobody waits for a server that is away or replays,
+    /// since a misspelt statement would stop all others until it is back. One that is slow or stuck is waited
+    /// for until the ballot `is_overdue`. After that only those count that serve, and of them only the
+    /// sender, if a majority has voted.
     #[must_use]
     pub fn count<'a>(&self, position: u64, voters: &[Voter<'a>], is_overdue: bool) -> Count<'a> {
         if mutant!(AgreementForgotten => false, else self.agreed) {
@@ -92,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_a_result_when_all_who_can_have_met_it() {
+    fn an_error_is_a_result_when_every_serving_server_has_met_it() {
         let ballot = |names: &[&str]| Ballot {
             failed: names.iter().map(ToString::to_string).collect(),
             agreed: false,
@@ -110,7 +114,8 @@ mod tests {
         let stuck = [at("a", 7), Voter { serves: false, ..at("b", 7) }];
         assert_eq!(ballot(&["a"]).count(7, &stuck, true), Count::Agreed);
         assert_eq!(two.count(7, &with(Voter { is_sender: true, ..at("c", 7) }), true), Count::Awaited("c"));
-        // A client of this server may have been told that the request is done, so no majority can overrule it.
+        // A client of this server may have been told that the request is done, so no majority can overrule
+        // it.
         assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 8) }), true), Count::Passed("c"));
         assert_eq!(Ballot { agreed: true, ..two }.count(7, &with(at("c", 8)), false), Count::Agreed);
     }

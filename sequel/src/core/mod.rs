@@ -1,11 +1,12 @@
-//! What a server does with requests, without IO: it gives them a place in the log, reads the log in order, and has its database execute
-//! each of them once.
+//! The core of a server, without IO: it gives requests a place in the log, reads the log in order, and has
+//! its database execute each request once.
 //!
-//! [`Core::handle`] takes what has happened and returns what to do. The clock comes with each call. The parts: `sequencer` makes batches
-//! of what clients ask and has them created as znodes; `reader` brings the znodes of all servers into their order; `applier` makes
-//! transactions of them (`transaction`).
+//! [`Core::handle`] takes what has happened and returns what to do. The clock comes with each call. The
+//! parts: `sequencer` makes batches of what clients ask and has them created as znodes; `reader` brings the
+//! znodes of all servers into their order; `applier` makes transactions of them (`transaction`).
 //!
-//! **A position** counts the znodes of the log from 0 in 64 bits. ZooKeeper's own number is its lower half, which wraps.
+//! **A position** counts the znodes of the log from 0 in 64 bits. ZooKeeper's own number is its lower half,
+//! which wraps.
 
 mod applier;
 pub mod ballot;
@@ -46,7 +47,7 @@ pub enum Input {
     Order(Ticket, Request),
     /// There is a session with ZooKeeper.
     LogConnected,
-    /// The session's connection is gone. What was under way may or may not have happened.
+    /// The session's connection is gone. Operations under way may or may not have happened.
     LogLost,
     /// A batch has become a znode with this number.
     Appended {
@@ -80,12 +81,13 @@ pub enum Input {
     Opened(Standing),
     /// The database cannot be opened.
     Unopened(String),
-    /// The database has done what it was told, or a part of it. A connection that breaks while nothing is under way is told in the same
-    /// way, at once, since the database may have gone back.
+    /// The database has done what it was told, or a part of it. A connection that breaks while nothing is
+    /// under way is told in the same way, at once, since the database may have gone back.
     Ran(Outcome),
     /// The other servers have the error too, or why that is not known.
     Consulted(Result<(), String>),
-    /// Which batch an operator holds back, if any. This is told before the database is open, and whenever it may have changed.
+    /// Which batch an operator holds back, if any. This is told before the database is open, and whenever it
+    /// may have changed.
     Hold(Option<Hold>),
     /// Time has passed. This comes a few times a second.
     Tick,
@@ -163,8 +165,9 @@ pub struct Reply {
     pub frames: Vec<Bytes>,
 }
 
-/// The longest time between two calls, in microseconds. If there seems to be more, somebody has set the clock.
-const LONGEST_CALM: i64 = 1_000_000;
+/// The longest time between two calls, in microseconds. If there seems to be more, somebody has set the
+/// clock.
+const MAX_CALM: i64 = 1_000_000;
 
 /// A server's part in the order.
 #[derive(Debug)]
@@ -227,7 +230,8 @@ impl Core {
         self.reader.trouble().or_else(|| self.applier.trouble(self.clock))
     }
 
-    /// The hold at which this server stands. It has not executed the batch, and reads it again before it does.
+    /// The hold at which this server stands. It has not executed the batch, and reads it again before it
+    /// does.
     #[must_use]
     pub fn held(&self) -> Option<Hold> {
         self.applier.held()
@@ -235,7 +239,7 @@ impl Core {
 
     /// Takes in what has happened, and returns what to do. `wall` is the wall clock in microseconds.
     pub fn handle(&mut self, wall: i64, input: Input) -> Vec<Output> {
-        self.clock += wall.saturating_sub(self.wall).clamp(0, LONGEST_CALM);
+        self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CALM);
         self.wall = wall;
         let now = mutant!(PausesFollowWallClock => wall, else self.clock);
         let mut outputs = Vec::new();
@@ -341,7 +345,8 @@ impl Core {
         }
     }
 
-    /// Serves clients once this server has executed a request of its own, and so everything that was ordered before.
+    /// Serves clients once this server has executed a request of its own, and so everything that was ordered
+    /// before.
     fn catch_up(&mut self, now: i64, outputs: &mut Vec<Output>) {
         let mut has_caught_up = false;
         outputs.retain(|output| {

@@ -1,7 +1,8 @@
 //! Brings the znodes of the log into their order.
 //!
-//! Znodes are asked for by name, so the list of them is never read in normal work. If one is missing although a later one is there, somebody
-//! else's znode may have taken its number. Otherwise a request was deleted, and nobody who lacks it may go on.
+//! Znodes are asked for by name, so the list of them is never read in normal work. If one is missing although
+//! a later one is there, somebody else's znode may have taken its number. Otherwise a request was deleted,
+//! and nobody who lacks it may go on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ impl Reader {
         i32::from_le_bytes([a, b, c, d])
     }
 
-    /// Begins again at this position. What was found or asked for after it is still good.
+    /// Begins again at this position. Later entries that were read or asked for stay valid.
     pub(super) fn reset(&mut self, position: u64) {
         self.found = self.found.split_off(&position);
         self.asked = self.asked.split_off(&position);
@@ -133,8 +134,8 @@ impl Reader {
         wanted
     }
 
-    /// The number of the next znode, if it is missing although a later one is there. While nothing comes, more znodes are asked for, because
-    /// the next one may be missing for good.
+    /// The number of the next znode, if it is missing although a later one is there. While nothing comes,
+    /// more znodes are asked for, because the next one may be missing for good.
     pub(super) fn doubt(&mut self, now: i64) -> Option<i32> {
         let &since = self.asked.get(&self.next)?;
         if now - since < DOUBT_AFTER || self.deleted.is_some() {

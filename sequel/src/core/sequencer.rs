@@ -1,7 +1,8 @@
 //! Makes batches of what clients ask, and sees to it that each gets into the log.
 //!
-//! A batch is created when the one before it is in the log. So none overtakes another, and what comes meanwhile goes together into the next
-//! one, which is faster than many small ones. A create whose answer was lost is made again: all servers skip the second copy (`applier`).
+//! A batch is created when the one before it is in the log. So none overtakes another, and what comes
+//! meanwhile goes together into the next one, which is faster than many small ones. A create whose answer was
+//! lost is made again: all servers skip the second copy (`applier`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,13 +12,15 @@ use quorumkv_mutants::mutant;
 use super::{Answer, OWN, Output, Ticket};
 use crate::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request};
 
-/// Batches that this server has not executed yet. While there are as many, requests wait, and go into larger ones.
-const MOST_SENT: usize = 64;
+/// Batches that this server has not executed yet. While there are as many, requests wait, and go into larger
+/// ones.
+const MAX_SENT: usize = 64;
 
 /// Requests that are in no batch yet. Any more are refused.
-const MOST_WAITING: usize = 16_384;
+const MAX_WAITING: usize = 16_384;
 
-/// How long a request may wait for its result, in microseconds. Then its client is told that the outcome is unknown.
+/// How long a request may wait for its result, in microseconds. Then its client is told that the outcome is
+/// unknown.
 const RESULT_TIMEOUT: i64 = 30_000_000;
 
 /// How long a request may wait for its batch, in microseconds. Then it is refused.
@@ -99,7 +102,7 @@ impl Sequencer {
             // ZooKeeper would close the connection without a word, again and again.
             return Err("it is too large for ZooKeeper");
         }
-        if self.waiting.len() >= MOST_WAITING && ticket != OWN {
+        if self.waiting.len() >= MAX_WAITING && ticket != OWN {
             return Err("too many requests wait");
         }
         self.waiting.push_back(Waiting { since: now, ticket, request: Arc::new(request) });
@@ -118,8 +121,8 @@ impl Sequencer {
         }
     }
 
-    /// Has the next batch created, if that is possible. `now` comes with the wall clock, and `end` is a position that the log has reached.
-    /// New batches are begun only if this server can execute them.
+    /// Has the next batch created, if that is possible. `now` comes with the wall clock, and `end` is a
+    /// position that the log has reached. New batches are begun only if this server can execute them.
     pub(super) fn send(&mut self, now: (i64, i64), end: u64, begins: bool, outputs: &mut Vec<Output>) {
         if !self.connected {
             return;
@@ -132,7 +135,7 @@ impl Sequencer {
             }
         }
         if begins
-            && self.sent.len() < MOST_SENT
+            && self.sent.len() < MAX_SENT
             && let Some(mut sent) = self.next_batch(now)
         {
             outputs.push(sent.create(end));
@@ -194,8 +197,9 @@ impl Sequencer {
         if sent.emptied { Placed::Unknown } else { Placed::Known(Arc::clone(&sent.batch)) }
     }
 
-    /// ZooKeeper does not take this batch. Returns who has asked for it, and whether it may be in the log all the same, from an earlier
-    /// attempt. An empty batch takes its number, since batches leave this queue in the order of their numbers.
+    /// ZooKeeper does not take this batch. Returns who has asked for it, and whether it may be in the log all
+    /// the same, from an earlier attempt. An empty batch takes its number, since batches leave this queue in
+    /// the order of their numbers.
     pub(super) fn refused(&mut self, number: u64) -> (Vec<Ticket>, bool) {
         let Some(sent) = self.sent(number) else { return (Vec::new(), false) };
         let batch = Arc::make_mut(&mut sent.batch);
@@ -220,7 +224,8 @@ impl Sequencer {
         Vec::new()
     }
 
-    /// What stands here is no batch any more. Those who wait for it are told so, if it was one of this server's.
+    /// What stands here is no batch any more. Those who wait for it are told so, if it was one of this
+    /// server's.
     pub(super) fn taken_out(&mut self, position: u64, outputs: &mut Vec<Output>) {
         let Some(sent) = self.sent.pop_front_if(|sent| sent.place == Place::At(position)) else { return };
         let reason = "an operator has taken it out of the log".to_owned();

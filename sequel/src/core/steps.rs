@@ -1,4 +1,4 @@
-//! What the core has a database do, and what comes of it.
+//! The steps that the core has a database execute, and their results.
 
 use std::sync::Arc;
 
@@ -60,7 +60,8 @@ pub enum Step {
     },
     /// Undo the request that has failed, and go on.
     Undo,
-    /// Note the position, with the positions of all sequences. This fails if the database is not where this server believes.
+    /// Note the position, with the positions of all sequences. This fails if the database is not where this
+    /// server believes.
     Finish {
         /// Where the database has to be.
         previous: u64,

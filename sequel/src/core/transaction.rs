@@ -67,12 +67,13 @@ impl Transaction {
 
     /// Adds a request. `wanted` says whether a client of this server waits for it.
     pub(super) fn add(&mut self, request: &Arc<Request>, moment: Moment, wanted: bool) {
-        // Whoever sends a named request again may ask any server for its result.
+        // A client that sends a named request again may ask any server for its result.
         let wanted = wanted || mutant!(NamedResultsOnOneServer => false, else request.name.is_some());
         self.jobs.push(Job { request: Arc::clone(request), moment, wanted, reply: None });
     }
 
-    /// What the database has to do next: everything, unless names have to be looked up, or a result is needed first.
+    /// What the database has to do next: everything, unless names have to be looked up, or a result is needed
+    /// first.
     pub(super) fn steps(&mut self, stored: u64, restore: bool) -> Vec<Step> {
         let mut steps = Vec::with_capacity(self.jobs.len() - self.done + 3);
         (self.finishing, self.executing) = (false, 0..0);
@@ -103,7 +104,8 @@ impl Transaction {
         steps
     }
 
-    /// Adds the steps that execute requests. Returns false if their results are needed before anything else can be done.
+    /// Adds the steps that execute requests. Returns false if their results are needed before anything else
+    /// can be done.
     fn execute(&mut self, steps: &mut Vec<Step>) -> bool {
         self.executing = steps.len()..steps.len();
         let mut names = Vec::new();

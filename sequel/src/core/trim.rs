@@ -1,16 +1,17 @@
-//! Which requests can be deleted.
+//! Finds the requests that can be deleted from the log.
 
 use quorumkv_mutants::mutant;
 
-/// Requests that are kept although every server has executed them, so that one that comes back from a backup can go on.
+/// Requests that are kept although every server has executed them, so that one that comes back from a backup
+/// can go on.
 pub const MIN_KEPT: u64 = 1_000;
 
-/// The most requests that are kept for servers that are away. ZooKeeper has all of them in memory, and a list of their names has to be
-/// smaller than 1 MiB.
+/// The most requests that are kept for servers that are away. ZooKeeper has all of them in memory, and a list
+/// of their names has to be smaller than 1 MiB.
 pub const MAX_KEPT: u64 = 50_000;
 
-/// Up to which position requests can be deleted. `end` is the position of the next request, `trimmed` up to where they are deleted
-/// already, and `durable` up to where each known server has them on disk.
+/// Up to which position requests can be deleted. `end` is the position of the next request, `trimmed` up to
+/// where they are deleted already, and `durable` up to where each known server has them on disk.
 #[must_use]
 pub fn deletable(trimmed: u64, end: u64, durable: &[u64]) -> u64 {
     let slowest = durable.iter().copied().min().unwrap_or(trimmed).min(end);

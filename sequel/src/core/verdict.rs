@@ -1,12 +1,14 @@
-//! What follows from the sums that servers have taken at one position: which tables differ, and whose database is wrong.
+//! Compares the checksums that servers have taken at one position, to name the tables that differ and the
+//! database that is wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What each table or sequence holds: a summary for people, a space, and a sum over everything in it.
 pub type Tables = BTreeMap<String, String>;
 
-/// Whether a majority of the `known` servers agrees on other contents than this server has. `None` if no majority agrees on any, so that a
-/// person has to decide. Servers that are away count too, so those that stop serving are always a minority.
+/// Whether a majority of the `known` servers agrees on other contents than this server has. `None` if no
+/// majority agrees on any, so that a person has to decide. Servers that are away count too, so those that
+/// stop serving are always a minority.
 #[must_use]
 pub fn is_outvoted(own: &Tables, found: &BTreeMap<String, Tables>, known: usize) -> Option<bool> {
     let has_majority = |tables: &&Tables| found.values().filter(|other| other == tables).count() > known / 2;

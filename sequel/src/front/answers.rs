@@ -1,4 +1,4 @@
-//! What a client is told when its own database does not answer it.
+//! The answers that a client gets from this server instead of its database.
 
 use bytes::{BufMut, BytesMut};
 
@@ -32,8 +32,8 @@ pub(super) fn rolled_back() -> Message {
         .hint("With PostgreSQL, a savepoint tries a write out: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.")
 }
 
-/// Passes on what a statement has returned, without the notices that the client has got already. In the simple protocol, nothing is said of
-/// a statement that returns no rows.
+/// Passes on what a statement has returned, without the notices that the client has got already. In the
+/// simple protocol, nothing is said of a statement that returns no rows.
 pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: &mut BytesMut) {
     let mut frames = BytesMut::from(frames);
     while let Ok(Some(frame)) = Frame::take(&mut frames) {

@@ -51,7 +51,7 @@ pub struct Front {
     pub backend: Backend,
     /// Where to write.
     pub orderer: Orderer,
-    /// Who may log in; everybody if there is no list.
+    /// The users that may log in; everybody if there is no list.
     pub users: Option<Users>,
     /// The name of the database, as clients call it.
     pub database: String,
@@ -241,7 +241,8 @@ impl Front {
         let mut answers = BytesMut::with_capacity(DATABASE_BUFFER);
         loop {
             let mut ordered = None;
-            // The status is shared between the cores, so it is read once for messages that have come together.
+            // The status is shared between the cores, so it is read once for messages that have come
+            // together.
             let mut serves = false;
             while session.is_idle()
                 && let Some(message) = next(&mut client, &mut received, &mut session).await?
@@ -249,7 +250,7 @@ impl Front {
                 serves = serves || self.orderer.is_serving();
                 if session.is_between_transactions() && !serves {
                     client.write_all_buf(&mut session.to_client).await?;
-                    // The database has gone back: what it shows may be older than what this client has seen.
+                    // The database has gone back, so it may show older data than this client has seen.
                     if let Err(reason) = self.orderer.served_within(REPLAY_WAIT).await {
                         return startup::refuse(&mut client, &Message::error("57P03", reason)).await;
                     }
@@ -307,7 +308,8 @@ impl Front {
     }
 }
 
-/// Has an empty buffer begin at its start again, which is more likely to be in the processor's cache than its next bytes.
+/// Has an empty buffer begin at its start again, which is more likely to be in the processor's cache than its
+/// next bytes.
 fn rewind(buffer: &mut BytesMut, size: usize) {
     if buffer.is_empty() {
         // Frames that are still in use keep it where it is.

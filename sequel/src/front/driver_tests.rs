@@ -1,4 +1,4 @@
-//! What drivers do besides the usual, each once found with a real one.
+//! Tests of unusual messages of drivers, each first seen with a real one.
 
 use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::frontend;
@@ -146,7 +146,7 @@ fn a_statement_without_a_name_outlives_what_the_client_did_not_ask() {
 }
 
 #[test]
-fn who_wants_to_read_only_does_not_write() {
+fn a_read_only_transaction_does_not_write() {
     let mut talk = Talk::new();
     talk.query("SET default_transaction_read_only = on");
     talk.database("C", Some(b'I'));
@@ -184,7 +184,7 @@ fn a_query_waits_for_the_messages_before_it() {
 }
 
 #[test]
-fn who_asks_for_the_last_number_is_told_where_it_is() {
+fn a_client_that_asks_for_the_last_number_is_told_where_it_is() {
     let mut talk = Talk::new();
     talk.query("SELECT lastval()");
     let mut error = BytesMut::new();

@@ -1,4 +1,5 @@
-//! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to a `Sync` or a `Flush`.
+//! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to
+//! a `Sync` or a `Flush`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -42,9 +43,9 @@ pub(super) struct Group {
     asks: bool,
     /// Why the log cannot execute its portals.
     flaw: Option<Message>,
-    /// So many of the first statements are executed again, and the client has got their results already.
+    /// The number of first statements that are executed again, and whose results the client has already.
     pub(super) repeated: usize,
-    /// So many notices of the next statement has the client got already.
+    /// The number of the next statement's notices that the client has already.
     pub(super) notices: usize,
     /// What gives its request a name.
     pub(super) naming: Option<Bound>,
@@ -234,7 +235,8 @@ impl Group {
         self.frames.iter().filter(|frame| matches!(frame.tag(), b'P' | b'B' | b'D' | b'E' | b'C')).count()
     }
 
-    /// The rest of it, from its statement number `first` on, whose description the client may have got already, and so many notices.
+    /// The rest of it, from its statement number `first` on, whose description the client may have got
+    /// already, and so many notices.
     ///
     /// The database has undone all before, so what was set there is set again.
     pub(super) fn from(mut self, first: usize, described: bool, notices: usize) -> Self {
@@ -252,8 +254,8 @@ impl Group {
         self
     }
 
-    /// Takes out what is no part of a request: the commands that begin and end its transaction, since a request is one by itself, and what
-    /// concerns only the session, which its own database does afterwards.
+    /// Takes out what is no part of a request: the commands that begin and end its transaction, since a
+    /// request is one by itself, and what concerns only the session, which its own database does afterwards.
     pub(super) fn for_log(mut self, dialect: Dialect) -> Self {
         let (mut tags, mut kept, mut repeated) = (Vec::new(), Vec::new(), 0);
         for (at, bound) in std::mem::take(&mut self.executed).into_iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Logins by SCRAM-SHA-256, against a file of users as PgBouncer has it: `"name" "password or verifier"` in each line.
+//! Logins by SCRAM-SHA-256, against a file of users as PgBouncer has it: `"name" "password or verifier"` in
+//! each line.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -148,7 +149,8 @@ impl Login {
         Some((Self { verifier, nonce, signed: format!("{bare},{answer}") }, answer))
     }
 
-    /// Checks the client's second message. Returns the answer that proves that this server knows the verifier.
+    /// Checks the client's second message. Returns the answer that proves that this server knows the
+    /// verifier.
     pub(super) fn finish(self, message: &str) -> Option<String> {
         let (without_proof, proof) = message.rsplit_once(",p=")?;
         let nonce = without_proof.split(',').find_map(|part| part.strip_prefix("r="))?;

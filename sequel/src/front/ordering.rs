@@ -1,4 +1,4 @@
-//! How a session makes a request of what its client writes, and what the client gets for it.
+//! Turns a client's write into a request for the log, and the result into the client's answer.
 
 use std::sync::Arc;
 

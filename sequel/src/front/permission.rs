@@ -1,5 +1,5 @@
-//! Which transactions may write. None may do so in the session's own database, whatever its client says; but a client that wants to read only
-//! gets what it wants.
+//! Decides which transactions may write. None may write in the session's own database, whatever its client
+//! says. A client that asks for a read-only transaction gets one.
 
 use super::settings::unquoted;
 use crate::sql::{Kind, Words, name};
@@ -47,7 +47,8 @@ fn mode(words: &Words<'_>) -> Option<usize> {
     (2..words.len()).rfind(|&at| words.is(at - 1, "read") && words.is_one_of(at, &["only", "write"]))
 }
 
-/// A statement with which a session would begin to write into its own database, without that. `None` if it can stay as it is.
+/// A statement with which a session would begin to write into its own database, without that. `None` if it
+/// can stay as it is.
 pub(super) fn without_writing(kind: &Kind, sql: &str, words: &Words<'_>, only_reads: bool) -> Option<String> {
     match kind {
         Kind::Read if words.is(0, "show") && words.is_one_of(1, SETTINGS) => {

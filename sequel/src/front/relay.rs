@@ -1,4 +1,4 @@
-//! What a client's own database answers.
+//! Relays the answers of a client's own database.
 
 use bytes::BufMut;
 
@@ -150,7 +150,8 @@ impl Session {
         }
     }
 
-    /// The database says which settings a write has to bring along. If it does not, because the client has cancelled, nothing is written.
+    /// The database says which settings a write has to bring along. If it does not, because the client has
+    /// cancelled, nothing is written.
     fn on_settings(&mut self, group: Group, error: Option<Frame>, message: &Frame) {
         let error = match message.tag() {
             b'E' => Some(message.clone()),

@@ -1,7 +1,7 @@
 //! One client's session, without IO: which messages its own database gets, and which go into the log.
 //!
-//! The database's transactions may only read. What is likely to write is ordered at once. What the database refuses because it writes is
-//! ordered then, and the client notices nothing.
+//! The database's transactions may only read. A statement that is likely to write is ordered at once. One
+//! that the database refuses because it writes is ordered then, and the client notices nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(super) struct Session {
     waiting: usize,
     /// A `Query` that has come after such messages.
     held: Option<Frame>,
-    /// The rest of a `Query` that has several transactions. Each is a request of its own, and an error ends them.
+    /// The rest of a `Query` that has several transactions. Each is a request of its own, and an error ends
+    /// them.
     pub(super) later_transactions: VecDeque<Frame>,
     pub(super) state: State,
     /// Whether the database has got messages of the extended protocol and no `Sync` after them.
@@ -43,7 +44,8 @@ pub(super) struct Session {
     pub(super) skipping: bool,
     /// Whether this session does, because the log has answered with an error.
     discarding: bool,
-    /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next `Sync`.
+    /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next
+    /// `Sync`.
     pub(super) has_flushed_write: bool,
     pub(super) order: Option<Request>,
     ended: bool,

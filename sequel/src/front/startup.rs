@@ -1,4 +1,4 @@
-//! How a client introduces itself.
+//! The first messages of a client, before its login.
 
 use std::io;
 

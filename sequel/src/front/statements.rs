@@ -1,4 +1,4 @@
-//! What a client has prepared, and what it executes.
+//! A client's prepared statements and portals.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -132,8 +132,9 @@ impl Prepared {
         words.have(&["chain"]) && !words.have(&["no"])
     }
 
-    /// Whether it sets a time limit or the mode of a transaction. A request has neither: a limit would strike the slower servers only, and
-    /// requests are executed one after the other in transactions that they share.
+    /// Whether it sets a time limit or the mode of a transaction. A request has neither: a limit would strike
+    /// the slower servers only, and requests are executed one after the other in transactions that they
+    /// share.
     pub(super) fn is_limit(&self) -> bool {
         let words = Words::of(&self.sql);
         let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -203,7 +204,8 @@ const HARMLESS_FUNCTIONS: &[&str] = &[
     "version",
 ];
 
-/// Whether any other function may be called. Words before a parenthesis are not always functions, which costs a question too many.
+/// Whether any other function may be called. Words before a parenthesis are not always functions, which costs
+/// a question too many.
 fn calls_unknown(words: &Words<'_>) -> bool {
     (0..words.len()).any(|at| {
         words.text(at + 1) == "("
@@ -335,7 +337,8 @@ impl Statements {
         Some((bound, std::mem::replace(is_executed, true)))
     }
 
-    /// The `Parse` that the database needs before it can use a statement, if it does not know it yet. It does from now on.
+    /// The `Parse` that the database needs before it can use a statement, if it does not know it yet. It does
+    /// from now on.
     pub(super) fn introduce(&mut self, name: &str) -> Option<Frame> {
         let (prepared, known) = self.prepared.get_mut(name)?;
         (!std::mem::replace(known, true)).then(|| prepared.parse.clone())

@@ -38,9 +38,11 @@ pub struct Applier {
     prepared: Prepared,
     /// Whether there are constraints that are checked only at the end.
     deferred: bool,
-    /// Whether a commit has failed since the last one that has not. A request may have broken a constraint that it has made itself.
+    /// Whether a commit has failed since the last one that has not. A request may have broken a constraint
+    /// that it has made itself.
     has_failed_late: bool,
-    /// Whether a statement was cancelled. A request may have set a time limit, which is then taken away after each of its statements.
+    /// Whether a statement was cancelled. A request may have set a time limit, which is then taken away after
+    /// each of its statements.
     was_cancelled: bool,
     durable: bool,
     /// Whether each request of the transaction has a savepoint.
@@ -221,7 +223,8 @@ impl Applier {
         Outcome { steps: whole, results, failure }
     }
 
-    /// `frames` is what the client gets: the results of the request's statements before, and the error with its notices.
+    /// `frames` is what the client gets: the results of the request's statements before, and the error with
+    /// its notices.
     fn refused(&mut self, frame: &Frame, step: Option<&Step>, frames: Vec<Bytes>) -> Failure {
         let code = error_field(frame.body(), b'C').unwrap_or_default();
         if code == "XXSEQ" && matches!(step, Some(Step::Finish { .. })) {
@@ -233,7 +236,7 @@ impl Applier {
         let code = match error_field(frame.body(), b'R') {
             // A prepared statement that no longer fits is this server's affair.
             Some("RevalidateCachedQuery") => "40001",
-            // Whoever raises an error chooses its code, and every server does the same.
+            // RAISE may choose any code, and it chooses the same on every server.
             Some("exec_stmt_raise") => "P0001",
             // A policy refuses a row with the code of a missing right, and that follows from the data.
             Some("ExecWithCheckOptions") => "44000",

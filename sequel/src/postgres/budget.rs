@@ -1,4 +1,5 @@
-//! Refuses a write that PostgreSQL's planner expects to take long, before it is ordered: all other writes would wait for it, everywhere.
+//! Refuses a write that PostgreSQL's planner expects to take long, before it is ordered: all other writes
+//! would wait for it, everywhere.
 
 use tokio::sync::Mutex;
 
@@ -25,8 +26,8 @@ impl Budget {
         Self { address, most, link: Mutex::default() }
     }
 
-    /// Asks for an estimate of each statement. One that has no plan passes, such as a definition, or an insert into a table that its own
-    /// request creates.
+    /// Asks for an estimate of each statement. One that has no plan passes, such as a definition, or an
+    /// insert into a table that its own request creates.
     ///
     /// # Errors
     /// A statement costs too much, or the database does not answer.

@@ -1,4 +1,5 @@
-//! Keeps the catalog for the warnings of all sessions, and reads it again when a write comes after a definition has changed.
+//! Keeps the catalog for the warnings of all sessions, and reads it again when a write comes after a
+//! definition has changed.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -63,7 +64,8 @@ impl CatalogCache {
         Self { address, redefinitions, known: RwLock::new(known), link: Mutex::default() }
     }
 
-    /// The catalog of the definitions as they are. If the database does not give it, writes go on with the last one.
+    /// The catalog of the definitions as they are. If the database does not give it, writes go on with the
+    /// last one.
     pub async fn current(&self) -> Arc<Catalog> {
         if let Some(catalog) = self.unchanged() {
             return catalog;

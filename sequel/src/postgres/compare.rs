@@ -1,11 +1,11 @@
-//! What the tables hold, in few words that servers can compare.
+//! Checksums of the tables, which servers compare.
 
 use super::connect::Address;
 use super::session::open;
 use crate::database::{DatabaseError, Summing};
 
-/// The applier waits for these, so they do not wait long for a lock. `TRUNCATE` would empty a table for older snapshots too, so all tables
-/// are locked against it at once.
+/// The applier waits for these, so they do not wait long for a lock. `TRUNCATE` would empty a table for older
+/// snapshots too, so all tables are locked against it at once.
 const BEGIN: &[&str] = &[
     "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
     "SET LOCAL lock_timeout = '100ms'",

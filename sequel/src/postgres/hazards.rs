@@ -1,4 +1,4 @@
-//! What in the definitions of a database could come out differently on each server.
+//! Finds definitions of a database that could give different results on each server.
 
 use super::connect::Address;
 use super::pipeline::Link;
@@ -60,7 +60,8 @@ const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version'
      SELECT 'collation ' || datcollate || coalesce(' ' || datcollversion, '') FROM pg_database WHERE datname = current_database() UNION ALL \
      SELECT 'extension ' || extname || ' ' || extversion FROM pg_extension";
 
-/// The same, as far as servers compare it by themselves. Extensions are left out, since writes create them, at another moment on each server.
+/// The same, as far as servers compare it by themselves. Extensions are left out, since writes create them,
+/// at another moment on each server.
 const INSTALLATION: &str = "SELECT json_build_object('PostgreSQL', (current_setting('server_version_num')::int / 10000)::text, \
      'role', current_user, 'encoding', pg_encoding_to_char(encoding), 'character classes', datctype, \
      'collation', concat_ws(' ', datcollate, to_json(d) ->> 'daticulocale', to_json(d) ->> 'datlocale', pg_database_collation_actual_version(oid))) \
@@ -94,7 +95,8 @@ pub(super) async fn installation(link: &mut Link) -> Result<Installation, Databa
     serde_json::from_str(&json).map_err(|error| DatabaseError::Refused(error.to_string()))
 }
 
-/// Writes into a server's log what `sequeld check` would say, since nobody is warned otherwise of definitions that were there before.
+/// Writes into a server's log what `sequeld check` would say, since nobody is warned otherwise of definitions
+/// that were there before.
 pub(crate) async fn warn_of(address: &Address) {
     match report(address).await {
         Ok(Report { hazards, .. }) => {

@@ -1,7 +1,7 @@
 //! PostgreSQL as one of the databases.
 //!
-//! [`connect()`] gets a connection whose frames can be passed on as they are. [`Applier`] is the one connection that writes; clients have
-//! connections of their own, whose transactions may only read.
+//! [`connect()`] gets a connection whose frames can be passed on as they are. [`Applier`] is the one
+//! connection that writes; clients have connections of their own, whose transactions may only read.
 
 mod applier;
 mod budget;

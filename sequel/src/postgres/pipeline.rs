@@ -18,7 +18,8 @@ const MAX_ROWS: usize = 64 << 20;
 /// The length and the code of a `CancelRequest`. The key of the session follows.
 const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
 
-/// Statements that are sent together, after which PostgreSQL says that it is ready. If one fails, it skips the others.
+/// Statements that are sent together, after which PostgreSQL says that it is ready. If one fails, it skips
+/// the others.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     out: BytesMut,
@@ -243,7 +244,8 @@ impl Link {
     async fn send(&mut self, mut out: BytesMut, kept: Vec<Kept>) -> Answers {
         let mut reading =
             Reading { kept, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
-        // The bytes of a message that is too long to keep. Every server gets it, so it must not break the connection.
+        // The bytes of a message that is too long to keep. Every server gets it, so it must not break the
+        // connection.
         let mut unwanted = 0_usize;
         loop {
             loop {

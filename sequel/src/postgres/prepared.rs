@@ -12,7 +12,8 @@ const MAX_PREPARED: usize = 500;
 /// Statements with at most this many bytes are compared with later ones. Longer ones hardly come again.
 const MAX_PREPARED_BYTES: usize = 4 * 1024;
 
-/// A statement, the types of its parameters, and the settings with which it is read: a time in its text depends on the time zone.
+/// A statement, the types of its parameters, and the settings with which it is read: a time in its text
+/// depends on the time zone.
 type Key = (String, Vec<u32>, Vec<(String, String)>);
 
 #[derive(Debug, Default)]
@@ -27,8 +28,8 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Executes a client's statement. One that has come before stays prepared, until a definition changes: PostgreSQL would refuse it then,
-    /// on those servers that have it prepared.
+    /// Executes a client's statement. One that has come before stays prepared, until a definition changes:
+    /// PostgreSQL would refuse it then, on those servers that have it prepared.
     pub(super) fn execute(
         &mut self,
         pipeline: &mut Pipeline,
@@ -37,7 +38,8 @@ impl Prepared {
         kept: Kept,
     ) {
         if ends_transaction(&statement.sql) {
-            // No session of this version orders it. It would undo the requests before it, and the error is the same everywhere.
+            // No session of this version orders it. It would undo the requests before it, and the error is
+            // the same everywhere.
             let sql = "DO $$BEGIN RAISE invalid_transaction_termination USING MESSAGE = 'a write cannot end its transaction'; END$$";
             let refusal = Statement { sql: sql.to_owned(), ..Statement::default() };
             return pipeline.execute_for_client(Source::New(""), &refusal, kept);

@@ -1,4 +1,4 @@
-//! What this program's own sessions with PostgreSQL begin with.
+//! The settings with which this program's own sessions with PostgreSQL begin.
 
 use super::connect::{Address, ConnectError, connect};
 use super::pipeline::Link;
@@ -54,9 +54,9 @@ pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("role", "none"),
 ];
 
-/// Settings of the connection itself. A request is never interrupted by a time limit, which would strike only some servers, unless it waits
-/// for a session that holds a lock: then the server says so, and tries again. A dead server's transaction ends soon, and plans do not depend
-/// on what other sessions read.
+/// Settings of the connection itself. A request is never interrupted by a time limit, which would strike only
+/// some servers, unless it waits for a session that holds a lock: then the server says so, and tries again. A
+/// dead server's transaction ends soon, and plans do not depend on what other sessions read.
 const SESSION: &[(&str, &str)] = &[
     ("default_transaction_read_only", "off"),
     ("synchronous_commit", "off"),

@@ -1,7 +1,8 @@
 //! Compares this server's database with the others, from time to time and whenever an operator asks.
 //!
-//! Statements can come out differently for reasons that nobody sees in them, and people write past the log. A server whose tables differ
-//! from those of a majority takes no clients. It goes on executing and comparing, so it serves again once it is equal.
+//! Statements can come out differently for reasons that nobody sees in them, and people write past the log. A
+//! server whose tables differ from those of a majority takes no clients. It goes on executing and comparing,
+//! so it serves again once it is equal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +21,11 @@ use crate::request::{Request, Work};
 /// How often the sums of the others are looked for.
 const POLL: Duration = Duration::from_millis(500);
 
-/// The pause after a comparison is at least so many times as long as it took, so large databases spend 2 % of one core on it.
+/// The pause after a comparison is at least so many times as long as it took, so large databases spend 2 % of
+/// one core on it.
 const IDLE_RATIO: u32 = 50;
 
-/// So many tables that differ are named. `sequeld compare` names all.
+/// The most differing tables that are named. `sequeld compare` names all.
 const MAX_SHOWN_TABLES: usize = 3;
 
 /// What comparisons have shown.
@@ -101,7 +103,8 @@ impl Auditor {
         }
     }
 
-    /// An earlier process of this server may have died while it was summing, and the others would wait for it.
+    /// An earlier process of this server may have died while it was summing, and the others would wait for
+    /// it.
     async fn withdraw(&self, session: &Session) -> Result<(), OperationError> {
         match sums::read(session, &self.root, &self.name).await? {
             Some(left) if left.summed == Summed::Working => {

@@ -1,4 +1,5 @@
-//! Keeps the ballots on failed requests in ZooKeeper: `failed/<position>` has those of one batch, by the times of their requests.
+//! Keeps the ballots on failed requests in ZooKeeper: `failed/<position>` has those of one batch, by the
+//! times of their requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +13,12 @@ use crate::core::ballot::{Ballot, Count, Question, Voter};
 /// After this time a majority decides. A server that has succeeded says so within a second.
 const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After this time the transaction is undone, and tried again. The session of a dead server has expired by then.
+/// After this time the transaction is undone, and tried again. The session of a dead server has expired by
+/// then.
 const GIVE_UP: Duration = Duration::from_secs(9);
 
-/// Votes that a request has failed here, and waits for the other servers. The inner error says for people why they do not agree.
+/// Votes that a request has failed here, and waits for the other servers. The inner error says for people why
+/// they do not agree.
 pub(super) async fn consult(
     session: &Session,
     root: &str,

@@ -1,4 +1,4 @@
-//! Whether a database may take part in a log.
+//! Checks at the start that a database may take part in a log.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -56,7 +56,8 @@ pub(super) async fn connected(
     session.ok_or_else(|| DatabaseError::Unavailable("there is no connection to ZooKeeper".to_owned()))
 }
 
-/// Compares a database with the log, which begins with the first database that comes. What the log says of itself is `known` from then on.
+/// Compares a database with the log, which begins with the first database that comes. What the log says of
+/// itself is `known` from then on.
 pub(super) async fn admit(
     session: &Session,
     root: &str,
@@ -119,7 +120,8 @@ pub(super) async fn found(session: &Session, root: &str) -> Result<(), DatabaseE
     created.map(|_| ()).map_err(|error| DatabaseError::Unavailable(error.to_string()))
 }
 
-/// Whether the log has what the database has executed last. An older state of ZooKeeper has not, or has another request in its place.
+/// Whether the log has what the database has executed last. An older state of ZooKeeper has not, or has
+/// another request in its place.
 pub(super) async fn continues(
     session: &Session,
     root: &str,

@@ -88,7 +88,8 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
-    /// A comparison has a transaction of its own, so what is committed before it is what all servers have at its position.
+    /// A comparison has a transaction of its own, so what is committed before it is what all servers have at
+    /// its position.
     async fn execute_and_compare(&mut self, steps: Vec<Step>) -> Outcome {
         let mut comparison = None;
         for step in &steps {
@@ -208,7 +209,8 @@ impl<D: Database> DatabaseTask<D> {
     }
 }
 
-/// The connection has broken between two steps. Clients have to wait: what the database shows next may be older than what they have seen.
+/// The connection has broken between two steps. Clients have to wait: what the database shows next may be
+/// older than what they have seen.
 const fn lost(reason: String) -> Input {
     Input::Ran(Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason)) })
 }

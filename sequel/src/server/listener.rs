@@ -15,10 +15,11 @@ use tracing::warn;
 use crate::front::Front;
 use crate::stream::keepalive;
 
-/// The runtimes that serve clients: this one, and if it has a single thread, one for each other core. Their threads end with `ended`.
+/// The runtimes that serve clients: this one, and if it has a single thread, one for each other core. Their
+/// threads end with `ended`.
 ///
-/// Each waits for its own sockets. A read is four system calls and little else, and threads that share their sockets and tasks gain
-/// nothing from a second core, since they wake each other.
+/// Each waits for its own sockets. A read is four system calls and little else, and threads that share their
+/// sockets and tasks gain nothing from a second core, since they wake each other.
 fn runtimes(ended: &CancellationToken) -> Vec<Handle> {
     let has_one_thread = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
     let cores = thread::available_parallelism().map_or(1, usize::from);
@@ -59,7 +60,8 @@ pub(super) async fn accept(listener: TcpListener, front: Arc<Front>) -> Option<S
 }
 
 async fn serve(front: Arc<Front>, client: std::net::TcpStream) -> io::Result<()> {
-    // Without the first, small answers wait for each other; without the other, clients that vanish keep their places.
+    // Without the first, small answers wait for each other; without the other, clients that vanish keep their
+    // places.
     let _ = client.set_nodelay(true);
     let _ = SockRef::from(&client).set_tcp_keepalive(&keepalive());
     front.serve(TcpStream::from_std(client)?).await;

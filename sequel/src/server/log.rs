@@ -107,7 +107,7 @@ impl Log {
                     continue;
                 }
             }
-            // Whoever has asked will ask again.
+            // The senders of these commands will send them again.
             while self.commands.try_recv().is_ok() {}
             self.session.send_replace(Some(session.clone()));
             info!("connected to ZooKeeper");
@@ -207,13 +207,13 @@ async fn read(session: &Session, root: &str, number: i32) -> Result<Input, Opera
     }
 }
 
-/// Finds out why a request is missing although there is a later one. Whoever finds somebody else's znode in its place notes that, because that
-/// znode may be deleted later.
+/// Finds out why a request is missing although there is a later one. A server that finds somebody else's
+/// znode in its place notes that, because that znode may be deleted later.
 async fn explain(session: &Session, root: &str, number: i32) -> Result<Input, OperationError> {
     if let Some((data, _)) = session.read(&request_path(root, number)).await? {
         return Ok(Input::Found { number, data });
     }
-    // What was deleted by the servers is gone for whoever lacks it, whatever else stands in the folder.
+    // A request that the servers have deleted is gone, whatever else stands in the folder.
     let trimmed = super::begin::trimmed(session, root).await?;
     if number.wrapping_sub(self::number(trimmed)) < 0 {
         return Ok(Input::Explained { number, foreign: false });

@@ -69,7 +69,7 @@ pub struct Config {
     pub name: String,
     /// Where others reach this server.
     pub advertised: String,
-    /// Who may log in; everybody if there is no list.
+    /// The users that may log in; everybody if there is no list.
     pub users: Option<Users>,
     /// The most clients.
     pub max_connections: usize,
@@ -123,7 +123,7 @@ pub struct Status {
     pub position: u64,
     /// Up to where the database has everything on disk.
     pub durable: u64,
-    /// So many requests of this server's clients were executed.
+    /// The number of executed requests of this server's clients.
     pub answered: u64,
     /// Requests before this position have to go, because the log is too large.
     pub heavy: u64,

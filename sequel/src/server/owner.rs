@@ -17,7 +17,7 @@ use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 const TICK: Duration = Duration::from_millis(100);
 
 /// The most bytes of requests that ZooKeeper keeps in memory for us.
-const MOST_BYTES: usize = 256 << 20;
+const MAX_BYTES: usize = 256 << 20;
 
 /// What the database is asked to do.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct Owner {
     admitted: bool,
     finding: Finding,
     weights: Weights,
-    /// So many requests of clients were executed.
+    /// The number of executed requests of clients.
     answered: u64,
     trouble: Option<String>,
 }
@@ -207,7 +207,7 @@ impl Weights {
     fn add(&mut self, size: usize) {
         self.sizes.push_back(size);
         self.total += size;
-        while self.total > MOST_BYTES
+        while self.total > MAX_BYTES
             && let Some(oldest) = self.sizes.pop_front()
         {
             self.total -= oldest;
@@ -217,8 +217,8 @@ impl Weights {
         }
     }
 
-    /// So many of the newest requests are not too large.
+    /// The number of newest requests that together are not too large.
     fn light(&self) -> u64 {
-        if self.total < MOST_BYTES / 2 { u64::MAX } else { self.sizes.len() as u64 }
+        if self.total < MAX_BYTES / 2 { u64::MAX } else { self.sizes.len() as u64 }
     }
 }

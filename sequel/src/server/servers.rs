@@ -1,4 +1,4 @@
-//! What the servers of a log say of themselves in ZooKeeper.
+//! The znodes in which the servers of a log publish their state.
 
 use std::collections::BTreeMap;
 

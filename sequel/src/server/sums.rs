@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::core::verdict::Tables;
 use crate::database::{DatabaseError, Summing};
 
-/// So many tables are published by name, and the others as one: a znode has 1 MiB.
-const MOST_NAMED: usize = 4_000;
+/// The most tables that are published by name. The others are published as one, since a znode has 1 MiB.
+const MAX_NAMED: usize = 4_000;
 
 /// How long a change of definitions waits for sums that are under way.
 const GRACE: Duration = Duration::from_millis(500);
@@ -78,7 +78,8 @@ impl Summer {
         self.working.as_ref().is_some_and(|working| !working.is_finished())
     }
 
-    /// Ends the work, unless it is nearly done. It holds locks on tables, and would read values with the new names of their types.
+    /// Ends the work, unless it is nearly done. It holds locks on tables, and would read values with the new
+    /// names of their types.
     pub(super) async fn give_way(&mut self) {
         if let Some(working) = self.working.take()
             && timeout(GRACE, working).await.is_err()
@@ -102,7 +103,7 @@ fn end(latest: &watch::Sender<Option<Sums>>, ended: Sums) {
 }
 
 fn shortened(mut tables: Tables) -> Tables {
-    if let Some(first) = tables.keys().nth(MOST_NAMED).cloned() {
+    if let Some(first) = tables.keys().nth(MAX_NAMED).cloned() {
         let rest = tables.split_off(&first);
         let sum = xxh3_64(&serde_json::to_vec(&rest).unwrap_or_default());
         tables.insert(format!("one of those from {first} on"), format!("{} tables {sum}", rest.len()));

@@ -20,7 +20,8 @@ impl Body<'_> {
     }
 }
 
-/// The bodies of a statement, each with the index of its word. One that has escapes, or is made of several literals, is `None`.
+/// The bodies of a statement, each with the index of its word. One that has escapes, or is made of several
+/// literals, is `None`.
 pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     let is_function =
         words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));

@@ -1,6 +1,8 @@
-//! What warnings have to know of a database's definitions: keys, defaults, triggers, and what functions do.
+//! The definitions of a database that warnings depend on: keys, defaults, triggers, and the effects of
+//! functions.
 //!
-//! Tables and functions are known by their names alone. Of those that share a name, the catalog believes the worst.
+//! Tables and functions are known by their names alone. The catalog assumes the worst of those that share a
+//! name.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};

@@ -1,4 +1,4 @@
-//! What the text of a function or a default does that can make databases differ.
+//! Finds the effects in the text of a function or a default that can make databases differ.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,8 @@ pub(super) enum Verb {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Effects {
-    /// Whether the order of several calls shows in the data: they draw numbers or random values, the first or the last one wins, or one
-    /// sees what another has written.
+    /// Whether the order of several calls shows in the data: they draw numbers or random values, the first or
+    /// the last one wins, or one sees what another has written.
     pub(super) has_order: bool,
     /// What it uses that has another value on every server.
     pub(super) differs: Option<String>,

@@ -1,4 +1,4 @@
-//! Which way a statement goes, by its first words.
+//! Sorts statements by their first words, which decide where each is executed.
 
 use squawk_lexer::TokenKind;
 
@@ -76,7 +76,7 @@ pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
     }
 }
 
-/// A query, unless it is known to write. What is not known here is found by the database.
+/// A query, unless it is known to write. The database finds the writes that are missed here.
 fn select(words: &Words<'_>) -> Kind {
     if (0..words.len()).any(|at| words.is(at, "into") && words.is_one_of(at + 1, TEMPORARY)) {
         return temporary();
@@ -92,8 +92,8 @@ fn select(words: &Words<'_>) -> Kind {
 pub(super) const LARGE_OBJECTS: &[&str] =
     &["lo_creat", "lo_create", "lo_from_bytea", "lo_import", "lo_put", "lo_truncate", "lo_unlink", "lowrite"];
 
-/// Whether PostgreSQL would do this write in a transaction that may only read, so that the session's own database must never get it. A
-/// notification would reach only the listeners of this server.
+/// Whether PostgreSQL would do this write in a transaction that may only read, so that the session's own
+/// database must never get it. A notification would reach only the listeners of this server.
 #[must_use]
 pub fn writes_anyway(words: &Words<'_>) -> bool {
     words.is(0, "notify")

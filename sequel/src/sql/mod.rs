@@ -1,7 +1,9 @@
-//! What a statement is, as far as this program has to know: where it ends, and whether it is likely to write.
+//! Reads SQL as far as this program has to: it finds the end of a statement, and whether it is likely to
+//! write.
 //!
-//! The database has the last word. A statement that is taken for a read runs in a transaction that may not write, and is ordered if the
-//! database says that it would. So no statement has to be parsed, and none is refused because it is unknown here.
+//! The database has the last word. A statement that is taken for a read runs in a transaction that may not
+//! write, and is ordered if the database says that it would. So no statement has to be parsed, and none is
+//! refused because it is unknown here.
 
 mod bodies;
 mod catalog;
@@ -49,7 +51,8 @@ pub fn split(sql: &str) -> Vec<&str> {
     statements
 }
 
-/// The parts of a text that each end with the end of a transaction, and the rest. Nothing if the text is one such part.
+/// The parts of a text that each end with the end of a transaction, and the rest. Nothing if the text is one
+/// such part.
 #[must_use]
 pub fn transactions(sql: &str) -> Vec<&str> {
     if !sql.trim_end().trim_end_matches(';').contains(';') {
@@ -75,7 +78,8 @@ pub fn transactions(sql: &str) -> Vec<&str> {
 
 /// The index of the semicolon that ends the statement, or the number of words.
 ///
-/// Functions and triggers may have statements in them, from `BEGIN` to `END`, and rules have theirs in parentheses.
+/// Functions and triggers may have statements in them, from `BEGIN` to `END`, and rules have theirs in
+/// parentheses.
 fn end_of_statement(words: &Words<'_>, first: usize) -> usize {
     let has_body = words.is(first, "create")
         && (first + 1..first + 6)

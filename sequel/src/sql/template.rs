@@ -1,4 +1,5 @@
-//! Statements that clients have prepared with `PREPARE`. The log gets them with their values, since only one session knows their names.
+//! Statements that clients have prepared with `PREPARE`. The log gets them with their values, since only one
+//! session knows their names.
 
 use squawk_lexer::TokenKind;
 
@@ -63,7 +64,8 @@ pub fn name(word: &str) -> String {
     }
 }
 
-/// What stands in the parentheses that open at this word, between commas, and the index of the word after them.
+/// What stands in the parentheses that open at this word, between commas, and the index of the word after
+/// them.
 fn list(sql: &str, words: &Words<'_>, first: usize) -> (Vec<String>, usize) {
     if words.kind(first) != TokenKind::OpenParen {
         return (Vec::new(), first);

@@ -93,7 +93,8 @@ impl<'a> Words<'a> {
         matches!(self.kind(at), TokenKind::Ident | TokenKind::QuotedIdent { .. })
     }
 
-    /// Whether it is a value that is the same for all rows: a literal, a parameter or the time, which no operator follows but a cast.
+    /// Whether it is a value that is the same for all rows: a literal, a parameter or the time, which no
+    /// operator follows but a cast.
     #[must_use]
     pub fn is_constant(&self, at: usize) -> bool {
         let function = self.last_part(at);

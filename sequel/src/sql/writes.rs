@@ -54,7 +54,8 @@ const DIFFERENT: &[&str] = &[
     "version",
 ];
 
-/// How the names of more such functions begin. Whether an advisory lock is free depends on the sessions of one server.
+/// How the names of more such functions begin. Whether an advisory lock is free depends on the sessions of
+/// one server.
 const DIFFERENT_FAMILIES: &[&str] = &[
     "pg_control_",
     "pg_current_",
@@ -80,7 +81,8 @@ const SESSION_LOCKS: &[&str] = &[
 /// Columns that say where a row stands in one database.
 const SYSTEM_COLUMNS: &[&str] = &["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
-/// Functions without arguments that take their result from the request, if they are those of this program's schema.
+/// Functions without arguments that take their result from the request, if they are those of this program's
+/// schema.
 pub(super) const OF_REQUEST: &[&str] = &[
     "clock_timestamp",
     "gen_random_uuid",
@@ -129,8 +131,8 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
     Ok(Write { sql: with_time_of_request(sql, &words, 0), warning: found })
 }
 
-/// Whether the warnings of a statement depend on the definitions. Those of a plain definition do not, so a migration does not have the
-/// catalog read after each of its steps.
+/// Whether the warnings of a statement depend on the definitions. Those of a plain definition do not, so a
+/// migration does not have the catalog read after each of its steps.
 #[must_use]
 pub fn needs_catalog(words: &Words<'_>) -> bool {
     !words.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"])
@@ -212,8 +214,8 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
     Ok(())
 }
 
-/// The statement with the time and the identifiers of the request. PostgreSQL has words for the time that are no functions. Functions are
-/// named with their schema, because a later `search_path` may not have it.
+/// The statement with the time and the identifiers of the request. PostgreSQL has words for the time that are
+/// no functions. Functions are named with their schema, because a later `search_path` may not have it.
 fn with_time_of_request(sql: &str, words: &Words<'_>, depth: usize) -> String {
     let mut changed = String::with_capacity(sql.len());
     let mut copied = 0;

@@ -153,7 +153,7 @@ fn serve(path: &Path, opened: Opened, commands: mpsc::Receiver<Command>) {
     if let Err(error) = work(path, &mut opened, commands)
         && let Some(opened) = opened
     {
-        // Who does not wait for an answer any more needs none.
+        // The caller may have stopped waiting.
         let _ = opened.send(Err(error));
     }
 }

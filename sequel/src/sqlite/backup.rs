@@ -1,4 +1,5 @@
-//! Sends a copy of the database. It holds the position up to which the log was executed, so another server can begin with it.
+//! Sends a copy of the database. It holds the position up to which the log was executed, so another server
+//! can begin with it.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -18,7 +19,8 @@ pub(super) fn send(path: &Path, out: &mut Output) -> Result<(), Stop> {
     let refuse = |error: std::io::Error| {
         Message::error("58030", format!("cannot make a copy of the database: {error}"))
     };
-    // It is as large as the database, so it stands beside it and not where temporary files are. It is deleted when this is done.
+    // It is as large as the database, so it stands beside it and not where temporary files are. It is deleted
+    // when this is done.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let copy = tempfile::Builder::new().prefix(".sequel-backup-").tempfile_in(directory).map_err(refuse)?;
     write(path, copy.path()).map_err(|error| super::errors::message(&error))?;

@@ -11,7 +11,8 @@ use crate::sql::Words;
 /// Words that a type can have after its first.
 const TYPE_NAME_TAILS: &[&str] = &["precision", "varying", "with", "without", "time", "zone"];
 
-/// The statement without `::`, but for parameters: SQLite takes `$1::INT8` for the name of one, which tells its type.
+/// The statement without `::`, but for parameters: SQLite takes `$1::INT8` for the name of one, which tells
+/// its type.
 pub(super) fn translate(sql: &str) -> Cow<'_, str> {
     if !sql.contains("::") {
         return Cow::Borrowed(sql);
@@ -83,7 +84,8 @@ const fn name(kind: Kind) -> &'static str {
     }
 }
 
-/// What stands before an expression and after it. SQLite would make a number of a text that is cast to a type that it does not know.
+/// What stands before an expression and after it. SQLite would make a number of a text that is cast to a type
+/// that it does not know.
 const fn cast(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Bool => ("(", " <> 0)"),
@@ -108,7 +110,8 @@ fn constant(text: &str, kind: Kind) -> Option<String> {
     }
 }
 
-/// Where the expression before a cast begins: a value, a name with its table, a call, something in parentheses, or another cast.
+/// Where the expression before a cast begins: a value, a name with its table, a call, something in
+/// parentheses, or another cast.
 fn operand(words: &Words<'_>, cast: usize) -> usize {
     let mut at = cast - 1;
     loop {

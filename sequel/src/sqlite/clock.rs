@@ -1,6 +1,7 @@
 //! SQLite's functions for dates and times, with the time of the request in place of the clock's.
 //!
-//! A connection of their own computes them with SQLite's own functions, so they know every format and modifier.
+//! A connection of their own computes them with SQLite's own functions, so they know every format and
+//! modifier.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -108,7 +109,8 @@ impl Clock {
     }
 }
 
-/// The part of a time that these functions return. Most times are written as SQLite writes them, and nothing has to be computed.
+/// The part of a time that these functions return. Most times are written as SQLite writes them, and nothing
+/// has to be computed.
 fn part<'a>(name: &str, time: &'a str) -> Option<&'a str> {
     let is_usual = time.len() >= 19 && time.as_bytes()[10] == b' ' && !time.contains(['+', 'Z', 'z']);
     if !is_usual || time[10..].contains('-') || times::timestamp_to_postgres(time).is_none() {

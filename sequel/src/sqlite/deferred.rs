@@ -1,9 +1,10 @@
 //! Constraints that SQLite checks at `COMMIT` only.
 //!
-//! One request that breaks such a constraint would take all others of its transaction with it, so each request has to be checked by itself.
-//! SQLite has no statement for that but `COMMIT`, which first checks the constraints, and then takes the locks of all databases that it
-//! writes. So there is a second one, in memory, whose lock is held: a `COMMIT` then ends with "locked" if the constraints are kept, and
-//! leaves the transaction as it was.
+//! One request that breaks such a constraint would take all others of its transaction with it, so each
+//! request has to be checked by itself. SQLite has no statement for that but `COMMIT`, which first checks the
+//! constraints, and then takes the locks of all databases that it writes. So there is a second one, in
+//! memory, whose lock is held: a `COMMIT` then ends with "locked" if the constraints are kept, and leaves the
+//! transaction as it was.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -35,7 +36,8 @@ impl<'h> Brake<'h> {
         Ok(Self { query: other.prepare("SELECT held FROM _sequel_brake")? })
     }
 
-    /// Has every `COMMIT` fail. A transaction takes the locks of all databases when it begins, so this comes before.
+    /// Has every `COMMIT` fail. A transaction takes the locks of all databases when it begins, so this comes
+    /// before.
     pub(super) fn hold(&mut self) -> rusqlite::Result<()> {
         let mut rows = self.query.raw_query();
         rows.next()?;
@@ -57,7 +59,8 @@ impl<'h> Brake<'h> {
 pub(super) fn check(committed: rusqlite::Result<usize>) -> rusqlite::Result<()> {
     match committed {
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => Ok(()),
-        // The lock was not held, which the writer does not let happen: others would see a transaction without its position.
+        // The lock was not held, which the writer does not let happen: others would see a transaction without
+        // its position.
         Ok(_) => unreachable!("a transaction was committed while its lock was held"),
         Err(error) => Err(error),
     }

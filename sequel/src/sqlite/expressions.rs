@@ -1,4 +1,5 @@
-//! Types of columns that come from no table, such as `count(*)`. Drivers want to know them before there is a row.
+//! Types of columns that come from no table, such as `count(*)`. Drivers want to know them before there is a
+//! row.
 
 use rusqlite::Connection;
 use squawk_lexer::{LiteralKind, TokenKind};
@@ -160,7 +161,8 @@ impl Text<'_> {
         POSTGRES.iter().find(|(name, _)| self.words.is(at, name)).map(|(_, kind)| *kind)
     }
 
-    /// The type of what an operator makes, if there is one outside of parentheses. Its own type can be unknown.
+    /// The type of what an operator makes, if there is one outside of parentheses. Its own type can be
+    /// unknown.
     fn computed(&self, start: usize, end: usize) -> Option<Option<Kind>> {
         let words = self.words;
         if words.is_one_of(start, &["case", "cast"]) {

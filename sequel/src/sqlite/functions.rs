@@ -61,7 +61,8 @@ impl State {
     }
 }
 
-/// As SQLite's own functions that are not constant: they can stand in defaults, checks and triggers, and not in indexes.
+/// As SQLite's own functions that are not constant: they can stand in defaults, checks and triggers, and not
+/// in indexes.
 pub(super) const CHANGING: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
 
 /// Adds PostgreSQL's functions that SQLite lacks.

@@ -1,4 +1,4 @@
-//! What statements of clients may not do, although SQLite would let them.
+//! Refuses statements of clients that SQLite would permit, but that must not run behind this server.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -62,7 +62,7 @@ const DIFFERENT: &[&str] = &[
     "fts3_tokenizer",
 ];
 
-/// Who has sent the statements.
+/// The origin of the statements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
     /// The log: every server does the same.

@@ -1,7 +1,8 @@
-//! Types of parameters that nobody has named. PostgreSQL would find them, and drivers ask for them: they cannot send a number as text.
+//! Types of parameters that nobody has named. PostgreSQL would find them, and drivers ask for them: they
+//! cannot send a number as text.
 //!
-//! SQLite has no types for parameters, so they are taken from the columns beside them. What is not found is text, which SQLite compares with
-//! numbers as one expects.
+//! SQLite has no types for parameters, so they are taken from the columns beside them. A parameter without
+//! such a column is text, which SQLite compares with numbers as one expects.
 
 use rusqlite::Connection;
 use squawk_lexer::TokenKind;

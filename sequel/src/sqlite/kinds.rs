@@ -1,4 +1,4 @@
-//! Which of PostgreSQL's types a column or a parameter has.
+//! Maps columns and parameters to PostgreSQL's types.
 
 use rusqlite::types::ValueRef;
 
@@ -18,7 +18,8 @@ pub(super) enum Kind {
     Uuid,
 }
 
-/// Parts of a declared type that name one of PostgreSQL's types. The first that is found counts, and SQLite's rules after them.
+/// Parts of a declared type that name one of PostgreSQL's types. The first that is found counts, and SQLite's
+/// rules after them.
 const NAMED: &[(&str, Kind)] = &[
     ("BOOL", Kind::Bool),
     ("TIMESTAMPTZ", Kind::Timestamptz),
@@ -31,7 +32,8 @@ const NAMED: &[(&str, Kind)] = &[
     ("BYTEA", Kind::Bytea),
     ("NUMERIC", Kind::Numeric),
     ("DECIMAL", Kind::Numeric),
-    // From here on as SQLite decides the affinity: https://sqlite.org/datatype3.html#determination_of_column_affinity
+    // From here on as SQLite decides the affinity:
+    // https://sqlite.org/datatype3.html#determination_of_column_affinity
     ("INT", Kind::Int8),
     ("CHAR", Kind::Text),
     ("CLOB", Kind::Text),

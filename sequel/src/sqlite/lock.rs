@@ -12,7 +12,8 @@ use crate::database::DatabaseError;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The file is locked as long as this lives. The system gives the lock back when the process ends, however it does.
+/// The file is locked as long as this lives. The system gives the lock back when the process ends, however it
+/// does.
 #[derive(Debug)]
 pub(super) struct Lock {
     _file: File,

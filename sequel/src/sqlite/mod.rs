@@ -1,7 +1,8 @@
 //! SQLite as one of the databases.
 //!
-//! [`Applier`] is the one connection that writes. [`Sessions`] gives each client a session of its own, which reads, and speaks PostgreSQL's
-//! protocol as a PostgreSQL server would. Both read parameters and write rows with the same code: `parameters`, `kinds`, `values`, `rows`.
+//! [`Applier`] is the one connection that writes. [`Sessions`] gives each client a session of its own, which
+//! reads, and speaks PostgreSQL's protocol as a PostgreSQL server would. Both read parameters and write rows
+//! with the same code: `parameters`, `kinds`, `values`, `rows`.
 
 mod applier;
 mod backup;

@@ -19,8 +19,8 @@ const JSONB: u32 = 3802;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Parameters {
     types: Vec<Type>,
-    /// The parameter, from 0, that each of SQLite's variables stands for. They are in the order of their first places in the text, and not in
-    /// that of their numbers.
+    /// The parameter, from 0, that each of SQLite's variables stands for. They are in the order of their
+    /// first places in the text, and not in that of their numbers.
     variables: Vec<usize>,
 }
 
@@ -115,7 +115,8 @@ impl Parameters {
     }
 }
 
-/// Which parameter one of SQLite's variables stands for, and the type behind it: SQLite takes all of `$1::int8` for a name.
+/// Which parameter one of SQLite's variables stands for, and the type behind it: SQLite takes all of
+/// `$1::int8` for a name.
 fn variable(statement: &Statement<'_>, index: usize) -> Result<(usize, Option<Kind>), Message> {
     let Some(name) = statement.parameter_name(index) else { return Ok((index - 1, None)) };
     let (number, kind) =
@@ -132,7 +133,7 @@ fn read(kind: Type, binary: bool, bytes: &[u8]) -> Result<Value, String> {
     match kind {
         Type::Named(oid) if binary => read_binary(oid, bytes),
         Type::Named(oid) => read_text(oid, utf8(bytes)?),
-        // Who has asked for the types uses them. Others send bytes for text, too.
+        // A client that has asked for the types uses them. Others send bytes for text, too.
         Type::Guessed(Kind::Text) if binary => {
             Ok(utf8(bytes).map_or_else(|_| Value::Blob(bytes.to_vec()), |text| Value::Text(text.to_owned())))
         }

@@ -24,7 +24,8 @@ const LOOKAHEAD_ROWS: usize = 100;
 /// The same in bytes.
 const AHEAD_BYTES: usize = 1 << 20;
 
-/// How long a statement may run, only to find the types of its columns, in thousands of SQLite's instructions.
+/// How long a statement may run, only to find the types of its columns, in thousands of SQLite's
+/// instructions.
 const TRIAL_BUDGET: i64 = 1_000;
 
 /// A statement that a client has prepared.
@@ -103,7 +104,8 @@ impl<'c> Prepared<'c> {
         Ok(())
     }
 
-    /// The columns of a statement that has no values yet. Those without a known type have that of their first row, if it is found soon.
+    /// The columns of a statement that has no values yet. Those without a known type have that of their first
+    /// row, if it is found soon.
     fn try_out(&self, statement: &mut Statement<'_>, shared: &Shared) -> Columns {
         let is_known = self.known(statement).iter().all(Option::is_some);
         if is_known || !statement.readonly() {

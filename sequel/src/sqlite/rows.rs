@@ -1,5 +1,5 @@
-//! Rows as clients get them. The types of their columns come from what was declared and from what the rows hold: SQLite takes any value in
-//! most columns.
+//! Rows as clients get them. The types of their columns come from what was declared and from what the rows
+//! hold: SQLite takes any value in most columns.
 
 use std::cell::RefCell;
 
@@ -18,7 +18,8 @@ pub(super) struct Columns {
     kinds: Vec<Kind>,
 }
 
-/// The types of a statement's columns, as far as they are known before there are rows. They are looked for once.
+/// The types of a statement's columns, as far as they are known before there are rows. They are looked for
+/// once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known(RefCell<Vec<Option<Kind>>>);
 

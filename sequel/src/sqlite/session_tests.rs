@@ -1,4 +1,4 @@
-//! What clients of PostgreSQL see of a SQLite database.
+//! Tests of a SQLite database as clients of PostgreSQL see it.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,7 +69,7 @@ fn columns_with_other_values_are_text() {
         client.query("SELECT * FROM t"),
         ["T a:25 b:701", "D 1|1", "D x|1.5", "D 2.5|2", "C SELECT 3", "Z I"]
     );
-    // Who was told the type before cannot be told another one.
+    // A client that was told one type cannot be told another.
     client.parse("s", "SELECT a FROM t", &[]);
     client.describe(b'S', "s");
     client.bind("", "s", 0, &[], 1);

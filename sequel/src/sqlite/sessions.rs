@@ -42,8 +42,8 @@ impl Sessions {
         Self { path, running: Running::default() }
     }
 
-    /// Begins a session. It speaks PostgreSQL's protocol from the end of the authentication on, and its transactions can only read. It ends
-    /// when the stream is closed.
+    /// Begins a session. It speaks PostgreSQL's protocol from the end of the authentication on, and its
+    /// transactions can only read. It ends when the stream is closed.
     ///
     /// # Errors
     /// The system has no more sockets or threads.
@@ -59,7 +59,8 @@ impl Sessions {
         Ok(client)
     }
 
-    /// Ends what a session is executing. `process` and `secret` are those of its `BackendKeyData`. Nothing happens if there is none.
+    /// Ends what a session is executing. `process` and `secret` are those of its `BackendKeyData`. Nothing
+    /// happens if there is none.
     pub fn cancel(&self, process: i32, secret: i32) {
         if let Some(handle) = lock(&self.running).get(&(process, secret)) {
             handle.interrupt();

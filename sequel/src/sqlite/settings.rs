@@ -121,7 +121,7 @@ impl Settings {
         self.before = Some(self.values.clone());
     }
 
-    /// The transaction ends. What was set in it stays only if it is committed.
+    /// The transaction ends. Its settings stay only if it is committed.
     pub(super) fn end(&mut self, committed: bool) {
         let Some(before) = self.before.take() else { return };
         let local = std::mem::take(&mut self.local);

@@ -1,4 +1,4 @@
-//! What PostgreSQL calls a statement that is done.
+//! PostgreSQL's command tags, which name a statement that is done.
 
 use crate::sql::Words;
 

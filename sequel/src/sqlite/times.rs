@@ -75,7 +75,7 @@ pub(super) fn time_from_postgres(micros: i64) -> String {
     timestamp_text(micros.rem_euclid(DAY)).split_off(11)
 }
 
-/// So many digits at the beginning, and the rest.
+/// Splits off `count` digits at the beginning.
 fn digits(text: &str, count: usize) -> Option<(i64, &str)> {
     let (digits, rest) = text.split_at_checked(count)?;
     let number = digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())??;
@@ -99,7 +99,8 @@ pub(super) fn date_to_postgres(text: &str) -> Option<i32> {
     }
 }
 
-/// The time of a text such as `2024-02-29T12:00:00.5Z`, as PostgreSQL counts. Without a zone it is UTC, as everywhere in SQLite.
+/// The time of a text such as `2024-02-29T12:00:00.5Z`, as PostgreSQL counts. Without a zone it is UTC, as
+/// everywhere in SQLite.
 pub(super) fn timestamp_to_postgres(text: &str) -> Option<i64> {
     let (day, rest) = day_of(text)?;
     let day = (day - TO_2000) * DAY;

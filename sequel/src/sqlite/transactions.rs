@@ -1,4 +1,5 @@
-//! Transactions of a session. They only read, so that nothing has to be undone; clients still expect each of their states.
+//! Transactions of a session. They only read, so that nothing has to be undone; clients still expect each of
+//! their states.
 
 use super::commands::Command;
 use super::session::Session;

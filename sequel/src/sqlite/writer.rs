@@ -20,10 +20,10 @@ use crate::request::{self, Request, Work};
 use crate::wire::{Message, command_complete, empty};
 
 /// The most bytes of rows that a client gets back from a write.
-const MOST_ROWS: usize = 64 << 20;
+const MAX_ROWS: usize = 64 << 20;
 
 /// Statements that stay prepared.
-const MOST_PREPARED: usize = 256;
+const MAX_PREPARED: usize = 256;
 
 /// How long another program may hold the database before this counts as trouble.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -185,8 +185,8 @@ impl<'c> Writer<'c> {
         }
     }
 
-    /// Does everything once more that was done before a request that has undone it: `ON CONFLICT ROLLBACK` and `RAISE(ROLLBACK)` end the
-    /// whole transaction, and not only their request.
+    /// Does everything once more that was done before a request that has undone it: `ON CONFLICT ROLLBACK`
+    /// and `RAISE(ROLLBACK)` end the whole transaction, and not only their request.
     fn repeat(&mut self) -> Result<(), Message> {
         let explain = |error| super::errors::message(&error);
         self.open().map_err(explain)?;
@@ -228,7 +228,8 @@ impl<'c> Writer<'c> {
         Ok(frames)
     }
 
-    /// Has `last_insert_rowid()` and `changes()` be 0, as if the connection were new: on other servers it may be.
+    /// Has `last_insert_rowid()` and `changes()` be 0, as if the connection were new: on other servers it may
+    /// be.
     fn forget_changes(&mut self) -> rusqlite::Result<()> {
         self.own("INSERT OR REPLACE INTO temp._sequel_none VALUES (0)", [])?;
         self.own("UPDATE temp._sequel_none SET id = 0 WHERE id = 1", []).map(drop)
@@ -256,7 +257,7 @@ impl<'c> Writer<'c> {
             drop(prepared);
             self.look_at_schema().map_err(|error| super::errors::message(&error))?;
         } else if !self.redefined {
-            if self.prepared.len() >= MOST_PREPARED {
+            if self.prepared.len() >= MAX_PREPARED {
                 self.prepared.clear();
             }
             self.prepared.insert(statement.sql.clone(), prepared);
@@ -264,8 +265,8 @@ impl<'c> Writer<'c> {
         Ok(out.freeze())
     }
 
-    /// Forgets what was found in a schema that is another one now. What is prepared before the definition is committed is not kept, since it
-    /// would be wrong after an undo.
+    /// Forgets all that was derived from a schema that has changed. Statements that are prepared before the
+    /// definition is committed are not kept, since they would be wrong after an undo.
     fn look_at_schema(&mut self) -> rusqlite::Result<()> {
         if self.redefined {
             self.prepared.clear();
@@ -385,7 +386,7 @@ fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(Kept, u6
             size += row.iter().map(super::rows::size).sum::<usize>();
             rows.push(row);
         }
-        if size > MOST_ROWS {
+        if size > MAX_ROWS {
             kept = None;
         }
     }

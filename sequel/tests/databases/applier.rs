@@ -1,4 +1,4 @@
-//! What a PostgreSQL server does with the steps of a transaction.
+//! Tests of the steps of a transaction on a PostgreSQL server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Clients write to random servers, while servers, databases and the keeper are killed. In the end, each write that was acknowledged stands once
-//! in every database, none that was refused stands in any, and all databases are equal.
+//! Clients write to random servers, while servers, databases and the keeper are killed. In the end, each
+//! write that was acknowledged stands once in every database, none that was refused stands in any, and all
+//! databases are equal.
 //!
 //! `SEQUEL_CHAOS_SECONDS=3600 cargo test -p quorumkv-sequel --test databases chaos` runs it for an hour.
 
@@ -133,7 +134,8 @@ fn fault(servers: &mut Servers, zookeeper: Option<&ZooKeeper>, rng: &mut Rng) ->
     }
 }
 
-/// Without a `zookeeper`, a keeper has the log. The servers compare their databases all the while, and must never find a difference.
+/// Without a `zookeeper`, a keeper has the log. The servers compare their databases all the while, and must
+/// never find a difference.
 fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
     let arguments = ["--compare-every", "1s"];
     let mut servers = match zookeeper {
@@ -227,7 +229,8 @@ fn postgresql_servers_stay_equal_whatever_is_killed() -> Result<()> {
     chaos(Kind::Postgres, None)
 }
 
-/// The order is kept by Apache ZooKeeper, or by whatever the environment chooses for tests (`KV_TEST_ZOOKEEPER`).
+/// The order is kept by Apache ZooKeeper, or by whatever the environment chooses for tests
+/// (`KV_TEST_ZOOKEEPER`).
 #[test]
 fn sqlite_files_stay_equal_whatever_is_killed() -> Result<()> {
     chaos(Kind::Sqlite, Some(&ZooKeeper::start(1)?))

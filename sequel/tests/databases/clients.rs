@@ -1,4 +1,5 @@
-//! Clients of PostgreSQL, unchanged. Each does the same with PostgreSQL itself and with a server in front of it, and has to see the same.
+//! Clients of PostgreSQL, unchanged. Each does the same with PostgreSQL itself and with a server in front of
+//! it, and has to see the same.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,7 +14,8 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/databases");
 const JDBC: &str = "/usr/share/java/postgresql.jar";
 const NODE: &str = "/usr/share/nodejs";
 
-/// What node-postgres is made of, for a Node.js that is not Debian's: its packages cannot be installed beside that.
+/// What node-postgres is made of, for a Node.js that is not Debian's: its packages cannot be installed beside
+/// that.
 const NODE_PACKAGES: &[&str] = &[
     "node-pg",
     "node-split2",
@@ -82,7 +84,8 @@ fn compare(name: &str, directly: &str, through: &str) -> Result<()> {
     Ok(())
 }
 
-/// Has a client print what it sees of the server and of PostgreSQL itself. `client` makes its command from port and database.
+/// Has a client print what it sees of the server and of PostgreSQL itself. `client` makes its command from
+/// port and database.
 fn see_the_same(name: &str, ports: [(u16, &str); 2], client: impl Fn(&str) -> Command) -> Result<()> {
     let [directly, through] = ports.map(|(port, database)| format!("127.0.0.1:{port}/{database}"));
     compare(name, &run(&mut client(&directly))?, &run(&mut client(&through))?)

@@ -1,4 +1,4 @@
-//! What clients see of several servers, and what is otherwise than with one database.
+//! Tests with clients of several servers, and of the differences from one database.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
             "{message:?}"
         );
     }
-    // Whoever has lost a server asks another one again.
+    // A client that has lost its server asks another one again.
     let insert = "INSERT INTO t (name) VALUES ('once') RETURNING id";
     one.batch_execute("SET sequel.request = 'order 7'").await?;
     let first: i32 = one.query_one(insert, &[]).await?.get(0);

@@ -1,4 +1,5 @@
-//! A PostgreSQL database that is replaced, by a copy or by a backup, goes on with the same rows and the same sequences.
+//! A PostgreSQL database that is replaced, by a copy or by a backup, goes on with the same rows and the same
+//! sequences.
 
 use anyhow::{Context, Result, ensure};
 

@@ -1,4 +1,5 @@
-//! What goes wrong around a log: strangers, deleted requests, wrong databases, a full disk, a ZooKeeper that is gone or has forgotten.
+//! Tests of faults around a log: foreign znodes, deleted requests, wrong databases, a full disk, a ZooKeeper
+//! that is gone or has lost data.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::operator::{Log, directly, sequeld, text, until};
 use crate::support::{Kind, Servers};
 
 #[test]
-fn strangers_are_skipped_and_deleted_requests_stop_who_lacks_them() -> Result<()> {
+fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Sqlite)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n INTEGER PRIMARY KEY)")?;
@@ -83,7 +84,7 @@ fn strangers_are_skipped_and_deleted_requests_stop_who_lacks_them() -> Result<()
     log.execute(&servers, 1, "INSERT INTO t VALUES (8)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (9, 9));
 
-    // Whoever writes past the log is found.
+    // A write that bypasses the log is found.
     let compare = || sequeld(&["compare", "--zookeeper", &keeper]);
     let equal = compare()?;
     ensure!(equal.status.success() && text(&equal).contains("equal, in 1 table"), "{}", text(&equal));
@@ -174,7 +175,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Whoever still has a file open there keeps it until then.
+        // A process that still has a file open there keeps it until then.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
 }

@@ -12,7 +12,7 @@ use crate::operator::{Log, directly, sequeld, status, text, until};
 use crate::support::{Kind, Servers};
 
 #[test]
-fn executed_requests_are_deleted_and_who_lacks_them_takes_a_copy() -> Result<()> {
+fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Sqlite)?;
     let log = Log::open(&servers)?;
     let keeper = servers.zookeeper.clone();
@@ -60,7 +60,8 @@ fn executed_requests_are_deleted_and_who_lacks_them_takes_a_copy() -> Result<()>
     Ok(())
 }
 
-/// An idle server would otherwise go on, without a word, once others have filled the log up to its position again.
+/// An idle server would otherwise go on, without a word, once others have filled the log up to its position
+/// again.
 #[test]
 fn a_zookeeper_that_comes_back_older_stops_the_servers() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Sqlite)?;

@@ -1,4 +1,4 @@
-//! What the operator of a test does: commands, statements, and a look at ZooKeeper. All functions block.
+//! The actions of a test's operator: commands, statements, and a look at ZooKeeper. All functions block.
 
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;

@@ -42,7 +42,8 @@ pub(crate) struct Server {
     pub(crate) postgres: Option<Postgres>,
 }
 
-/// Servers of one log. Dropping them ends all processes and deletes all data. Fields are dropped in their order: `sequeld` ends first.
+/// Servers of one log. Dropping them ends all processes and deletes all data. Fields are dropped in their
+/// order: `sequeld` ends first.
 pub(crate) struct Servers {
     pub(crate) servers: Vec<Server>,
     pub(crate) keeper: Keeperd,
@@ -140,7 +141,7 @@ impl Servers {
         fs::create_dir_all(self.directory.path().join(at.to_string()))?;
         let log = fs::File::create(self.log_path(at))?;
         let mut command = Command::new(env!("CARGO_BIN_EXE_sequeld"));
-        // A setting of whoever runs the tests is none of the test's.
+        // The environment of the test run must not configure the servers.
         for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SEQUELD_")) {
             command.env_remove(name);
         }
@@ -186,7 +187,8 @@ impl Servers {
 impl Drop for Servers {
     fn drop(&mut self) {
         for at in 0..self.servers.len() {
-            // Those who end a test by an error have its text, and see this too: a test that passes shows nothing.
+            // Those who end a test by an error have its text, and see this too: a test that passes shows
+            // nothing.
             let log = self.log(at);
             let lines: Vec<&str> = log.lines().collect();
             println!("server {at} says:\n{}", lines[lines.len().saturating_sub(TAIL)..].join("\n"));

@@ -1,4 +1,5 @@
-//! Messages that end transactions: what a client hears was committed is there, and none of them stops a server.
+//! Messages that end transactions: what a client hears was committed is there, and none of them stops a
+//! server.
 
 use std::process::Command;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Warnings that follow from the definitions in PostgreSQL: they come where databases would differ, and not for writes that are safe.
+//! Warnings that follow from the definitions in PostgreSQL: they come where databases would differ, and not
+//! for writes that are safe.
 
 use anyhow::{Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -149,7 +150,8 @@ fn keys_defaults_triggers_and_functions_decide_what_is_warned_of() -> Result<()>
     Ok(())
 }
 
-/// The warning is no false alarm: with the rows of one server in another order on its disk, only the write that gets none leaves equal databases.
+/// The warning is no false alarm: with the rows of one server in another order on its disk, only the write
+/// that gets none leaves equal databases.
 #[test]
 fn rows_in_another_order_make_databases_differ_only_after_a_warning() -> Result<()> {
     let servers = Servers::start_with(2, Kind::Postgres, &["--strict"])?;

@@ -27,9 +27,10 @@ const OPERATIONS_PER_ERA: u64 = 4_000;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// More than values are padded by, in bytes.
-const LONGEST_PADDING: usize = 4096;
+const MAX_PADDING: usize = 4096;
 
-/// At most so long a client rests after an operation, in milliseconds: they are not to wear out a small machine.
+/// At most so long a client rests after an operation, in milliseconds: they are not to wear out a small
+/// machine.
 const REST_MS: u64 = 16;
 
 /// What the clients share.
@@ -102,7 +103,8 @@ struct One {
 }
 
 impl One {
-    /// What is asked after an operation of unknown outcome is asked by somebody else: that operation may still take effect.
+    /// What is asked after an operation of unknown outcome is asked by somebody else: that operation may
+    /// still take effect.
     fn renew(&mut self) {
         self.id = self.shared.ids.fetch_add(1, Ordering::Relaxed);
     }
@@ -125,7 +127,7 @@ impl One {
             if returned.is_none() {
                 self.renew();
             }
-            // Who is refused at once is not to ask a thousand times a second.
+            // A client that is refused at once must not ask a thousand times a second.
             let rest = if failed { REST_MS * 4 } else { self.rng.u64(..=REST_MS) };
             sleep(Duration::from_millis(rest)).await;
         }
@@ -184,7 +186,7 @@ impl One {
 
 /// A value as it is stored: with something after it, so that the log grows and snapshots take time.
 fn padded(value: &str) -> String {
-    let length = value.bytes().fold(0, |sum, byte| (sum * 31 + usize::from(byte)) % LONGEST_PADDING);
+    let length = value.bytes().fold(0, |sum, byte| (sum * 31 + usize::from(byte)) % MAX_PADDING);
     format!("{value} {}", "x".repeat(length))
 }
 

@@ -1,5 +1,5 @@
-//! The cluster as an operator keeps it: nodes that are to run are started again when they end, and what they say of
-//! themselves is watched.
+//! The cluster as an operator keeps it: nodes that are to run are started again when they end, and what they
+//! say of themselves is watched.
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node that has ended stays down.
 const RESTART: Duration = Duration::from_millis(300);
 
-/// How long one status may take: who does not answer is not waited for.
+/// The time limit of one status, so that a silent node holds nothing up.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How long asking for the members may take.
@@ -50,7 +50,7 @@ struct Slot {
     /// The fault that has its hands on the process.
     claimed: bool,
     status: Option<NodeStatus>,
-    /// Who it said last that it is.
+    /// The identity that it named last.
     identity: Option<NodeId>,
     /// Whether it may be another from now on: its disk was wiped, or a byte of its log is not what it was.
     may_be_another: bool,
@@ -158,7 +158,7 @@ impl Cluster {
         nodes.iter().map(|&number| self.node(number).place()).collect()
     }
 
-    /// Who belongs to the cluster, as its leader says.
+    /// The members of the cluster, as its leader reports them.
     ///
     /// # Errors
     /// No leader says so in time.
@@ -174,7 +174,8 @@ impl Cluster {
         Ok(self.observer.status(self.node(number).endpoint()).await?)
     }
 
-    /// Takes the process of a node into a fault's hands, unless another has it or it does not belong to the cluster.
+    /// Takes the process of a node into a fault's hands, unless another has it or it does not belong to the
+    /// cluster.
     #[must_use]
     pub fn claim(self: &Arc<Self>, number: usize) -> Option<Claim> {
         let slot = &mut self.slots()[number];
@@ -191,7 +192,8 @@ impl Cluster {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What is wrong with the nodes: ends and changes of identity that nothing explains which was done to them.
+    /// What is wrong with the nodes: ends and changes of identity that nothing explains which was done to
+    /// them.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         let problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
@@ -209,14 +211,16 @@ impl Cluster {
         self.slots()[number].done.let_go = true;
     }
 
-    /// A byte of a segment of a node's log is going to change: the node may give up who it is, and say that it is that segment.
+    /// A byte of a segment of a node's log is going to change: the node may give up its identity, and name
+    /// that segment as the reason.
     pub fn damage(&self, number: usize, segment: &str) {
         self.slots()[number].may_be_another = true;
         let mut flipped = self.flipped.lock().unwrap_or_else(PoisonError::into_inner);
         flipped.push((number, segment.to_owned()));
     }
 
-    /// What was damaged at a node is gone, and the node is who it was: there is no reason any more to be another.
+    /// What was damaged at a node is gone, and the node is who it was: there is no reason any more to be
+    /// another.
     pub fn is_whole(&self, number: usize) {
         self.slots()[number].may_be_another = false;
     }
@@ -310,7 +314,7 @@ impl Cluster {
         }
     }
 
-    /// A node that gives up who it was needs a reason, since with it goes what it had promised.
+    /// A node that gives up its identity needs a reason, since its promises go with it.
     fn note_identity(&self, number: usize, identity: NodeId) {
         let slot = &mut self.slots()[number];
         if slot.identity == Some(identity) {
@@ -367,8 +371,9 @@ impl Claim {
         Ok(ran)
     }
 
-    /// Has the node end in good order, and waits until it has; it stays down until it is wanted again. One that does not end in
-    /// time is killed, and unless its disk was slow meanwhile, that is wrong. Returns whether it ran.
+    /// Has the node end in good order, and waits until it has; it stays down until it is wanted again. One
+    /// that does not end in time is killed, and unless its disk was slow meanwhile, that is wrong. Returns
+    /// whether it ran.
     ///
     /// # Errors
     /// The system does not say how it ended.
@@ -393,7 +398,7 @@ impl Claim {
                 self.cluster.note_end(self.number, status, false);
                 return Ok(true);
             }
-            // Who keeps the cluster running may have seen it first.
+            // The task that keeps the cluster running may have seen it first.
             if !node.is_running() {
                 return Ok(true);
             }
@@ -410,7 +415,8 @@ impl Claim {
         Ok(true)
     }
 
-    /// All that the node had is taken from it: it is not who it was, and nothing that was done to that one concerns it.
+    /// All that the node had is taken from it: it is not who it was, and nothing that was done to that one
+    /// concerns it.
     pub fn begin_anew(&self) {
         self.node().disk().clear();
         let slot = &mut self.cluster.slots()[self.number];

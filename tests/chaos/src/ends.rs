@@ -1,4 +1,5 @@
-//! Which ends of a node's process are explained by what was done to it. All others are bugs, or of a test bed that is broken.
+//! Tells the ends of a node's process that a fault explains from all others, which are bugs or a broken test
+//! bed.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -40,7 +41,8 @@ pub(crate) fn is_explained(status: ExitStatus, done: Done) -> bool {
         (Some(REMOVED), _) => done.let_go,
         (None, Some(SIGKILL)) => done.killed,
         (None, Some(SIGTERM)) => done.told_to_end && done.told_early,
-        // Panics, SIGABRT, SIGSEGV, a second process with the same identity: nothing that is done leads there.
+        // Panics, SIGABRT, SIGSEGV, a second process with the same identity: nothing that is done leads
+        // there.
         _ => false,
     }
 }

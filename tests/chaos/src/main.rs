@@ -17,11 +17,13 @@ const INTERRUPTED: u8 = 130;
 /// Faults unless it is said how many, or for how long.
 const FAULTS: u64 = 60;
 
-/// Real kvd processes and ZooKeepers under real faults: killed and frozen processes, cut networks, bad disks, wrong clocks,
-/// changing members. Everything that clients ask and hear is recorded and checked. Needs root and Docker.
+/// Real kvd processes and ZooKeepers under real faults: killed and frozen processes, cut networks, bad disks,
+/// wrong clocks, changing members. Everything that clients ask and hear is recorded and checked. Needs root
+/// and Docker.
 ///
-/// Ends with 0 if nothing is wrong, with 10 if something is wrong with the cluster, with 1 if the faults could not be made, and with 130 if
-/// it was interrupted. Builds kvd and kvctl first, unless KVD_BIN and KVCTL_BIN name them.
+/// Ends with 0 if nothing is wrong, with 10 if something is wrong with the cluster, with 1 if the faults
+/// could not be made, and with 130 if it was interrupted. Builds kvd and kvctl first, unless KVD_BIN and
+/// KVCTL_BIN name them.
 #[derive(Parser, Debug)]
 #[command(name = "chaos", max_term_width = 110)]
 struct CommandLine {

@@ -1,4 +1,4 @@
-//! What came of a run, for people and for programs.
+//! The report of a run, for people and for programs.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -59,8 +59,8 @@ pub struct OfKind {
     pub skips: BTreeMap<&'static str, u64>,
     /// How long they lasted, on average, in milliseconds.
     pub mean_ms: u64,
-    /// The longest time without an acknowledged write of which a part lies within one, in milliseconds. Other faults went on at
-    /// the same time.
+    /// The longest time without an acknowledged write of which a part lies within one, in milliseconds. Other
+    /// faults went on at the same time.
     pub longest_without_write_ms: u64,
 }
 

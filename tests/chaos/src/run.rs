@@ -33,8 +33,8 @@ const BURST: std::ops::Range<u64> = 8..24;
 /// How long the cluster may take to form on a busy machine.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long faults may take to end that have to run their course: a member that is to be replaced has to be, and a node that has
-/// lost its disk is to vote again.
+/// How long faults may take to end that have to run their course: a member that is to be replaced has to be,
+/// and a node that has lost its disk is to vote again.
 const FAULT_END_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How long a cluster that nothing is wrong with any more may take until every node serves.
@@ -160,7 +160,8 @@ impl Storm {
         }
     }
 
-    /// Lets faults happen until there were enough; returns whether it was told to end before (Ctrl-C, SIGTERM).
+    /// Lets faults happen until there were enough; returns whether it was told to end before (Ctrl-C,
+    /// SIGTERM).
     async fn rage(&mut self, options: &Options) -> Result<bool> {
         let begun = Instant::now();
         let mut interrupted = interrupted()?;
@@ -189,7 +190,8 @@ impl Storm {
         }
     }
 
-    /// The next fault: of the kind whose turn it is, or of one that is owed a turn once every kind has had one.
+    /// The next fault: of the kind whose turn it is, or of one that is owed a turn once every kind has had
+    /// one.
     fn plan(&mut self) -> Plan {
         let plan = self.schedule.next().expect("it has no end");
         let is_second = plan.number > Kind::ALL.len() as u64;
@@ -277,7 +279,8 @@ impl Storm {
     }
 }
 
-/// Whether the run was told to end: it ends in good order then. Told twice, it ends at once, and the next run cleans up.
+/// Whether the run was told to end: it ends in good order then. Told twice, it ends at once, and the next run
+/// cleans up.
 fn interrupted() -> Result<watch::Receiver<bool>> {
     let (told, is_told) = watch::channel(false);
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -295,12 +298,13 @@ fn interrupted() -> Result<watch::Receiver<bool>> {
     Ok(is_told)
 }
 
-/// Waits until every node that belongs to the cluster serves: it says that it is ready, and answers a write and a read.
+/// Waits until every node that belongs to the cluster serves: it says that it is ready, and answers a write
+/// and a read.
 ///
 /// # Errors
 /// One of them does not, within this time.
 pub async fn serves(cluster: &Cluster, within: Duration) -> Result<()> {
-    // One after the other is soon enough: who serves already answers at once.
+    // One after the other is soon enough: a node that serves already answers at once.
     let deadline = Instant::now() + within;
     for number in cluster.members() {
         serves_at(cluster, number, deadline.saturating_duration_since(Instant::now())).await?;

@@ -1,4 +1,4 @@
-//! Whether anything is wrong with what came of a run.
+//! Judges the outcome of a run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,8 @@ const SEGMENT: &str = ".wal";
 /// Clients of the last reads: the history knows none with such numbers.
 const LAST_CLIENTS: u32 = 1 << 31;
 
-/// Reads every key at every node, into the history as well, and compares what the nodes have. Returns what is wrong.
+/// Reads every key at every node, into the history as well, and compares what the nodes have. Returns what is
+/// wrong.
 ///
 /// # Errors
 /// The history cannot be written.
@@ -113,7 +114,7 @@ pub(crate) fn panics(cluster: &Cluster) -> Vec<String> {
     panics.collect()
 }
 
-/// Why nodes have given up who they were, and how often.
+/// Why nodes have given up their identities, and how often.
 #[derive(Default, Debug)]
 pub(crate) struct Losses {
     pub(crate) reasons: BTreeMap<String, u64>,
@@ -121,7 +122,8 @@ pub(crate) struct Losses {
     pub(crate) problems: Vec<String>,
 }
 
-/// What nodes have logged of losses. A wiped disk loses nothing that a node could know of, so all is from flipped bytes.
+/// What nodes have logged of losses. A wiped disk loses nothing that a node could know of, so all is from
+/// flipped bytes.
 pub(crate) fn losses(cluster: &Cluster) -> Losses {
     let mut losses = Losses::default();
     for node in cluster.testbed().nodes() {
@@ -147,8 +149,9 @@ fn lost(log: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Of a node's losses those that no flipped byte explains: in another file, or more than there were flips. A node that dies
-/// while it gives up who it was finds its log missing the next time, and has not spoken of it before.
+/// Of a node's losses those that no flipped byte explains: in another file, or more than there were flips. A
+/// node that dies while it gives up its identity finds its log missing the next time, and has not spoken of
+/// it before.
 fn unexplained<'a>(lost: &[&'a str], flipped: &[String]) -> Vec<&'a str> {
     let mut left = flipped.len();
     let mut explains = |why: &str| {

@@ -1,4 +1,5 @@
-//! What a node is not to give up who it is for: if all did at once, nothing would be left of the cluster.
+//! Faults after which a node must keep its identity: if all gave it up at once, nothing would be left of the
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ async fn ids(cluster: &Cluster) -> Result<BTreeSet<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_whose_syncs_all_fail_stay_who_they_are() -> Result<()> {
+async fn nodes_whose_syncs_all_fail_keep_their_identities() -> Result<()> {
     let _slot = tokio::task::spawn_blocking(Slot::acquire).await??;
     let testbed = tokio::task::spawn_blocking(|| Testbed::new(3, 3)).await??;
     let cluster = Cluster::new(testbed, 3)?;
@@ -36,7 +37,7 @@ async fn nodes_whose_syncs_all_fail_stay_who_they_are() -> Result<()> {
         let failed: Vec<u64> = disks().map(|disk| disk.syncs().0).collect();
         disks().for_each(|disk| disk.fail_syncs(how));
         wait_until(WAIT_TIMEOUT, "syncs fail at every node", async || {
-            // Who has nothing to sync does not notice.
+            // A node with nothing to sync does not notice.
             let _ = client.with_timeout(Duration::from_millis(50)).put("other", "value").await;
             let least = disks().zip(&failed).map(|(disk, before)| disk.syncs().0 - before).min();
             if least >= Some(FAILED) { Ok(()) } else { Err(format!("{least:?}")) }

@@ -1,4 +1,4 @@
-//! What CI sees of `just chaos`: every kind of fault once or more, and nothing comes of it.
+//! A short run of `just chaos` for CI: every kind of fault happens at least once, and does no damage.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,12 @@ use quorumkv_chaos::faults::Kind;
 use quorumkv_chaos::run::{Options, run};
 use quorumkv_tests::zookeeper::Slot;
 
-/// The first faults are of all kinds, one each; these are some more, and a kind that made no sense when it was its turn gets another.
+/// The first faults are of all kinds, one each; these are some more, and a kind that made no sense when it
+/// was its turn gets another.
 const FAULTS: u64 = 60;
 
-/// Kinds that may not happen at all. They wait until all voters have caught up, and two of them for a long log: a slow machine may
-/// never come so far within a short run.
+/// Kinds that may not happen at all. They wait until all voters have caught up, and two of them for a long
+/// log: a slow machine may never come so far within a short run.
 const MAY_BE_SKIPPED: [Kind; 5] =
     [Kind::CorruptLog, Kind::CorruptLogRunning, Kind::Wipe, Kind::AddOrRemove, Kind::Replace];
 

@@ -1,6 +1,7 @@
 //! Damages valid inputs as a script of bytes says, so that any engine that makes bytes makes damaged inputs.
 //!
-//! A script is a sample's number (two bytes) and edits of four bytes each: what, where (two bytes), with which value.
+//! A script is a sample's number (two bytes) and edits of four bytes each: what, where (two bytes), with
+//! which value.
 
 /// Bytes of an edit in a script.
 const EDIT: usize = 4;

@@ -1,11 +1,12 @@
-//! How much memory a piece of code takes.
+//! Measures the memory that a piece of code takes.
 
 #![allow(unsafe_code, reason = "a global allocator that counts is unsafe to implement")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// The system's allocator, which counts what each thread holds, and the most that it held. It is to be a test's global allocator.
+/// The system's allocator, which counts what each thread holds, and the most that it held. It is to be a
+/// test's global allocator.
 #[derive(Debug)]
 pub struct Counting;
 
@@ -30,7 +31,8 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size().cast_signed());
-        // SAFETY: as above. Zeros that the system has need not be written, so that counting costs nothing there.
+        // SAFETY: as above. Zeros that the system has need not be written, so that counting costs nothing
+        // there.
         unsafe { System.alloc_zeroed(layout) }
     }
 

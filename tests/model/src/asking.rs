@@ -1,8 +1,8 @@
-//! A server has the requests of one client carried out by leaders that come and go (`docs/design.md#keepers`): each once, in their
-//! order.
+//! A server has the requests of one client carried out by leaders that come and go
+//! (`docs/design.md#keepers`): each once, in their order.
 //!
-//! The log is that of the newest leader. What a deposed one appends after its successor has taken over is lost, as is what was on its
-//! way to it. The server learns of both only from the log.
+//! The log is that of the newest leader. What a deposed one appends after its successor has taken over is
+//! lost, as is what was on its way to it. The server learns of both only from the log.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -53,7 +53,8 @@ struct State {
     /// What the server has applied of the log, and the last opening entry in it.
     applied: usize,
     opened: u8,
-    /// The leader that was asked last, whether the way to it is open, and what it was asked without an answer.
+    /// The leader that was asked last, whether the way to it is open, and what it was asked without an
+    /// answer.
     asks: u8,
     is_open: bool,
     asked: Vec<u8>,

@@ -1,7 +1,7 @@
 //! Explores a model, the nearest states first, until there is no other.
 //!
-//! States are told apart by 64 bits of hash: with n states the chance that any was missed is about n² / 2⁶⁵, one in
-//! four thousand for a hundred million.
+//! States are told apart by 64 bits of hash: with n states the chance that any was missed is about n² / 2⁶⁵,
+//! one in four thousand for a hundred million.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -140,8 +140,9 @@ impl Search {
         None
     }
 
-    /// The steps that lead to the state with this fingerprint, and the one that breaks a property if it does not itself. They
-    /// are found by trying again, without the canonical order, so that every replica keeps its number.
+    /// The steps that lead to the state with this fingerprint, and the one that breaks a property if it does
+    /// not itself. They are found by trying again, without the canonical order, so that every replica keeps
+    /// its number.
     fn trace(&self, reached: u64, violation: Violation) -> Counterexample {
         let mut path = vec![reached];
         while let Some(&before) = path.last().and_then(|fingerprint| self.visited.get(fingerprint))

@@ -1,4 +1,4 @@
-//! How large the model is, and which of its rules is replaced by a wrong one.
+//! The size of the model, and the rule that is replaced by a wrong one.
 
 use clap::ValueEnum;
 
@@ -51,7 +51,8 @@ pub enum Reads {
 /// Wrong rules. The model must find a counterexample to each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Bug {
-    /// Read rule (a): the entries of all answers are compared by version and value, without the epochs of the logs.
+    /// Read rule (a): the entries of all answers are compared by version and value, without the epochs of the
+    /// logs.
     ReadIgnoresEpochs,
     /// Read rule (c): the highest version among the values that are present is the candidate.
     ReadPrefersPresent,

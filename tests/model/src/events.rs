@@ -1,4 +1,4 @@
-//! What must happen somewhere for a model to say anything.
+//! The events that must happen somewhere, or a search of the model proves nothing.
 
 /// Something worth to be counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

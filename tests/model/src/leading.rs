@@ -1,4 +1,4 @@
-//! What a leader does: take in writes, and commit (docs/design.md#writes).
+//! The steps of a leader: it takes in writes, and commits (docs/design.md#writes).
 
 use crate::config::{Bug, Config};
 use crate::events::{Event, Events};

@@ -17,7 +17,8 @@ pub const MAX_WRITES: u8 = 3;
 /// Bits of an entry: three for its epoch, two for its write.
 const BITS: u32 = 5;
 
-/// An entry: the epoch in which it was proposed, and the client's write in it, from 1. Write 0 opens the epoch.
+/// An entry: the epoch in which it was proposed, and the client's write in it, from 1. Write 0 opens the
+/// epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry {
     /// The epoch in which it was proposed.
@@ -56,7 +57,7 @@ impl Log {
         if version == 0 { 0 } else { self.entry(version).epoch }
     }
 
-    /// Epoch of the last entry: the accepted epoch of whoever holds this log.
+    /// Epoch of the last entry: the accepted epoch of the node that holds this log.
     pub const fn last_epoch(self) -> Epoch {
         self.epoch_at(self.last())
     }

@@ -16,8 +16,8 @@ const UNFINISHED: u8 = 7;
 
 /// Explore all states of a small model of the protocol.
 ///
-/// Ends with 0 if all properties hold in all of them, with 10 and the shortest counterexample if one does not (with --bug, that is what it
-/// is for), and with 7 if there are more states than --states.
+/// Ends with 0 if all properties hold in all of them, with 10 and the shortest counterexample if one does not
+/// (with --bug, that is what it is for), and with 7 if there are more states than --states.
 #[derive(Parser, Debug)]
 struct Arguments {
     /// Replicas, up to 4.

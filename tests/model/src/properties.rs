@@ -1,4 +1,4 @@
-//! What must hold in every state, and after every step.
+//! The properties that must hold in every state, and after every step.
 
 use std::fmt;
 
@@ -23,7 +23,8 @@ pub enum Violation {
     NotDurable,
     /// Two logs have one entry, but differ before it.
     LogsDiffer,
-    /// A log goes on from an entry of an epoch that its replica has not promised, or is committed further than it reaches.
+    /// A log goes on from an entry of an epoch that its replica has not promised, or is committed further
+    /// than it reaches.
     Incoherent,
 }
 
@@ -56,8 +57,9 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A leader takes its log up to `version` for committed. `establishes`: its epoch is established by that, which may become
-/// known as late as when a later epoch has been established. Then its log ends before what that has committed.
+/// A leader takes its log up to `version` for committed. `establishes`: its epoch is established by that,
+/// which may become known as late as when a later epoch has been established. Then its log ends before what
+/// that has committed.
 pub(crate) fn committed(
     state: &mut State,
     log: Log,

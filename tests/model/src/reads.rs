@@ -1,9 +1,9 @@
 //! The quorum read, by the rule of `docs/design.md#reads`.
 //!
-//! There may be any number of reads, one after the other. One that overlaps another is one of them: reads change nothing
-//! that the other could see, and what was read while it was under way does not bind it. A read begins with its first
-//! answer: had it begun earlier, less would be demanded of it. For the same reason one that begins anew after a conflict
-//! stands for one that goes on.
+//! There may be any number of reads, one after the other. One that overlaps another is one of them: reads
+//! change nothing that the other could see, and what was read while it was under way does not bind it. A read
+//! begins with its first answer: had it begun earlier, less would be demanded of it. For the same reason one
+//! that begins anew after a conflict stands for one that goes on.
 
 use crate::config::{Bug, Config, Reads};
 use crate::events::{Event, Events};
@@ -28,8 +28,8 @@ pub(crate) fn may_answer(config: &Config, state: &State, node: usize) -> bool {
     }
 }
 
-/// Whether a replica has answered the read under way, and would answer the same now. Where a read that has met a conflict goes
-/// on, its answers replace one another, so that order is not looked at.
+/// Whether a replica has answered the read under way, and would answer the same now. Where a read that has
+/// met a conflict goes on, its answers replace one another, so that order is not looked at.
 pub(crate) fn is_fresh(config: &Config, state: &State, node: usize) -> bool {
     let replica = &state.replicas[node];
     config.reads == Reads::Sampled && replica.answer.is_some_and(|answer| answer == told(config, replica))
@@ -39,7 +39,8 @@ pub(crate) fn is_fresh(config: &Config, state: &State, node: usize) -> bool {
 fn told(config: &Config, replica: &Replica) -> Answer {
     let durable = replica.durable.common(replica.log).max(replica.committed);
     let log = if config.has(Bug::ReadShowsUnsynced) { replica.log } else { replica.log.upto(durable) };
-    // Whether more is committed than the key's last entry is of no interest; and if that is, nor who else holds it.
+    // Whether more is committed than the key's last entry is of no interest; and if that is, nor who else
+    // holds it.
     let committed = replica.committed.min(log.touched());
     let is_known = committed == log.touched() && config.is_right();
     let settled = replica.promise == log.last_epoch() || is_known;

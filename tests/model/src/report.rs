@@ -1,4 +1,4 @@
-//! What an exploration came to, for people.
+//! The report of an exploration, for people.
 
 use std::fmt;
 

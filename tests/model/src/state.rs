@@ -1,8 +1,9 @@
 //! A state of the model: everything that can still matter, in as few forms as possible.
 //!
-//! Messages are not kept one by one. They may be lost, delayed, repeated and reordered, so what matters is which there
-//! have ever been, and that follows from the little that is kept here: the log that the leader of an epoch has sent
-//! ([`Opened::log`]), how much of it it has called committed, and how far each replica has voted for it.
+//! Messages are not kept one by one. They may be lost, delayed, repeated and reordered, so what matters is
+//! which there have ever been, and that follows from the little that is kept here: the log that the leader of
+//! an epoch has sent ([`Opened::log`]), how much of it it has called committed, and how far each replica has
+//! voted for it.
 
 use crate::config::{Config, Start};
 use crate::log::{Entry, Epoch, Log, Version};
@@ -80,7 +81,8 @@ pub struct Opened {
     pub phase: Phase,
     /// All that its leader has ever sent; before it is opened, the best log among the promises.
     pub log: Log,
-    /// The most that its leader has called committed; before it is opened, the most that one of those who promised did.
+    /// The most that its leader has called committed; before it is opened, the most that one of those who
+    /// promised did.
     pub committed: Version,
 }
 
@@ -194,8 +196,8 @@ impl State {
         }
     }
 
-    /// The form in which states are compared: replicas are told apart by what they hold only, so any order of them is
-    /// the same state.
+    /// The form in which states are compared: replicas are told apart by what they hold only, so any order of
+    /// them is the same state.
     #[must_use]
     pub fn canonical(mut self, nodes: usize) -> Self {
         self.replicas[..nodes].sort_unstable();

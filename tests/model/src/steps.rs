@@ -1,4 +1,4 @@
-//! What can happen, and what becomes of it. Reads have a file of their own.
+//! The steps of the model, and their effects. Reads have a file of their own.
 
 use crate::config::{Bug, Config};
 use crate::events::{Event, Events};
@@ -12,26 +12,26 @@ use crate::{leading, reads, takeover};
 pub enum Action {
     /// The election chooses a node for an epoch; its own promise is durable before it asks for others.
     Contend {
-        /// Who contends.
+        /// The node that contends.
         node: usize,
         /// For which epoch.
         epoch: Epoch,
     },
     /// A replica promises to follow an epoch, and says what its log holds; the contender hears of it.
     Promise {
-        /// Who promises.
+        /// The node that promises.
         node: usize,
         /// Which epoch.
         epoch: Epoch,
     },
     /// A contender with enough promises takes over one entry of the best log among them.
     Adopt {
-        /// Who takes it.
+        /// The node that takes it.
         node: usize,
     },
     /// A contender that holds the best log opens its epoch.
     Open {
-        /// Who opens it.
+        /// The node that opens it.
         node: usize,
     },
     /// An established leader takes in a client's write.
@@ -41,7 +41,7 @@ pub enum Action {
     },
     /// A replica gets the entry at `version` that the leader of `epoch` sent.
     Append {
-        /// Who gets it.
+        /// The node that gets it.
         node: usize,
         /// From whose log.
         epoch: Epoch,
@@ -62,7 +62,7 @@ pub enum Action {
     },
     /// A replica hears what the leader of `epoch` has called committed.
     Learn {
-        /// Who hears it.
+        /// The node that hears it.
         node: usize,
         /// From which leader.
         epoch: Epoch,
@@ -71,12 +71,13 @@ pub enum Action {
     Crash {
         /// Who.
         node: usize,
-        /// Whether only the first part of what it was writing is there: that entries were dropped, not what follows.
+        /// Whether only the first part of what it was writing is there: that entries were dropped, not what
+        /// follows.
         torn: bool,
     },
     /// A replica answers a read.
     Answer {
-        /// Who answers.
+        /// The node that answers.
         node: usize,
     },
 }
@@ -91,9 +92,9 @@ pub struct Model {
 impl Model {
     /// Everything that can happen in `state`, as far as its order matters.
     ///
-    /// An answer to a read may as well be given later, as long as its replica does not change: then the read begins later, and
-    /// more is demanded of it. So nothing happens elsewhere after an answer until its replica has changed, but for
-    /// other answers.
+    /// An answer to a read may as well be given later, as long as its replica does not change: then the read
+    /// begins later, and more is demanded of it. So nothing happens elsewhere after an answer until its
+    /// replica has changed, but for other answers.
     pub fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.clear();
         let is_fresh = |&node: &usize| reads::is_fresh(&self.config, state, node);
@@ -157,8 +158,8 @@ impl Model {
         Ok(next)
     }
 
-    /// The election names anybody, at any time, with a fresh epoch. A node that begins late, when a higher epoch has begun, is
-    /// one whose messages are late.
+    /// The election names anybody, at any time, with a fresh epoch. A node that begins late, when a higher
+    /// epoch has begun, is one whose messages are late.
     fn contentions(&self, state: &State, node: usize, actions: &mut Vec<Action>) {
         if state.begun < self.config.epochs {
             actions.push(Action::Contend { node, epoch: state.begun + 1 });
@@ -193,8 +194,8 @@ impl Model {
         }
     }
 
-    /// The entries that a replica takes from a leader: the next after the version up to which their logs are equal. Several
-    /// at once are the same as one after the other.
+    /// The entries that a replica takes from a leader: the next after the version up to which their logs are
+    /// equal. Several at once are the same as one after the other.
     fn appends(&self, state: &State, node: usize, epoch: Epoch, actions: &mut Vec<Action>) {
         let (replica, sent) = (&state.replicas[node], state.epoch(epoch).log);
         let next = if self.config.has(Bug::NoTruncation) {
@@ -236,7 +237,8 @@ impl Model {
         }
     }
 
-    /// A replica's vote, for as much of its leader's log as it holds. The leader may count it at any later time, or never.
+    /// A replica's vote, for as much of its leader's log as it holds. The leader may count it at any later
+    /// time, or never.
     fn vote(&self, state: &mut State, node: usize) {
         let replica = state.replicas[node];
         let held = if self.config.has(Bug::VoteBeforeSync) { replica.log } else { replica.durable };
@@ -296,7 +298,8 @@ fn crashes(state: &State, node: usize, actions: &mut Vec<Action>) {
     }
 }
 
-/// What is left of the durable log if the next that is written is that entries were dropped, and it is all that is written.
+/// What is left of the durable log if the next that is written is that entries were dropped, and it is all
+/// that is written.
 fn torn(state: &State, replica: &Replica) -> Version {
     if replica.role == Role::Contender {
         replica.durable.common(state.epoch(replica.promise).log)
@@ -314,8 +317,8 @@ fn crash(state: &mut State, node: usize, is_torn: bool, events: &mut Events) {
     if is_torn {
         replica.durable = replica.durable.upto(left);
     }
-    // What is lost of the committed part is committed elsewhere. If the state has kept it, that is as if the log had been
-    // synced up to there.
+    // What is lost of the committed part is committed elsewhere. If the state has kept it, that is as if the
+    // log had been synced up to there.
     replica.committed = replica.committed.min(replica.durable.common(replica.log));
     replica.log = replica.durable;
     replica.promise = replica.durable_promise.max(replica.log.last_epoch());

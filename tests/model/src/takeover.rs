@@ -43,9 +43,9 @@ pub(crate) fn contend(state: &mut State, node: usize, epoch: Epoch) {
     }
 }
 
-/// Whether the promise of a replica would help a contender. A promise that does not reach it would change nothing but what
-/// the replica refuses from then on, which is as if that were lost; and one more than a quorum is not needed: the best of
-/// several logs is the best of some quorum of them.
+/// Whether the promise of a replica would help a contender. A promise that does not reach it would change
+/// nothing but what the replica refuses from then on, which is as if that were lost; and one more than a
+/// quorum is not needed: the best of several logs is the best of some quorum of them.
 pub(crate) fn may_promise(config: &Config, state: &State, node: usize, epoch: Epoch) -> bool {
     state.replicas[node].promise < epoch && promises(config, state, epoch) < config.write_quorum
 }

@@ -1,4 +1,5 @@
-//! Clients that write, delete, compare, read and scan, retry elsewhere what was not answered, and note all of it.
+//! Clients that write, delete, compare, read and scan, retry elsewhere what was not answered, and note all of
+//! it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -284,7 +285,7 @@ impl World {
                 }
                 return code == ErrorCode::RequestExpired;
             }
-            // Nobody knows yet that the value was changed on the disk of whoever decided.
+            // Nobody knows yet that the value was changed on the disk of the node whose answer decided.
             (What::Read(_), Reply::Read { value: Some(value), .. }) if value.value.starts_with(DAMAGED) => {
                 return false;
             }
@@ -320,7 +321,8 @@ impl World {
     }
 }
 
-/// A read is decided by what voters said, at least a quorum of them, all of a configuration that counted just now.
+/// A read is decided by what voters said, at least a quorum of them, all of a configuration that counted just
+/// now.
 fn check_evidence(evidence: &Evidence, process: &Process) {
     let fits = |configuration: &Configuration| {
         evidence.witnesses.iter().all(|witness| configuration.is_voter(witness.node))

@@ -1,5 +1,5 @@
-//! The clocks of the nodes, which need not agree on how fast time passes: a replica is told of times that never go back, and of
-//! nothing else.
+//! The clocks of the nodes, which need not agree on how fast time passes: a replica is told of times that
+//! never go back, and of nothing else.
 
 use quorumkv_replica::Timestamp;
 

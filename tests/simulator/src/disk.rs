@@ -1,5 +1,5 @@
-//! A disk made up in memory, for the real write-ahead log: what is not synced may be lost, sector by sector, and syncs can
-//! fail. It can also change what it was given to keep.
+//! A disk made up in memory, for the real write-ahead log: what is not synced may be lost, sector by sector,
+//! and syncs can fail. It can also change what it was given to keep.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -108,8 +108,9 @@ impl SimDisk {
         }
     }
 
-    /// Changes something of what is durable before `end` bytes of the log's last file, or in the records of one before it: a bit, a
-    /// sector that reads zeros, or one that has the content of another. False if that changed nothing.
+    /// Changes something of what is durable before `end` bytes of the log's last file, or in the records of
+    /// one before it: a bit, a sector that reads zeros, or one that has the content of another. False if that
+    /// changed nothing.
     pub(crate) fn damage(&self, rng: &mut Rng, end: u64) -> bool {
         let directory = self.lock();
         let files: Vec<&SimFile> =
@@ -167,7 +168,8 @@ impl Content {
         self.durable[start..end].copy_from_slice(&self.seen[start..end]);
     }
 
-    /// Of the sectors that were written and not synced none reaches the medium, or all do, or those up to one, or any.
+    /// Of the sectors that were written and not synced none reaches the medium, or all do, or those up to
+    /// one, or any.
     fn crash(&mut self, rng: &mut Rng) {
         let unsynced = std::mem::take(&mut self.unsynced);
         // Memory that keeps what it was given is written line by line.

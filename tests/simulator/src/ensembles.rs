@@ -1,4 +1,5 @@
-//! Many ensembles of keepers, clusters of brokers or groups of databases, on all cores, or one with all that happens in it.
+//! Many ensembles of keepers, clusters of brokers or groups of databases, on all cores, or one with all that
+//! happens in it.
 
 use std::fmt::Display;
 use std::ops::Range;

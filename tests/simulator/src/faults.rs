@@ -1,4 +1,4 @@
-//! What goes wrong, and an election that cannot be relied on.
+//! The faults of a run, among them an election that cannot be relied on.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -36,8 +36,8 @@ pub(crate) enum Fault {
     Save,
 }
 
-/// One of the faults of a run. What it is like depends on the seed, its kind and its number, and on nothing that happened
-/// before, so that it stays what it is when others are left out.
+/// One of the faults of a run. What it is like depends on the seed, its kind and its number, and on nothing
+/// that happened before, so that it stays what it is when others are left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Occurrence {
     fault: Fault,
@@ -182,8 +182,8 @@ impl World {
         self.rng.choice(among).copied()
     }
 
-    /// Tells a node to lead, sometimes so late that another was named since. Sometimes two nodes are given one counter, as
-    /// after a ZooKeeper was wiped.
+    /// Tells a node to lead, sometimes so late that another was named since. Sometimes two nodes are given
+    /// one counter, as after a ZooKeeper was wiped.
     pub(crate) fn elect(&mut self, id: NodeId) {
         if !self.chance(1, 10) {
             self.counter += 1;
@@ -213,8 +213,8 @@ impl World {
         }
     }
 
-    /// Cuts the network in two, or cuts off one node, or the leader, or leaves only one node that reaches both sides; in both
-    /// directions or in one.
+    /// Cuts the network in two, or cuts off one node, or the leader, or leaves only one node that reaches
+    /// both sides; in both directions or in one.
     fn partition(&mut self) {
         let members = self.all();
         let kind = self.rng.u8(0..4);
@@ -271,8 +271,9 @@ impl World {
         self.schedule(end, Event::RightClock(id));
     }
 
-    /// Something happens to a value of one node, if all nodes are well. If one had a changed value, and a write went over it, that
-    /// node only: it may yet be found out by a comparison of what it held then, and two damaged nodes may be too many.
+    /// Something happens to a value of one node, if all nodes are well. If one had a changed value, and a
+    /// write went over it, that node only: it may yet be found out by a comparison of what it held then, and
+    /// two damaged nodes may be too many.
     pub(crate) fn damage_some(&mut self) {
         let is_well = |id: &NodeId| self.invariants.is_whole(&self.nodes[id]);
         let running = self.running();

@@ -12,7 +12,8 @@ use crate::world::World;
 /// Between two looks at how far the cluster is, in microseconds.
 const STEP: u64 = 50_000;
 
-/// Looks after which the election gives up who was not established, or cannot do its work, and names another.
+/// Polls after which the election gives up a node that was not established, or cannot do its work, and names
+/// another.
 const MAX_POLLS_PER_CANDIDATE: u64 = 40;
 
 /// How long the cluster may take to recover, in microseconds, apart from sending all entries one by one.
@@ -22,8 +23,8 @@ const RECOVER_WITHIN: u64 = 30_000_000;
 const LAG: u64 = 20;
 
 impl World {
-    /// Heals everything, elects one leader, and demands that all agree, all are answered, and new requests succeed. Before that
-    /// clients may go on for a while, and everybody must come to be well meanwhile.
+    /// Heals everything, elects one leader, and demands that all agree, all are answered, and new requests
+    /// succeed. Before that clients may go on for a while, and everybody must come to be well meanwhile.
     pub(crate) fn heal_and_demand_progress(&mut self) {
         self.heal();
         self.elect_a_voter();
@@ -73,7 +74,7 @@ impl World {
         (self.plan.delayed, self.plan.duplicated) = (0, 0);
         self.plan.task = self.plan.task.min(self.plan.sync);
         self.plan.store = self.plan.store.min(self.plan.task.max(self.plan.apply));
-        // Whoever fell behind can catch up with clients that ask no faster than this.
+        // A node that fell behind can catch up with clients that ask no faster than this.
         self.plan.pause = self.plan.pause.max(self.plan.entry() * self.plan.clients * 4);
         self.leave_some_away();
         let now = self.now;
@@ -124,7 +125,8 @@ impl World {
         self.input(chosen, Input::Elected { counter });
     }
 
-    /// Whether a leader can do its work: it is a voter, and no member has promised a later epoch. Otherwise another one is elected.
+    /// Whether a leader can do its work: it is a voter, and no member has promised a later epoch. Otherwise
+    /// another one is elected.
     fn is_accepted(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, promise) = (process.replica.configuration(), process.replica.status().promise);
@@ -138,7 +140,8 @@ impl World {
         here.filter_map(|(&id, node)| Some((id, node.process.as_ref()?.replica.status())))
     }
 
-    /// Whether all members follow, and have what was committed long ago, in a state that is as it should be, while clients go on.
+    /// Whether all members follow, and have what was committed long ago, in a state that is as it should be,
+    /// while clients go on.
     fn is_well(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, leading) = (process.replica.configuration(), process.replica.status());
@@ -155,9 +158,9 @@ impl World {
             && self.statuses().all(follows)
     }
 
-    /// Whether one leads, all other members follow, all of them have everything and nobody waits. A node that promised a
-    /// higher epoch, and gave that up, does not follow: it will fence the leader. No replacement is left to be done, no
-    /// member's disk is lost, and nobody believes wrongly that it is a member.
+    /// Whether one leads, all other members follow, all of them have everything and nobody waits. A node that
+    /// promised a higher epoch, and gave that up, does not follow: it will fence the leader. No replacement
+    /// is left to be done, no member's disk is lost, and nobody believes wrongly that it is a member.
     fn is_calm(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, leading) = (process.replica.configuration(), process.replica.status());

@@ -1,7 +1,7 @@
 //! The real write-ahead log of a node, on a disk that is made up, beside the model of what it must hold.
 //!
-//! The model is what the replica is told and what the invariants look at. The real log must come to the same: what it
-//! finds after a crash is what was synced, and perhaps the beginning of what was not.
+//! The model is what the replica is told and what the invariants look at. The real log must come to the same:
+//! what it finds after a crash is what was synced, and perhaps the beginning of what was not.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -16,8 +16,8 @@ use quorumkv_wal as wal;
 use crate::disk::SimDisk;
 use crate::model::disk::Image;
 
-/// The size of a segment: small, so that there are many, but with two blocks of records, since what a torn write leaves in one block
-/// the next write takes away.
+/// The size of a segment: small, so that there are many, but with two blocks of records, since what a torn
+/// write leaves in one block the next write takes away.
 const SEGMENT: u64 = 12 << 10;
 
 /// The log of one node.

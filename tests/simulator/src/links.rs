@@ -1,4 +1,4 @@
-//! What the nodes do with their connections to each other.
+//! The nodes' use of their connections to each other.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,11 @@ use quorumkv_replica::{Input, Outgoing};
 use crate::network::{ConnectionId, Fate, Pair, Way};
 use crate::world::{Event, World};
 
-/// Requests that a node may still answer: where each came from, by the correlation that its replica knows it under.
+/// Requests that a node may still answer: where each came from, by the correlation that its replica knows it
+/// under.
 ///
-/// The replica is given correlations that never repeat. A node that starts anew counts its own from the beginning, so an
-/// answer that the replica held back could otherwise be taken for that to a later request.
+/// The replica is given correlations that never repeat. A node that starts anew counts its own from the
+/// beginning, so an answer that the replica held back could otherwise be taken for that to a later request.
 #[derive(Default)]
 pub(crate) struct Requests {
     open: BTreeMap<u64, (Pair, ConnectionId, u64)>,
@@ -100,8 +101,8 @@ impl World {
         }
     }
 
-    /// Breaks a connection; its maker notices, and makes another. That may take long, though the other node's own
-    /// connection in the opposite direction stands.
+    /// Breaks a connection; its maker notices, and makes another. That may take long, though the other node's
+    /// own connection in the opposite direction stands.
     pub(crate) fn sever(&mut self, pair: Pair) {
         let linger = if self.rng.bool() { self.rng.u64(0..300_000) } else { 0 };
         self.network.sever(pair, self.now + linger);

@@ -55,7 +55,8 @@ enum Command {
 
 #[derive(Args)]
 struct Story {
-    /// Run this seed and tell what happens. If it fails the run is made smaller first: fewer faults, clients and steps.
+    /// Run this seed and tell what happens. If it fails the run is made smaller first: fewer faults, clients
+    /// and steps.
     seed: Option<u64>,
     /// Do not make a failing run smaller.
     #[arg(long, requires = "seed")]
@@ -94,7 +95,7 @@ impl Story {
             Ok(summary) => (format!("{summary}\nno failure"), ExitCode::SUCCESS),
             Err(failure) => (failure.to_string(), ExitCode::from(10)),
         };
-        // Whoever reads it may have seen enough.
+        // The reader may have closed the pipe.
         let _ = writeln!(std::io::stdout(), "{end}");
         code
     }

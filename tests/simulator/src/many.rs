@@ -32,7 +32,8 @@ pub(crate) struct Many {
     /// How many at a time; all cores if it is not given.
     #[arg(long, conflicts_with = "seed")]
     jobs: Option<NonZeroUsize>,
-    /// Print a hash of all that happens in these runs: it stays the same where a change of the code changes nothing.
+    /// Print a hash of all that happens in these runs: it stays the same where a change of the code changes
+    /// nothing.
     #[arg(long, conflicts_with_all = ["seed", "years"])]
     hash: bool,
 }

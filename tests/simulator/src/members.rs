@@ -1,8 +1,8 @@
-//! Who belongs to the cluster: an administrator who changes his mind, and nodes that lose their disks.
+//! Changes of the members: an administrator who keeps asking for others, and nodes that lose their disks.
 //!
-//! A node that has lost its disk is gone; the next to start at its address is a new node, which asks for the old one's
-//! place as the daemon does. Disks are lost only as long as every configuration that may yet count keeps a quorum of
-//! voters with theirs: what happens beyond that is a matter for backups.
+//! A node that has lost its disk is gone; the next to start at its address is a new node, which asks for the
+//! old one's place as the daemon does. Disks are lost only as long as every configuration that may yet count
+//! keeps a quorum of voters with theirs: what happens beyond that is a matter for backups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::node::Node;
 use crate::world::{Event, World};
 
 /// Nodes that there may be in one run, those included that are gone.
-const MOST_NODES: usize = 14;
+const MAX_NODES: usize = 14;
 
 /// Voters and members that the administrator wants at most.
-const MOST_VOTERS: usize = 5;
-const MOST_MEMBERS: usize = 7;
+const MAX_VOTERS: usize = 5;
+const MAX_MEMBERS: usize = 7;
 
 /// Tokens of the administrator's requests begin here.
 const TOKENS: u64 = 1 << 32;
@@ -79,14 +79,15 @@ impl World {
 
     /// The administrator wants something, which may make sense or not.
     pub(crate) fn wish(&mut self) {
-        // Mostly he knows who leads.
+        // The administrator mostly knows the leader.
         let at = if self.chance(1, 10) { self.running() } else { self.leader().into_iter().collect() };
         if let Some(at) = self.pick(&at) {
             self.wish_at(at);
         }
     }
 
-    /// A node is about to lead, and the administrator has been waiting for that: his request often comes too early.
+    /// A node is about to lead, and the administrator has been waiting for that: the request often comes too
+    /// early.
     pub(crate) fn wish_early(&mut self, at: NodeId) {
         if self.plan.changes.is_some() && !self.healed && self.chance(1, 3) {
             self.wish_at(at);
@@ -98,10 +99,10 @@ impl World {
         let members: Vec<NodeId> = configuration.members().map(|member| member.node).collect();
         let learners: Vec<NodeId> = configuration.learners.iter().map(|learner| learner.node).collect();
         let change = match self.rng.u8(0..8) {
-            0 | 1 if members.len() < MOST_MEMBERS => {
+            0 | 1 if members.len() < MAX_MEMBERS => {
                 self.stranger(&configuration).map(|node| Change::AddLearner(self.members.member(node)))
             }
-            0..=4 if configuration.voters.len() < MOST_VOTERS => self.pick(&learners).map(Change::Promote),
+            0..=4 if configuration.voters.len() < MAX_VOTERS => self.pick(&learners).map(Change::Promote),
             5 | 6 => self.pick(&members).map(Change::Remove),
             _ => match (self.pick(&members), self.stranger(&configuration)) {
                 (Some(old), Some(new)) => Some(Change::Replace { old, new: self.members.member(new) }),
@@ -118,7 +119,7 @@ impl World {
     fn stranger(&mut self, configuration: &Configuration) -> Option<NodeId> {
         let idle = |id: &NodeId| configuration.member(*id).is_none() && self.configuration_of(*id).is_some();
         let idle: Vec<NodeId> = self.nodes.keys().copied().filter(idle).collect();
-        if self.nodes.len() < MOST_NODES && (idle.is_empty() || self.chance(1, 4)) {
+        if self.nodes.len() < MAX_NODES && (idle.is_empty() || self.chance(1, 4)) {
             return Some(self.new_node(None));
         }
         self.pick(&idle)
@@ -164,14 +165,14 @@ impl World {
         self.input(at, Input::Change { token, request, dry_run: false, deadline });
     }
 
-    /// The same request comes again, to whoever leads by then.
+    /// The same request comes again, to the leader of that moment.
     pub(crate) fn retry_change(&mut self, request: ChangeRequest) {
         if let Some(leader) = self.leader().filter(|_| !self.healed) {
             self.ask_for_change(leader, request);
         }
     }
 
-    /// A node answered the administrator. False if the answer is not for him.
+    /// A node answered the administrator. False if the answer is for another client.
     pub(crate) fn change_answered(&mut self, token: Token, reply: &Reply) -> bool {
         let Some((_, request)) = self.members.open.remove(&token) else { return false };
         self.note(|_| {
@@ -191,7 +192,8 @@ impl World {
         true
     }
 
-    /// A node was told that it belongs to the cluster no longer: its process ends. Somebody may start it again.
+    /// A node was told that it belongs to the cluster no longer: its process ends. Somebody may start it
+    /// again.
     pub(crate) fn retire(&mut self, id: NodeId, since: EntryId) {
         self.invariants.removed(id, since);
         self.summary.removals += 1;
@@ -209,7 +211,7 @@ impl World {
         let present: Vec<NodeId> =
             self.nodes.iter().filter(|(_, node)| !node.gone).map(|(&id, _)| id).collect();
         let Some(id) = self.pick(&present) else { return };
-        if self.nodes.len() >= MOST_NODES || !self.can_do_without(id) {
+        if self.nodes.len() >= MAX_NODES || !self.can_do_without(id) {
             return;
         }
         self.crash(id);
@@ -225,11 +227,12 @@ impl World {
         self.schedule(delay, Event::ComeBack(id));
     }
 
-    /// Something happens to the log of a node. It must be noticed when the log is opened: then the node is as good as gone.
+    /// Something happens to the log of a node. It must be noticed when the log is opened: then the node is as
+    /// good as gone.
     pub(crate) fn damage_a_log(&mut self) {
         let running = self.running();
         let Some(id) = self.pick(&running) else { return };
-        if self.nodes.len() >= MOST_NODES || !self.can_do_without(id) {
+        if self.nodes.len() >= MAX_NODES || !self.can_do_without(id) {
             return;
         }
         self.crash(id);
@@ -254,7 +257,7 @@ impl World {
     }
 
     pub(crate) fn come_back(&mut self, gone: NodeId) {
-        if self.nodes.len() < MOST_NODES {
+        if self.nodes.len() < MAX_NODES {
             let id = self.new_node(Some(gone));
             self.schedule(1_000, Event::Rejoin(id));
         }
@@ -282,8 +285,8 @@ impl World {
         }
     }
 
-    /// When all is well again somebody sees to it that members run, and removes those whose disks are gone and that nobody
-    /// replaces.
+    /// When all is well again somebody sees to it that members run, and removes those whose disks are gone
+    /// and that nobody replaces.
     pub(crate) fn tidy_up(&mut self, leader: NodeId) {
         for node in self.all() {
             let configuration = self.configuration_of(leader);
@@ -302,8 +305,8 @@ impl World {
         }
     }
 
-    /// Whether every configuration that may yet count keeps a quorum with disks when this node loses its own. What is asked for
-    /// and not logged yet could be another.
+    /// Whether every configuration that may yet count keeps a quorum with disks when this node loses its own.
+    /// What is asked for and not logged yet could be another.
     fn can_do_without(&self, id: NodeId) -> bool {
         let keeps = |voter: NodeId| voter != id && !self.nodes[&voter].gone;
         self.members.open.is_empty()

@@ -20,7 +20,8 @@ pub(crate) struct Mutants {
     /// Only these mutants; all if none is named.
     #[arg(value_parser = named)]
     names: Vec<Mutant>,
-    /// A file with the seeds that found mutants before: they are tried first, and those that find them now are written there.
+    /// A file with the seeds that found mutants before: they are tried first, and those that find them now
+    /// are written there.
     #[arg(long, value_name = "FILE")]
     witnesses: Option<PathBuf>,
     /// The first seed that is tried, apart from witnesses.

@@ -1,7 +1,8 @@
 //! Links that delay, break, lose what is in flight, and work in one direction only.
 //!
-//! Every node has a connection of its own to each other node: it carries its requests and brings their replies. Within
-//! a connection messages keep their order; a new one may overtake what is left of the one before it.
+//! Every node has a connection of its own to each other node: it carries its requests and brings their
+//! replies. Within a connection messages keep their order; a new one may overtake what is left of the one
+//! before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +84,8 @@ impl Network {
         self.connections.insert(pair, Connection { id, arrival: [0; 2], lost: [false; 2] });
     }
 
-    /// Takes a message over a pair's connection, to arrive at `arrival` or as soon after it as its order permits.
+    /// Takes a message over a pair's connection, to arrive at `arrival` or as soon after it as its order
+    /// permits.
     pub(crate) fn send(&mut self, pair: Pair, id: ConnectionId, way: Way, arrival: u64) -> Fate {
         let direction = match way {
             Way::Request => pair,

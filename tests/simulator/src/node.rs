@@ -55,7 +55,8 @@ pub(crate) struct Process {
     knew_damage: bool,
     /// Where the configuration came from that counted last.
     configured: Version,
-    /// The configurations that votes and samples were counted in when it was last awake; at the end, the last of them.
+    /// The configurations that votes and samples were counted in when it was last awake; at the end, the last
+    /// of them.
     pub(crate) counted: Vec<Configuration>,
     /// Changes of the state, one after the other.
     pub(crate) jobs: VecDeque<Job>,

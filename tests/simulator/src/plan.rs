@@ -1,4 +1,4 @@
-//! What a run is like: each seed has its own mix of faults, so that rare combinations come up.
+//! The plan of a run. Each seed has its own mix of faults, so that rare combinations come up.
 
 use std::time::Duration;
 
@@ -67,8 +67,9 @@ pub(crate) struct Plan {
     pub(crate) changes: Every,
     pub(crate) amnesias: Every,
     pub(crate) saves: u64,
-    /// How often something happens to the state of a node while those of all are well, and whether values change there, or cannot
-    /// be read. Where members go, the damaged one can be the last, and nobody is left to repair it.
+    /// How often something happens to the state of a node while those of all are well, and whether values
+    /// change there, or cannot be read. Where members go, the damaged one can be the last, and nobody is left
+    /// to repair it.
     pub(crate) damages: Every,
     pub(crate) flips: bool,
     /// Whether a save of the state is followed by a trim of the log, in a hundred.
@@ -78,8 +79,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// What a run is like: mostly anything, now and then a storm, logs that nobody can keep up with, members that come and go all
-    /// the time, or states that decay.
+    /// What a run is like: mostly anything, now and then a storm, logs that nobody can keep up with, members
+    /// that come and go all the time, or states that decay.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         let mut plan = Self::draw_anything(rng);
         if rng.u8(0..4) == 0 {
@@ -95,7 +96,8 @@ impl Plan {
         }
     }
 
-    /// States are damaged and repaired all the time, while clients write: where a repair meets what is voted for meanwhile.
+    /// States are damaged and repaired all the time, while clients write: where a repair meets what is voted
+    /// for meanwhile.
     fn in_decay(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         self.settings.append_bytes = 1;
@@ -110,8 +112,8 @@ impl Plan {
         self
     }
 
-    /// Members come and go faster than all of them can hear of it, and clients read at those that have not: where configurations
-    /// meet.
+    /// Members come and go faster than all of them can hear of it, and clients read at those that have not:
+    /// where configurations meet.
     fn in_flux(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         (self.clients, self.keys, self.pause, self.reads) = (rng.u64(3..7), 1, 2_000, 80);
@@ -121,8 +123,8 @@ impl Plan {
         self
     }
 
-    /// Logs are trimmed as soon as they can be, and kept on disk only, while followers fall behind and get what they miss entry by
-    /// entry: where reading, trimming and restoring meet.
+    /// Logs are trimmed as soon as they can be, and kept on disk only, while followers fall behind and get
+    /// what they miss entry by entry: where reading, trimming and restoring meet.
     fn in_arrears(mut self, rng: &mut Rng) -> Self {
         self.settings.cache_bytes = 0;
         self.settings.append_bytes = 1;
@@ -143,8 +145,8 @@ impl Plan {
         self
     }
 
-    /// Leaders follow one another faster than they can do anything in peace, while a few clients want one key: where what one
-    /// epoch has left behind meets the next two.
+    /// Leaders follow one another faster than they can do anything in peace, while a few clients want one
+    /// key: where what one epoch has left behind meets the next two.
     fn in_a_storm(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         self.settings.append_bytes = 1;
@@ -163,8 +165,8 @@ impl Plan {
         let sync = *rng.choice(&[200, 2_000, 20_000]).expect("there are choices");
         let apply = *rng.choice(&[100, 2_000, 20_000]).expect("there are choices");
         let comes_and_goes = rng.bool();
-        // Where members come and go, even numbers are the hardest: two configurations that both follow the same one can have
-        // majorities that do not overlap.
+        // Where members come and go, even numbers are the hardest: two configurations that both follow the
+        // same one can have majorities that do not overlap.
         let sizes: &[u64] =
             if comes_and_goes { &[1, 2, 2, 3, 4, 4, 4, 5] } else { &[1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 5, 7] };
         let nodes = *rng.choice(sizes).expect("there are choices");
@@ -215,8 +217,8 @@ impl Plan {
 }
 
 impl Plan {
-    /// How long one entry takes at most when all is well, if there is nothing else to do. A follower whose state cannot keep up turns
-    /// away what it has no room for, and is sent that again after a while.
+    /// How long one entry takes at most when all is well, if there is nothing else to do. A follower whose
+    /// state cannot keep up turns away what it has no room for, and is sent that again after a while.
     pub(crate) fn entry(&self) -> u64 {
         let Settings { resend, backlog_bytes, .. } = self.settings;
         let room = backlog_bytes.div_ceil(ENTRY) as u64;

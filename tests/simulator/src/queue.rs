@@ -1,4 +1,5 @@
-//! What will happen, in the order of time; what happens at one moment, in the order in which it was scheduled.
+//! The queue of events, in the order of time. Events of one moment keep the order in which they were
+//! scheduled.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,4 +1,5 @@
-//! Makes a failing run smaller: fewer faults, fewer clients, fewer steps, as long as the same thing goes wrong.
+//! Makes a failing run smaller: fewer faults, fewer clients, fewer steps, as long as the same thing goes
+//! wrong.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub struct Shrunk {
 }
 
 /// Runs at most, for one failure.
-const MOST_RUNS: u32 = 400;
+const MAX_RUNS: u32 = 400;
 
 struct Shrinker {
     seed: u64,
@@ -67,7 +68,7 @@ pub fn shrink(seed: u64) -> Shrunk {
 impl Shrinker {
     /// Takes the smaller run if the same goes wrong in it.
     fn attempt(&mut self, smaller: Reduction) -> bool {
-        if self.runs >= MOST_RUNS || smaller == self.best {
+        if self.runs >= MAX_RUNS || smaller == self.best {
             return false;
         }
         self.runs += 1;
@@ -80,7 +81,8 @@ impl Shrinker {
         }
     }
 
-    /// Nothing is needed after the failure; and if it is seen only once all is healed, perhaps not all of the chaos.
+    /// Nothing is needed after the failure; and if it is seen only once all is healed, perhaps not all of the
+    /// chaos.
     fn shorten(&mut self) {
         let end = self.failure.at + 1;
         self.attempt(Reduction { end: Some(end), ..self.best.clone() });

@@ -1,4 +1,4 @@
-//! How much happened.
+//! Counts the events of runs, to show that they exercise what they should.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What takes a node a while: applying entries, reading its log, and pieces of snapshots.
+//! The background tasks of a node: applying entries, reading its log, and pieces of snapshots.
 
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
@@ -129,7 +129,8 @@ impl World {
             }
             None => {
                 let store = process.store.borrow();
-                // A changed value that was copied before it is found could not be told from a right one: that is not tried.
+                // A changed value that was copied before it is found could not be told from a right one: that
+                // is not tried.
                 let is_changed = store.is_spoiled && store.is_readable();
                 let snapshot = if is_changed {
                     self.invariants.as_committed(&store).snapshot()

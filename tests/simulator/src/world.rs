@@ -36,8 +36,8 @@ pub enum Trace {
     Print,
 }
 
-/// Something that will happen. What a node had begun before it crashed carries the node's incarnation, and comes to
-/// nothing.
+/// Something that will happen. What a node had begun before it crashed carries the node's incarnation, and
+/// comes to nothing.
 #[derive(Debug)]
 pub(crate) enum Event {
     Tick(NodeId, u64),
@@ -269,7 +269,7 @@ impl World {
         }
         let text = format!("{:>9} {line}", self.now);
         if matches!(self.trace, Trace::Print) {
-            // Whoever reads it may have seen enough.
+            // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{text}");
         }
         for byte in text.bytes() {

@@ -1,4 +1,4 @@
-//! What only deliberate bugs call.
+//! Functions that only deliberate bugs call.
 
 use quorumkv_protocol::NodeId;
 use quorumkv_replica::{Input, PersistId};

@@ -1,4 +1,4 @@
-//! Where `kvd` and `kvctl` are. This crate cannot depend on them, so they are built on demand.
+//! Finds `kvd` and `kvctl`. This crate cannot depend on them, so they are built on demand.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ static BINARIES: Mutex<Option<Binaries>> = Mutex::new(None);
 /// # Errors
 /// They do not compile.
 pub fn kvd_binary() -> Result<PathBuf, ClusterError> {
-    // Who has one need not wait for the other.
+    // A test that was given one program need not wait for the build of the other.
     env::var_os(KVD_VARIABLE).map_or_else(|| Ok(binaries()?.kvd), |given| Ok(given.into()))
 }
 
@@ -58,8 +58,8 @@ pub fn keeperd_binary() -> Result<PathBuf, ClusterError> {
     Ok(known.insert(binary).clone())
 }
 
-/// A `kvd` in which a deliberate bug can be switched on by the variable `QUORUMKV_MUTANT`. Blocks while it is built, which happens
-/// once in a process.
+/// A `kvd` in which a deliberate bug can be switched on by the variable `QUORUMKV_MUTANT`. Blocks while it is
+/// built, which happens once in a process.
 ///
 /// # Errors
 /// It does not compile.
@@ -73,8 +73,8 @@ pub fn mutant_binary() -> Result<PathBuf, ClusterError> {
     Ok(known.insert(folder.join("kvd-mutant")).clone())
 }
 
-/// Finds both at once, so that no test waits for a compiler while a clock runs. When nothing has changed that is
-/// quick, and cargo's own lock orders processes that do it at the same time.
+/// Finds both at once, so that no test waits for a compiler while a clock runs. When nothing has changed that
+/// is quick, and cargo's own lock orders processes that do it at the same time.
 fn binaries() -> Result<Binaries, ClusterError> {
     let mut known = BINARIES.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     if let Some(binaries) = &*known {
@@ -88,7 +88,8 @@ fn binaries() -> Result<Binaries, ClusterError> {
     Ok(known.insert(Binaries { kvd, kvctl }).clone())
 }
 
-/// Builds programs with the profile, and into the directory, of the running test. Returns where they are then.
+/// Builds programs with the profile, and into the directory, of the running test. Returns where they are
+/// then.
 fn build(names: &[&str]) -> Result<PathBuf, ClusterError> {
     build_with(names, &[])
 }
@@ -100,16 +101,19 @@ fn build_with(names: &[&str], options: &[&str]) -> Result<PathBuf, ClusterError>
         Place::of(&executable).ok_or_else(|| ClusterError::NoProfile(executable.display().to_string()))?;
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // As a part of the workspace: by itself, a package has its dependencies with other features, and most would be compiled again.
+    // As a part of the workspace: by itself, a package has its dependencies with other features, and most
+    // would be compiled again.
     command.args(["build", "--quiet", "--workspace", "--profile", &place.profile]).args(options);
-    // Dependencies of tests add features too, and count only if a test is among the targets. This one is small.
+    // Dependencies of tests add features too, and count only if a test is among the targets. This one is
+    // small.
     if place.profile == "dev" {
         command.args(["--test", "golden"]);
     }
     command.args(names.iter().flat_map(|name| ["--bin", name]));
     command.arg("--target-dir").arg(&place.target).stdin(Stdio::null());
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be compiled again.
+    // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be
+    // compiled again.
     let is_of_test = |name: &str| {
         ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR", "RUSTC_BOOTSTRAP"]
             .iter()
@@ -130,8 +134,8 @@ fn build_with(names: &[&str], options: &[&str]) -> Result<PathBuf, ClusterError>
     Ok(place.folder)
 }
 
-/// What the place of an executable of cargo's says: `<target>/<folder of the profile>/deps/<test>-<hash>` is that of a test, and
-/// programs stand in the folder of the profile itself.
+/// What the place of an executable of cargo's says: `<target>/<folder of the profile>/deps/<test>-<hash>` is
+/// that of a test, and programs stand in the folder of the profile itself.
 #[derive(PartialEq, Eq, Debug)]
 struct Place {
     target: PathBuf,

@@ -1,4 +1,4 @@
-//! How a cluster is made.
+//! The builder of a test's cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,7 +45,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// How many nodes there are besides, which are not started and have no place in the cluster; none unless set.
+    /// How many nodes there are besides, which are not started and have no place in the cluster; none unless
+    /// set.
     pub fn spares(mut self, spares: usize) -> Self {
         self.spares = spares;
         self
@@ -75,8 +76,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Lets the nodes reach each other through proxies, so that links can be cut. Needs a tokio runtime with more than
-    /// one thread.
+    /// Lets the nodes reach each other through proxies, so that links can be cut. Needs a tokio runtime with
+    /// more than one thread.
     pub fn proxied(mut self) -> Self {
         self.proxied = true;
         self

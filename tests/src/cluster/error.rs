@@ -1,4 +1,4 @@
-//! Why a test's cluster could not be started, controlled or observed.
+//! Errors in starting, controlling or observing a test's cluster.
 
 use std::io;
 use std::process::ExitStatus;

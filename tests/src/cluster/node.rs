@@ -69,7 +69,7 @@ impl Node {
         let log = open(&self.log).map_err(io(format!("open {}", self.log.display())))?;
         let errors = log.try_clone().map_err(io("share a log file".to_owned()))?;
         let mut command = Command::new(&self.binary);
-        // A setting of whoever runs the tests is none of the test's.
+        // The environment of the test run must not configure the nodes.
         for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KVD_")) {
             command.env_remove(name);
         }

@@ -20,7 +20,7 @@ use crate::zookeeper::ReservedPort;
 /// Bytes that a proxy takes in before it passes them on.
 const BUFFER: usize = 64 << 10;
 
-/// Links that are cut: who opened the connection, and to which node.
+/// Links that are cut: the node that opened the connection, and the node at its other end.
 type Cuts = HashSet<(NodeId, usize)>;
 
 /// All links of a cluster. Dropping this ends the proxies and their connections.

@@ -17,10 +17,11 @@ const SERVING_POLL: Duration = Duration::from_millis(30);
 /// How long one question to a server may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What every server is told, on top of who its peers are.
+/// The settings of every server, besides the list of its peers.
 const SETTINGS: [&str; 8] = [
-    // Short ticks allow the short sessions that keep tests quick; 20 of them leave time on a busy machine. Not
-    // more: a server that is elected while another restarts may wait in vain for all of the initial limit.
+    // Short ticks allow the short sessions that keep tests quick; 20 of them leave time on a busy machine.
+    // Not more: a server that is elected while another restarts may wait in vain for all of the initial
+    // limit.
     "ZOO_TICK_TIME=200",
     "ZOO_INIT_LIMIT=20",
     "ZOO_SYNC_LIMIT=20",
@@ -28,8 +29,9 @@ const SETTINGS: [&str; 8] = [
     "ZOO_ADMINSERVER_ENABLED=false",
     "ZOO_MAX_CLIENT_CNXNS=0",
     "ZOO_4LW_COMMANDS_WHITELIST=*",
-    // Data has to survive a stopped or killed server, not a crash of the machine: the page cache is enough. TTL znodes are
-    // an extended type. A container that is reaped whenever a minute is up would make runs differ.
+    // Data has to survive a stopped or killed server, not a crash of the machine: the page cache is enough.
+    // TTL znodes are an extended type. A container that is reaped whenever a minute is up would make runs
+    // differ.
     "JVMFLAGS=-Xmx64m -Dzookeeper.forceSync=no -Dzookeeper.extendedTypesEnabled=true \
      -Dznode.container.checkIntervalMs=3600000",
 ];

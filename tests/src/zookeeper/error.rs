@@ -1,4 +1,4 @@
-//! Why a test's ZooKeeper could not be started or controlled. The messages say what a person can do about it.
+//! Errors in starting or controlling a test's ZooKeeper. The messages say what a person can do about them.
 
 use std::io;
 use std::process::ExitStatus;

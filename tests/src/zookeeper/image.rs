@@ -1,4 +1,4 @@
-//! Which ZooKeeper image to run, and building one where none can be pulled.
+//! Chooses the ZooKeeper image, and builds one where none can be pulled.
 
 use std::env;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! What all test processes of a machine share: ports that stay reserved, and slots that bound how much runs.
+//! The resources that all test processes of a machine share: reserved ports, and slots that bound how much
+//! runs.
 //!
 //! Both are file locks in the temporary directory. They work between threads, between the test binaries of
 //! one `cargo test` and between the processes of cargo-nextest, and a process that dies gives back what it
@@ -56,7 +57,8 @@ impl ReservedPort {
         Ok(Self::reserve_together(&[0])?.remove(0))
     }
 
-    /// Reserves ports at these distances from each other: for programs that are told one and take others as well.
+    /// Reserves ports at these distances from each other: for programs that are told one and take others as
+    /// well.
     pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>, ZooKeeperError> {
         let span = distances.iter().max().copied().unwrap_or(0);
         let count = LAST_PORT - FIRST_PORT + 1 - span;

@@ -1,4 +1,4 @@
-//! What can be done with servers that a test has started itself.
+//! Controls the servers that a test has started itself.
 
 use super::ZooKeeperError;
 

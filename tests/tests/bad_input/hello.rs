@@ -14,14 +14,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::healthy_client::Bystander;
 use crate::raw::{Raw, frame_of, framed, put};
 
-/// Pause between two bytes of somebody who takes his time.
+/// The pause between two bytes of a slow client.
 const PAUSE_BETWEEN_BYTES: Duration = Duration::from_millis(100);
 
-/// Who has not said Hello within this time is not waited for.
+/// A connection that has not sent Hello within this time is closed.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_say_hello_is_refused_and_disturbs_nobody() -> Result<()> {
+async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
@@ -133,7 +133,7 @@ fn half_said(address: &str) -> Result<()> {
     Ok(())
 }
 
-/// Who says nothing, half a Hello, or one byte at a time is shut out all the same.
+/// A client that sends nothing, half a Hello, or one byte at a time is shut out all the same.
 fn too_slow(cluster: &Cluster) -> Result<()> {
     let address = cluster.endpoint(0);
     // It would take minutes to say.

@@ -113,13 +113,13 @@ fn answered_before(address: &str, key: &str) -> Result<()> {
     Ok(())
 }
 
-/// Who came as a member may send the requests of a member, and nothing else.
+/// A connection that was opened as a member's may send the requests of a member, and nothing else.
 async fn as_a_peer(cluster: &Cluster) -> Result<()> {
     let (here, there) = (cluster.status(0).await?, cluster.status(1).await?);
     let mut raw = Raw::connect(cluster.endpoint(0))?;
     raw.send(&quorumkv_protocol::hello::Hello::new(here.cluster, Role::Peer { node: here.node }))?;
     raw.expect_refusal(ErrorCode::NotPermitted)?;
-    // Who is no member may ask whether it is, and is told that it is not.
+    // A node that is no member may ask whether it is, and is told that it is not.
     let stranger = Role::Peer { node: NodeId::new(!here.node.get()) };
     let (mut raw, _) = Raw::introduced(cluster.endpoint(0), stranger)?;
     raw.send(&sample())?;

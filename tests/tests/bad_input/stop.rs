@@ -91,7 +91,7 @@ async fn a_node_that_is_being_formed_stops_when_told() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_its_own_machine_stops_a_node_unless_permitted() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
-    // Whoever connects by an address of a network card comes from that address, not from loopback.
+    // A connection to the address of a network card comes from that address, not from loopback.
     let machine = own_address()?;
     let cluster = Cluster::builder()
         .arg("--host=0.0.0.0")

@@ -55,7 +55,7 @@ async fn what_it_prints_finds_all_of_five_nodes() -> Result<()> {
     let dev = Dev::start(&["--nodes=5".to_owned(), base_port, keeper_port])?;
     dev.until_begun().await?;
     let [put, get, kill] = dev.pasteable()?;
-    // Whoever leads is found among them, wherever that is.
+    // The leader is found among them, whichever node it is.
     paste(&kill)?;
     dev.until("leads (epoch 2)").await?;
     paste(&kill)?;

@@ -43,7 +43,7 @@ async fn answers_are_linearizable_while_nodes_are_paused_and_killed() -> Result<
     ensure!(processes_in(&dev.directory()?)?.len() == 3, "all nodes run again");
     let scan = run(&ports, &["scan", "kvctl-verify/"]).await?;
     ensure!(scan.status.success() && scan.stdout.is_empty(), "keys are left");
-    // Whoever kills a node now has to start it again, as before.
+    // A node that is killed now has to be started again by hand, as before.
     let node = process_of(&dev.directory()?, 0)?.context("it runs")?;
     send(node, Signal::KILL)?;
     let mut by_hand = dev.start_by_hand(1).await?;

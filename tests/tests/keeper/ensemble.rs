@@ -191,7 +191,7 @@ async fn says(server: &Keeperd, what: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_start_names_who_is_missing_or_has_another_list() -> Result<()> {
+async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -> Result<()> {
     let _slot = Slot::acquire()?;
     let mut servers = Keeperd::plan_ensemble(3, &["--tick-time=500ms"])?;
     let list = servers[0].list();
@@ -211,7 +211,7 @@ async fn the_first_start_names_who_is_missing_or_has_another_list() -> Result<()
     servers[1].stop()?;
     servers[1].lose_disk()?;
     servers[1].spawn()?;
-    // Who asks the other first sees it.
+    // A client that asks the other first sees it.
     says(&servers[1], "is server 1 by its own account").await?;
     Ok(())
 }
@@ -281,7 +281,7 @@ async fn the_super_user_adds_and_removes_servers() -> Result<()> {
     let version = i64::from_str_radix(text.rsplit_once("version=").context("a version")?.1, 16)?;
     ensure!(client.update_ensemble(change(fourth, ""), Some(version + 1)).await == Err(Error::BadVersion));
 
-    // The leader itself goes. Who asks that one loses the connection, and not the list.
+    // The leader itself goes. A client of that server loses the connection, and not the list.
     let old = leader(&servers)?;
     let number = (old + 1).to_string();
     let through_it = connect(&servers[old]).await?;
@@ -329,7 +329,7 @@ async fn one_server_is_enough_to_begin_anew_after_the_loss_of_a_majority() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_accepts_it_may_read_while_there_is_no_leader() -> Result<()> {
+async fn a_read_only_client_may_read_while_there_is_no_leader() -> Result<()> {
     let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms", "--read-only-mode"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;

@@ -22,7 +22,8 @@ pub(crate) struct Killer {
 }
 
 impl Killer {
-    /// Begins. At most so many leaders are killed; the server with the index `spared` is left alone, if there is one.
+    /// Begins. At most so many leaders are killed; the server with the index `spared` is left alone, if there
+    /// is one.
     pub(crate) fn start(servers: Vec<Keeperd>, spared: Option<usize>, most: u32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stops = Arc::clone(&stop);
@@ -40,7 +41,7 @@ impl Killer {
 impl Drop for Killer {
     fn drop(&mut self) {
         if self.running.is_some() {
-            // Whoever needs the result has stopped it before.
+            // A test that needs the result has stopped it before.
             let _ = self.stop();
         }
     }

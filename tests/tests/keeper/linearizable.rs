@@ -1,4 +1,5 @@
-//! Clients of all servers of an ensemble write and read while its leaders are killed. The history of that is linearizable.
+//! Clients of all servers of an ensemble write and read while its leaders are killed. The history of that is
+//! linearizable.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ const CLIENTS: u32 = 3;
 /// Fewer than clients, so that they meet.
 const ZNODES: usize = 5;
 const RUN_TIME: Duration = Duration::from_secs(12);
-const FEWEST_KILLS: u32 = 10;
+const MIN_KILLS: u32 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<()> {
@@ -40,7 +41,7 @@ async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<
         history.extend(worked??);
     }
     let (killed, _servers) = tokio::task::spawn_blocking(move || killer.stop()).await??;
-    ensure!(killed >= FEWEST_KILLS, "only {killed} leaders were killed");
+    ensure!(killed >= MIN_KILLS, "only {killed} leaders were killed");
     let answered = history.iter().filter(|operation| operation.returned.is_some()).count();
     ensure!(answered > 1000, "only {answered} answers");
     if let Err(violation) = check(&history) {

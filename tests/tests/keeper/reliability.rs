@@ -84,7 +84,7 @@ impl World {
         !self.stop.load(Ordering::Relaxed)
     }
 
-    /// Whoever fails stops all others.
+    /// A thread that fails stops all others.
     fn stopping(&self, work: impl FnOnce() -> Result<u64>) -> Result<u64> {
         let result = work();
         if result.is_err() {

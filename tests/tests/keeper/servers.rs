@@ -24,8 +24,9 @@ const SETTINGS: [&str; 8] = [
     "1h",
 ];
 
-/// Leaders that die. Each new one gives all sessions their whole time again, so none would expire if that went on for ever.
-const MOST_KILLS: u32 = 5;
+/// Leaders that die. Each new one gives all sessions their whole time again, so none would expire if that
+/// went on for ever.
+const MAX_KILLS: u32 = 5;
 
 /// One server.
 #[derive(Debug)]
@@ -78,7 +79,7 @@ impl Server {
     pub(crate) fn keeper_with_dying_leaders() -> Result<Self> {
         let keepers = Keeperd::start_ensemble(3, &SETTINGS)?;
         let address = keepers[0].address();
-        let killer = Some(Killer::start(keepers, Some(0), MOST_KILLS));
+        let killer = Some(Killer::start(keepers, Some(0), MAX_KILLS));
         Ok(Self { address, kind: Kind::Keeper, _apache: None, _keeper: None, killer })
     }
 

@@ -22,7 +22,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
     let (cut_off, other) = ((leader + 1) % 3, (leader + 2) % 3);
 
     part(&cluster, cut_off, leader).await?;
-    // Who knows this node only is told where the leader is.
+    // A client that knows only this node is told where the leader is.
     let alone = cluster.client_of(&[cut_off]).with_timeout(REDIRECT_WITHIN);
     for number in 0..3 {
         alone.put(format!("alone {number}"), "value").await.context("a client of that node alone")?;

@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::compare_states::wait_identical;
 use crate::writers::Load;
 
-/// Values so large that the state soon moves from memory to tables on the disk, but not so large that they get files of
-/// their own.
+/// Values so large that the state soon moves from memory to tables on the disk, but not so large that they
+/// get files of their own.
 const VALUE_BYTES: usize = 7 << 10;
 
 /// Tables from this size on are those of the data: smaller ones soon are merged with others.
@@ -28,7 +28,8 @@ async fn a_follower_whose_tables_change_is_repaired_by_the_leader() -> Result<()
     let follower = (cluster.leader().await? + 1) % 3;
     flip_tables(&cluster, follower).await?;
     let found = repaired(&cluster, follower, DamagedPart::State).await?;
-    // By the table that is read back, or by whoever needs what was in it: a comparison, or a merge of tables.
+    // By the table that is read back, or by a task that needs its content: a comparison, or a merge of
+    // tables.
     let known = ["not as it was written", "cannot read the state", "cannot store applied entries"];
     ensure!(known.iter().any(|known| found.what.contains(known)), "it says {:?}", found.what);
     load.progress(100).await?;

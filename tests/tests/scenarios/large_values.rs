@@ -14,7 +14,7 @@ const MANY: (usize, usize, usize) = (16, 8, 1_000_000);
 const LONGEST: (usize, usize, usize) = (1, 3, 8 << 20);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_busy_with_large_values_is_not_silent() -> Result<()> {
+async fn a_node_busy_with_large_values_is_not_silent() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     cluster.client().put("the first", "is there").await?;

@@ -16,7 +16,7 @@ const OUTAGE: Duration = Duration::from_secs(7);
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_of_zookeeper_stops_nothing_and_costs_the_incumbent_nothing() -> Result<()> {
     let zookeeper = ZooKeeper::start(3)?;
-    // Who is merely slow, on a machine with much else to do, is not to be replaced here.
+    // A leader that is merely slow, on a busy machine, must not be replaced here.
     let cluster = Cluster::builder().nodes(3).arg("--failover-timeout=10s").start(&zookeeper).await?;
     let leader = cluster.leader().await?;
     let epoch = cluster.status(leader).await?.epoch;

@@ -1,4 +1,5 @@
-//! One group, by Kafka's classic protocol: members join, one of them divides the partitions, and all learn their part.
+//! One group, by Kafka's classic protocol: members join, one of them divides the partitions, and all learn
+//! their part.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +74,7 @@ pub(super) struct Member {
     pub(super) syncing: Option<RequestId>,
 }
 
-/// Who wants to join.
+/// A consumer that wants to join.
 pub(super) struct Joining {
     pub(super) id: RequestId,
     pub(super) version: i16,
@@ -91,7 +92,7 @@ impl Joining {
 }
 
 impl Group {
-    /// A member goes on under another identity. Who has used the old one learns that.
+    /// A member goes on under another identity. A client that still uses the old one learns that.
     fn rename(&mut self, old: &str, new: String) -> String {
         if let Some(mut member) = self.members.remove(old) {
             let fenced = ErrorCode::FencedInstanceId;

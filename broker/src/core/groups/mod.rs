@@ -1,7 +1,8 @@
-//! Consumer groups: their members divide the partitions of topics among themselves, and the group notes up to where it has read.
+//! Consumer groups: their members divide the partitions of topics among themselves, and the group notes up to
+//! where it has read.
 //!
-//! Who is a member, and what it is to read, is known to the leader alone. When that changes, members join again. What a group has
-//! committed is in the log.
+//! Only the leader knows the members of a group, and which partitions each reads. When the leader changes,
+//! members join again. The offsets that a group has committed are in the log.
 
 mod group;
 mod rebalance;
@@ -141,7 +142,7 @@ impl Core {
         let group = self.groups.0.get_mut(&request.group_id);
         let problem = match group {
             Some(group) => group.may_commit(now, &request),
-            // Who reads without a group's help can still note where it is.
+            // A consumer that assigns its own partitions can still commit offsets.
             None if request.generation_id_or_member_epoch < 0 => ErrorCode::None,
             None => ErrorCode::IllegalGeneration,
         };

@@ -7,7 +7,8 @@ use crate::wire::groups::{JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::{ErrorCode, Response};
 
 impl Group {
-    /// All members have to join again. Those that wait for their part learn it at once, the others with their next heartbeat.
+    /// All members have to join again. Those that wait for their part learn it at once, the others with their
+    /// next heartbeat.
     pub(super) fn begin_joining(&mut self, now: u64, delay_ms: u64) {
         let longest = self.members.values().map(|member| member.rebalance_ms).max().unwrap_or_default();
         let until = now + longest;
@@ -29,7 +30,7 @@ impl Group {
                 }
             }
             State::Syncing { until } if now >= until => {
-                // Who has joined and never asks for its part is gone.
+                // A member that has joined and never asks for its partitions is gone.
                 self.members.retain(|_, member| member.syncing.is_some() || member.instance.is_some());
                 self.settle_members(now);
             }

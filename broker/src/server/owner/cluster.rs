@@ -1,4 +1,5 @@
-//! The owner and the other brokers: who they are, who leads, and what a broker gets that lacks too much.
+//! The owner's dealings with the other brokers: members, the leader, and checkpoints for a broker that lags
+//! too far.
 
 use std::io;
 
@@ -19,7 +20,8 @@ fn number(node: NodeId) -> i32 {
 }
 
 impl Owner {
-    /// The leader has every registered broker become a member. One that has lost its disk gets the place of its predecessor.
+    /// The leader has every registered broker become a member. One that has lost its disk gets the place of
+    /// its predecessor.
     pub(super) fn arrange(&mut self) {
         let Some(brokers) = self.brokers.as_ref().filter(|_| self.core.leads()) else { return };
         let (me, members) = (self.member.peers.me, &self.core.state().members);

@@ -29,7 +29,7 @@ use crate::records::{self, Record};
 const PAGE: u32 = 10_000;
 
 /// How often a backup begins anew because the node with the snapshot was lost.
-const MOST_RESTARTS: u32 = 10;
+const MAX_RESTARTS: u32 = 10;
 
 /// The longest wait for a page after the first, with retries. The node only has to read it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,7 +141,7 @@ impl Backup<'_> {
                     target.complete()?;
                     return Ok(mark);
                 }
-                Err(Stopped::Lost(failure)) if restarts < MOST_RESTARTS => {
+                Err(Stopped::Lost(failure)) if restarts < MAX_RESTARTS => {
                     restarts += 1;
                     self.bar.reset();
                     let failure = failure.advise("the backup begins anew at another node");

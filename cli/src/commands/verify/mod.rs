@@ -61,7 +61,7 @@ pub(crate) async fn run(
     let history_file = arguments.history.as_deref().map(open).transpose()?;
     client.ready().await?;
     if chaos.is_none() {
-        tell_who_is_silent(invocation, &client, output.format).await;
+        name_silent_nodes(invocation, &client, output.format).await;
     }
     let consistency = Consistency::from(arguments.consistency);
     let run = Arc::new(Run::new(arguments.keys, arguments.clients, arguments.seconds, consistency));
@@ -203,7 +203,7 @@ fn bar(seconds: f64) -> ProgressBar {
 }
 
 /// Warns of endpoints that take no part, because an address may be wrong.
-async fn tell_who_is_silent(invocation: &Invocation, client: &Client, format: Format) {
+async fn name_silent_nodes(invocation: &Invocation, client: &Client, format: Format) {
     let asking = client.with_timeout(STATUS_TIMEOUT);
     let looks = invocation.endpoints.iter().map(|endpoint| asking.status(endpoint.as_str()));
     for (endpoint, status) in invocation.endpoints.iter().zip(join_all(looks).await) {

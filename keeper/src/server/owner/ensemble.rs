@@ -1,4 +1,5 @@
-//! The owner and the other servers: what the replica wants done, the way to the leader, and changes of the members.
+//! The owner and the other servers: what the replica wants done, the way to the leader, and changes of the
+//! members.
 
 use std::collections::HashMap;
 
@@ -14,7 +15,8 @@ use crate::storage::Identity;
 use crate::txn::Logged;
 
 impl Owner {
-    /// Goes on with changes of the members, as the leader, until the ensemble has all servers that are wanted.
+    /// Goes on with changes of the members, as the leader, until the ensemble has all servers that are
+    /// wanted.
     pub(super) fn arrange_members(&mut self) {
         let Some(ensemble) = &self.facts.settings.ensemble else { return };
         let (server, listens_at) = (ensemble.server, ensemble.servers.0[&ensemble.server].of_peers());
@@ -110,7 +112,8 @@ impl Owner {
             }
             // Nobody could take its place.
             replica::Notice::Degraded(_) if self.keeper.state().members.voters.len() == 1 => false,
-            // It has the best log, so it would be elected again. Requests that add data are refused meanwhile.
+            // It has the best log, so it would be elected again. Requests that add data are refused
+            // meanwhile.
             replica::Notice::Degraded(replica::Degraded::DiskFull) => false,
             replica::Notice::Degraded(why) => {
                 match why {
@@ -147,7 +150,8 @@ impl Owner {
         }
     }
 
-    /// The number of a server. One that was alone at first has none in its identity, and is known by its address.
+    /// The number of a server. One that was alone at first has none in its identity, and is known by its
+    /// address.
     fn number_of(&self, node: NodeId) -> u64 {
         let listed = self.facts.settings.ensemble.iter().flat_map(|ensemble| ensemble.servers.addresses());
         let address = self.keeper.state().members.member(node).map(|member| member.address.clone());
@@ -173,7 +177,7 @@ impl Owner {
         }
     }
 
-    /// Keeps a lane to whoever leads.
+    /// Keeps a lane to the current leader.
     pub(super) fn follow(&mut self) {
         let leader = self.member.leader();
         if self.lane.as_ref().map(|lane| lane.leader.node) == leader.as_ref().map(|leader| leader.node) {

@@ -1,6 +1,7 @@
-//! What follows when a step fails.
+//! Handles a step that failed: its error is either the result of a request, or the trouble of this server.
 //!
-//! An error that every database gives is the request's result. Any other is this server's trouble: everything is undone and tried again.
+//! An error that every database gives is the request's result. Any other is this server's trouble: everything
+//! is undone and tried again.
 
 use quorumkv_mutants::mutant;
 
@@ -9,8 +10,8 @@ use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot, needs_m
 use crate::core::transaction::Transaction;
 use crate::core::{Failure, Output, Reply, Step};
 
-/// So many transactions after a request that fails have savepoints, because such requests come in numbers. The others have none, and are
-/// done again if a request fails.
+/// The number of transactions that have savepoints after a request has failed, since failures come in runs.
+/// The others have none, and are done again if a request fails.
 const TRANSACTIONS_WITH_SAVEPOINTS: u32 = 200;
 
 impl Applier {

@@ -1,7 +1,8 @@
 //! Has the database execute every request once, in order.
 //!
-//! A transaction takes some batches whole. It names the position at which the database has to be, so that one that has gone back in a crash,
-//! or that another server writes to, is noticed and nothing is executed twice or left out.
+//! A transaction takes some batches whole. It names the position at which the database has to be, so that one
+//! that has gone back in a crash, or that another server writes to, is noticed and nothing is executed twice
+//! or left out.
 //!
 //! `failures` says what follows when a step fails, and `overdue` what happens to a write that does not end.
 
@@ -26,7 +27,7 @@ const SYNC_AFTER: i64 = 1_000_000;
 
 /// The pause after trouble, in microseconds. It doubles up to the longest.
 const PAUSE: i64 = 100_000;
-const LONGEST_PAUSE: i64 = 5_000_000;
+const MAX_PAUSE: i64 = 5_000_000;
 
 /// After so many failures in a row this server no longer believes that the next attempt will do.
 const FAILURES_UNTIL_STUCK: u32 = 4;
@@ -49,13 +50,13 @@ pub(super) struct Applier {
     synced_at: i64,
     /// Whether sequences may have moved on without a commit.
     restore: bool,
-    /// So many transactions have savepoints.
+    /// The number of further transactions that have savepoints.
     careful: u32,
     /// Whose commit is unknown.
     unsure: Option<Transaction>,
     failures: u32,
-    /// The end of the transaction that has failed. Up to there batches are executed one at a time, so that those before the one that fails
-    /// are done.
+    /// The end of the transaction that has failed. Up to there batches are executed one at a time, so that
+    /// those before the one that fails are done.
     suspect: u64,
     trouble: Option<String>,
     /// Up to this position batches are executed one at a time too, because they take long.
@@ -129,7 +130,8 @@ impl Applier {
         sequencer: &mut Sequencer,
         outputs: &mut Vec<Output>,
     ) {
-        // A commit that has not come yet may still come: then the next transaction is misplaced, and the database is opened again.
+        // A commit that has not come yet may still come: then the next transaction is misplaced, and the
+        // database is opened again.
         if let Some(unsure) = self.unsure.take_if(|unsure| unsure.end.position <= standing.position)
             && unsure.end.position == standing.position
         {
@@ -153,7 +155,7 @@ impl Applier {
 
     /// When to try again after one more failure.
     fn after_pause(&mut self, now: i64) -> i64 {
-        let pause = (PAUSE << self.failures.min(10)).min(LONGEST_PAUSE);
+        let pause = (PAUSE << self.failures.min(10)).min(MAX_PAUSE);
         self.failures += 1;
         now + pause
     }
@@ -174,8 +176,9 @@ impl Applier {
         }
     }
 
-    /// Whether a batch comes for the first time. A create whose answer was lost is made again, so a batch may be in the log twice. None
-    /// overtakes another, since each is created when the one before it is in the log.
+    /// Whether a batch comes for the first time. A create whose answer was lost is made again, so a batch may
+    /// be in the log twice. None overtakes another, since each is created when the one before it is in the
+    /// log.
     fn is_next(last: Option<&u64>, batch: &Batch) -> bool {
         let last = last.copied().unwrap_or(0);
         mutant!(RepeatedBatchRuns => batch.number >= last, else batch.number > last)
@@ -259,8 +262,8 @@ impl Applier {
         transaction
     }
 
-    /// Adds the requests of a batch. Only those take time for which the database has something to do, because it depends on the server
-    /// whether the others are in a transaction.
+    /// Adds the requests of a batch. Only those take time for which the database has something to do, because
+    /// it depends on the server whether the others are in a transaction.
     fn add(batch: &Batch, position: u64, transaction: &mut Transaction, sequencer: &Sequencer) {
         let wanted = sequencer.is_of_this_server(batch);
         for (index, request) in (0_u64..).zip(&batch.requests) {

@@ -1,8 +1,9 @@
 //! Writes that take long, or never end.
 //!
-//! No time limit ends a write, since it would strike the slower servers only. The server names the position instead, and an operator may
-//! take the batch out of the log. That has two phases, or a server could finish the batch while the others skip it: first all servers stop
-//! before it (a [`Hold`]), and then it is replaced.
+//! No time limit ends a write, since it would strike the slower servers only. The server names the position
+//! instead, and an operator may take the batch out of the log. That has two phases, or a server could finish
+//! the batch while the others skip it: first all servers stop before it (a [`Hold`]), and then it is
+//! replaced.
 
 use quorumkv_mutants::mutant;
 
@@ -15,7 +16,8 @@ const OVERDUE_MICROS: i64 = 10_000_000;
 /// An interruption that comes between two statements has no effect, so it is repeated after this time.
 const INTERRUPT_AGAIN: i64 = 1_000_000;
 
-/// So many batches after an overdue transaction are executed one at a time, so that slow writes are not interrupted again and again.
+/// The number of batches that are executed one at a time after an overdue transaction, so that slow writes
+/// are not interrupted again and again.
 const SLOW_FOR: u64 = 10_000;
 
 impl Applier {
@@ -26,7 +28,8 @@ impl Applier {
             .then_some("a write has been running for more than 10 s, and all others wait for it")
     }
 
-    /// Interrupts a transaction that has the batch of a hold, and one that is overdue without showing which of its batches is the cause.
+    /// Interrupts a transaction that has the batch of a hold, and one that is overdue without showing which
+    /// of its batches is the cause.
     pub(super) fn interrupt(&mut self, now: i64, outputs: &mut Vec<Output>) {
         let State::Running(transaction) = &self.state else { return };
         let positions = self.standing.position..transaction.end.position;

@@ -1,7 +1,9 @@
-//! What of a write may come out differently on each server. It is executed all the same, unless the session is strict.
+//! Warns of writes that may come out differently on each server. Such a write is executed all the same,
+//! unless the session is strict.
 //!
-//! Rows have no order of their own in PostgreSQL, and where they stand on the disk differs between servers. No statement is parsed: its
-//! words and the catalog are looked at. So a warning may be needless, and comparisons of the databases find what is missed.
+//! Rows have no order of their own in PostgreSQL, and where they stand on the disk differs between servers.
+//! No statement is parsed: its words and the catalog are looked at. So a warning may be needless, and
+//! comparisons of the databases find what is missed.
 
 mod context;
 mod level;

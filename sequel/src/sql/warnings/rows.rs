@@ -1,11 +1,11 @@
-//! Whether a query has one row at most, or an order in which no two rows are equal.
+//! Finds out whether a query has one row at most, or an order in which no two rows are equal.
 
 use squawk_lexer::TokenKind;
 
 use crate::sql::catalog::Catalog;
 use crate::sql::{Words, name};
 
-/// So many tables and columns of a clause are noted, which bounds the work for a long statement.
+/// The most tables and columns of a clause that are noted, which bounds the work for a long statement.
 pub(super) const MAX_NOTED: usize = 64;
 
 /// Keywords that follow a table which has no alias.
@@ -101,7 +101,8 @@ impl Source {
         Self { table: String::new(), alias: alias(words, at + 1).unwrap_or_default(), grouped }
     }
 
-    /// Whether these columns make a key. Nulls are equal in an order, so a column that has them counts only among the `equal` ones.
+    /// Whether these columns make a key. Nulls are equal in an order, so a column that has them counts only
+    /// among the `equal` ones.
     fn has_key(&self, catalog: &Catalog, equal: &[&Column], ordered: &[Column]) -> bool {
         let is = |one: &Column, wanted: &str| one.name == wanted && one.may_be_of(self);
         let is_equal = |wanted: &str| equal.iter().any(|one| is(one, wanted));
@@ -125,7 +126,8 @@ impl Rows {
         }
     }
 
-    /// Notes the condition that begins at this word, if it is an equality. In a body, a bare name on the right is taken for a variable.
+    /// Notes the condition that begins at this word, if it is an equality. In a body, a bare name on the
+    /// right is taken for a variable.
     pub(super) fn note_condition(&mut self, words: &Words<'_>, at: usize, is_body: bool) {
         let (left, next) = Column::at(words, at);
         if words.is(next, "in") && words.is_constant(next + 2) && words.text(next + 3) == ")" {
@@ -211,7 +213,8 @@ fn alias(words: &Words<'_>, at: usize) -> Option<String> {
     (words.is_name(at) && !words.is_one_of(at, AFTER_TABLE)).then(|| name(words.text(at)))
 }
 
-/// Whether a column of a table that is not known has the name of a key. `order_id` is one in `orders`, and in other tables it refers to one.
+/// Whether a column of a table that is not known has the name of a key. `order_id` is one in `orders`, and in
+/// other tables it refers to one.
 fn looks_like_key(column: &str, table: &str) -> bool {
     let plural = column.strip_suffix("_id").and_then(|stem| table.strip_prefix(stem));
     matches!(column, "id" | "uuid") || matches!(plural, Some("" | "s" | "es"))

@@ -1,5 +1,5 @@
-//! A disk for one node, whose syncs can be slow or fail, which can be full, and which loses what was not synced when its
-//! power does: a file system in memory, mounted with FUSE.
+//! A disk for one node, whose syncs can be slow or fail, which can be full, and which loses what was not
+//! synced when its power does: a file system in memory, mounted with FUSE.
 
 mod file;
 mod mount;
@@ -218,7 +218,7 @@ impl Disk {
         self.shared.switch(|switches| (switches.free, switches.full) = (bytes, bytes == 0));
     }
 
-    /// Lets nothing more become durable: the moment at which power is lost. Whoever waits for a sync is told that it failed.
+    /// Lets nothing more become durable: the moment at which power is lost. Syncs that are under way fail.
     pub fn power_off(&self) {
         self.shared.switch(|switches| *switches = Switches { off: true, ..Switches::NONE });
     }
@@ -271,7 +271,8 @@ impl Disk {
             .collect()
     }
 
-    /// Changes bits of one byte of a file, durably. Returns the number of the file, which no other ever has, if it is there.
+    /// Changes bits of one byte of a file, durably. Returns the number of the file, which no other ever has,
+    /// if it is there.
     #[must_use]
     pub fn flip(&self, directory: &str, name: &OsStr, offset: u64, mask: u8) -> Option<u64> {
         let mut state = self.shared.lock();
@@ -298,7 +299,7 @@ impl Drop for Disk {
             // It panics only with the whole program's state in doubt.
             let _ = slow.join();
         }
-        // Dropped, it unmounts; whoever still uses it keeps it until then.
+        // Dropped, it unmounts; a process that still uses it keeps it until then.
         drop(self.session.take());
     }
 }

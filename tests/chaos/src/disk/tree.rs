@@ -1,8 +1,8 @@
 //! Directories and files, and which of their changes are durable.
 //!
-//! Changes of names are durable in the order in which they were made, as in the journal of ext4 or XFS: a sync of a file or
-//! directory makes all changes durable up to the last that concerns it, and a loss of power keeps those, and any number of
-//! the next ones.
+//! Changes of names are durable in the order in which they were made, as in the journal of ext4 or XFS: a
+//! sync of a file or directory makes all changes durable up to the last that concerns it, and a loss of power
+//! keeps those, and any number of the next ones.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ffi::{OsStr, OsString};

@@ -1,4 +1,4 @@
-//! What a fault is given, and what it says of itself.
+//! The context in which a fault runs, and its report.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -78,9 +78,10 @@ pub struct Context {
     pub(super) log: Arc<Log>,
     pub(super) recorder: Arc<Recorder>,
     pub(super) calm: Calm,
-    /// Held by whoever changes the members, or takes from a node what it had synced: of these there is one at a time.
+    /// Held by a fault that changes the members, or takes from a node what it had synced: of these there is
+    /// one at a time.
     structure: Arc<AsyncMutex<()>>,
-    /// Held by whoever stops ZooKeepers.
+    /// Held by a fault that stops ZooKeepers.
     pub(super) zookeepers: Arc<AsyncMutex<()>>,
 }
 
@@ -117,7 +118,8 @@ impl Context {
         fastrand::Rng::with_seed(self.plan.seed)
     }
 
-    /// Says that the harm is done, from which moment the fault counts. It is over when what this returns is dropped.
+    /// Says that the harm is done, from which moment the fault counts. It is over when what this returns is
+    /// dropped.
     #[must_use]
     pub fn begins(&self, what: impl Into<String>) -> Ongoing {
         let what = what.into();
@@ -174,7 +176,7 @@ impl Context {
         timeout(PRECONDITION_TIMEOUT, self.structure.lock()).await.ok()
     }
 
-    /// Waits until it is time to look again whether something is so. There is no end to that: who waits for calm has one.
+    /// Waits until it is time to look again whether something is so. The caller has to set the deadline.
     pub(super) async fn before_the_next_look(&self) {
         sleep(Duration::from_millis(200)).await;
     }

@@ -1,4 +1,4 @@
-//! What is done to the cluster: each fault is one function, from the harm to its end.
+//! The faults of a run. Each is one function, from the harm to its repair.
 
 mod clocks;
 mod context;

@@ -1,4 +1,4 @@
-//! Which faults happen when: all of it comes from one seed.
+//! The schedule of faults, all of which comes from one seed.
 
 use std::time::Duration;
 

@@ -19,7 +19,8 @@ const MAX_HEALTH_CHECKS: u32 = 20;
 /// What stands at the beginning of each.
 const HEADER: u64 = 4096;
 
-/// Of the newest segment so much has to be used: only where much was written and synced later, damage is no torn tail.
+/// Of the newest segment so much has to be used: only where much was written and synced later, damage is no
+/// torn tail.
 const MIN_USED_BYTES: u64 = 32 << 10;
 
 /// Whether everybody who is to be a voter is one, is heard and has caught up, and nothing is being changed.
@@ -29,7 +30,7 @@ pub(super) fn is_settled(context: &Context, members: &Members) -> bool {
     members.committed && all.iter().all(settled) && all.len() == context.cluster.members().len()
 }
 
-/// Who the member at this node's address is.
+/// The identity of the member at this node's address.
 pub(super) fn id_of(context: &Context, members: &Members, number: usize) -> Option<NodeId> {
     let endpoint = context.cluster.node(number).endpoint();
     members.members.iter().find(|known| known.member.address == endpoint).map(|known| known.member.node)
@@ -52,7 +53,7 @@ pub(super) async fn settled_soon(context: &Context) -> Option<Members> {
     None
 }
 
-/// The leader or another node, and who it is, if it may lose something now.
+/// The leader or another node, with its identity, if it may lose something now.
 async fn victim(context: &Context) -> Option<(usize, NodeId)> {
     let members = settled_soon(context).await?;
     let nodes = if context.rng().u8(..3) == 0 { context.leader().await } else { follower(context) };
@@ -111,8 +112,8 @@ pub(super) async fn corrupt_running(context: &Context) -> Result<Done> {
     Ok(Done::Over)
 }
 
-/// Waits until the node is another, and everybody votes again. It was down when its log was damaged, and reads all of it when it
-/// starts: if it serves as who it was, it goes on from what it cannot know.
+/// Waits until the node is another, and everybody votes again. It was down when its log was damaged, and
+/// reads all of it when it starts: if it serves as who it was, it goes on from what it cannot know.
 async fn until_renewed(context: &Context, number: usize, old: NodeId, flipped: &Flipped) {
     loop {
         if is_ready_as(context.cluster.status(number).await.ok().as_ref(), old) {
@@ -132,7 +133,8 @@ fn is_ready_as(status: Option<&NodeStatus>, identity: NodeId) -> bool {
     status.is_some_and(|status| status.ready && status.node == identity)
 }
 
-/// Waits until the flipped file is gone, since the log was trimmed, or belongs to an identity that is, and everybody votes again.
+/// Waits until the flipped file is gone, since the log was trimmed, or belongs to an identity that is, and
+/// everybody votes again.
 async fn until_repaired(context: &Context, number: usize, old: NodeId, flipped: &Flipped) {
     loop {
         let disk = context.cluster.node(number).disk();
@@ -141,7 +143,7 @@ async fn until_repaired(context: &Context, number: usize, old: NodeId, flipped: 
         if id.is_some_and(|id| id != old) {
             return;
         }
-        // In this order: who gives up an identity sets its files aside before it answers as another.
+        // In this order: a node that gives up an identity sets its files aside before it answers as another.
         if id.is_some() && !is_there && is_ready_as(context.cluster.status(number).await.ok().as_ref(), old) {
             context.cluster.is_whole(number);
             return;
@@ -158,7 +160,8 @@ struct Flipped {
     what: String,
 }
 
-/// A segment of which a byte can change so that it cannot be taken for a torn end, and how much of it is used.
+/// A segment of which a byte can change so that it cannot be taken for a torn end, and how much of it is
+/// used.
 fn target(disk: &Disk, rng: &mut fastrand::Rng) -> Option<(String, u64)> {
     let files = disk.files(LOG, ".wal").into_iter();
     let used = |bytes: &[u8]| quorumkv_wal::records_end(bytes).map_or(0, |end| end as u64);

@@ -93,7 +93,7 @@ impl Clock {
         let mut setting = self.setting.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut setting, i64::try_from(now.as_nanos())?);
         setting.turn += 2;
-        // Who reads while this is written sees an odd number, and reads again.
+        // A reader that comes during this write sees an odd number, and reads again.
         self.file.write_all_at(&(setting.turn - 1).to_ne_bytes(), 0)?;
         let Setting { offset, real, shown, ppm, turn } = *setting;
         self.file.write_all_at(&[offset, real, shown, ppm].map(i64::to_ne_bytes).concat(), 8)?;

@@ -1,4 +1,5 @@
-//! Where a cluster runs whose processes, network, disks and clocks can be harmed: everything of one run, removed at its end.
+//! The test bed of one run: processes, network, disks and clocks that can be harmed. It is removed at the end
+//! of the run.
 
 mod clock;
 mod command;
@@ -52,7 +53,7 @@ impl Testbed {
             format!("--zookeeper={}/chaos", ensemble.connect_string()),
             format!("--session-timeout={SESSION_TIMEOUT}"),
             format!("--cluster-size={cluster_size}"),
-            // Small, so that segments come and go, and who lags far needs a snapshot.
+            // Small, so that segments come and go, and a node that lags far needs a snapshot.
             "--log-segment-kib=16384".to_owned(),
             "--log-retain-kib=1024".to_owned(),
             "--cache-mib=8".to_owned(),

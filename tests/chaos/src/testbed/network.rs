@@ -1,5 +1,5 @@
-//! A network of namespaces: each node has one of its own, and all are joined by a bridge in another, where packets can be
-//! dropped by who sent them to whom.
+//! A network of namespaces: each node has one of its own, and all are joined by a bridge in another, where
+//! packets can be dropped by sender and receiver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -164,8 +164,8 @@ fn free_subnet() -> Result<(u8, Lock)> {
     None.context("all subnets are in use")
 }
 
-/// Runs something in a thread that stands in a network namespace: sockets that it opens and processes that it starts belong
-/// there.
+/// Runs something in a thread that stands in a network namespace: sockets that it opens and processes that it
+/// starts belong there.
 ///
 /// # Errors
 /// There is no such namespace, or this is not root.
@@ -213,7 +213,8 @@ mod tests {
     /// How long to wait for one that is.
     const LOST: Duration = Duration::from_millis(300);
 
-    /// Whether a packet arrives; it is sent again where it would be a pity if it had been lost for another reason.
+    /// Whether a packet arrives; it is sent again where it would be a pity if it had been lost for another
+    /// reason.
     fn arrives(from: &UdpSocket, to: &UdpSocket, within: Duration) -> Result<bool> {
         to.set_read_timeout(Some(Duration::from_millis(100)))?;
         let begun = Instant::now();

@@ -149,7 +149,7 @@ impl Node {
         self.log_before.store(log.metadata()?.len(), Ordering::Relaxed);
         self.troubles_before.store(self.disk.troubles(), Ordering::Relaxed);
         let mut command = Command::new(&self.program.binary);
-        // A setting of whoever runs this is none of the cluster's.
+        // The environment of this run must not configure the nodes.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KVD_")) {
             command.env_remove(name);
         }
@@ -189,8 +189,8 @@ impl Node {
         self.disk.troubles() > self.troubles_before.load(Ordering::Relaxed)
     }
 
-    /// Kills its process with SIGKILL and waits until it is gone, which may take as long as a slow sync. Returns how it ended,
-    /// if there was one that nobody had seen to end.
+    /// Kills its process with SIGKILL and waits until it is gone, which may take as long as a slow sync.
+    /// Returns how it ended, if there was one that nobody had seen to end.
     ///
     /// # Errors
     /// The system does not say how it ended.

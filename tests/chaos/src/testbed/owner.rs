@@ -1,5 +1,5 @@
-//! What belongs to one run: everything that it makes carries its name, and what a run that was killed has left is removed by
-//! the next.
+//! Marks everything that a run makes with its name, so that the next run can remove the leftovers of one that
+//! was killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use super::command::ip;
 /// How the names of namespaces, containers and directories begin.
 const PREFIX: &str = "quorumkv-chaos-";
 
-/// The label of containers. Not that of other tests: they would remove the containers of a dead run, and its lock with them.
+/// The label of containers. Not that of other tests: they would remove the containers of a dead run, and its
+/// lock with them.
 const LABEL: &str = "quorumkv.chaos.owner";
 
 /// The name of a run, held while it lives. Dropping it removes everything that carries it.

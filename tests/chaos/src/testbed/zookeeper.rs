@@ -1,4 +1,5 @@
-//! Three Apache ZooKeepers in containers, each in a network namespace that can be cut from others and outlives its server.
+//! Three Apache ZooKeepers in containers, each in a network namespace that can be cut from others and
+//! outlives its server.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -26,7 +27,8 @@ const SERVING_TIMEOUT: Duration = Duration::from_secs(90);
 const SERVING_POLL: Duration = Duration::from_millis(50);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// As the tests' other ZooKeepers have them: see `quorumkv_tests::zookeeper`. The servers' network may come after them.
+/// As the tests' other ZooKeepers have them: see `quorumkv_tests::zookeeper`. The servers' network may come
+/// after them.
 const SETTINGS: [&str; 8] = [
     "ZOO_TICK_TIME=200",
     "ZOO_INIT_LIMIT=20",
@@ -52,7 +54,8 @@ impl Ensemble {
         let image = image()?;
         let mut ensemble = Self { containers: Vec::new(), addresses: Vec::new(), places: Vec::new() };
         for i in 0..SERVERS {
-            // A container that only holds a namespace: that of a server would be another one after each start.
+            // A container that only holds a namespace: that of a server would be another one after each
+            // start.
             let holder = owner.named(&format!("z{i}-net"));
             let sleep = ["run", "--detach", "--network=none", &owner.label(), "--entrypoint=sleep"];
             let name = format!("--name={holder}");

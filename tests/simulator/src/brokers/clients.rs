@@ -129,7 +129,8 @@ impl World {
         self.schedule(delay, Event::ToBroker(broker, incarnation, call, version, Box::new(request)));
     }
 
-    /// Whether a broker still gets what a client has sent. What a producer has sent before it left may come late.
+    /// Whether a broker still gets what a client has sent. What a producer has sent before it left may come
+    /// late.
     pub(super) fn arrives(&self, call: Call) -> bool {
         let client = &self.clients[call.client];
         let is_there = client.line.as_ref().is_some_and(|line| line.name == call.line);

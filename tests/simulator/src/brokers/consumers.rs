@@ -1,4 +1,5 @@
-//! Consumers: they read at any broker, say how far they are, and go on from there when they have forgotten it.
+//! Consumers: they read at any broker, say how far they are, and go on from there when they have forgotten
+//! it.
 
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_broker::wire::groups::{

@@ -1,4 +1,4 @@
-//! What the log of a cluster says, in its order.
+//! The history that the log of a cluster records, in its order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! Whole clusters of brokers under random faults, with producers and consumers that watch what they are told.
 //!
-//! Each broker is a replica and a broker's core, with the same glue between them as in the real server. Some lose their disks, and new
-//! ones come. What clients are promised is checked all the while: a record that was acknowledged stands where its producer was told, once
-//! if the producer numbers its records, and in their order; consumers are shown these records at every broker and no others, and are never
-//! sent back; and what a group has committed is where it goes on.
+//! Each broker is a replica and a broker's core, with the same glue between them as in the real server. Some
+//! lose their disks, and new ones come. What clients are promised is checked all the while: a record that was
+//! acknowledged stands where its producer was told, once if the producer numbers its records, and in their
+//! order; consumers are shown these records at every broker and no others, and are never sent back; and what
+//! a group has committed is where it goes on.
 
 mod clients;
 mod consumers;

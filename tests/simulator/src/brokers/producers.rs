@@ -14,7 +14,7 @@ use super::history::{PARTITIONS, TOPIC};
 use super::world::World;
 
 /// Records that are sent and not acknowledged, as in Kafka's clients.
-const MOST_IN_FLIGHT: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 
 /// Before this, a batch says where it stands.
 const PLACE_BYTES: usize = 16;
@@ -87,7 +87,7 @@ impl World {
         let more = if self.clients_rest { 0 } else { self.rng.usize(0..3) };
         let producer = self.producer(name);
         for _ in 0..more {
-            if producer.pending.len() < MOST_IN_FLIGHT {
+            if producer.pending.len() < MAX_IN_FLIGHT {
                 let (number, record) = (producer.next, producer.record(name));
                 let pending = Pending { number, record, is_sent: false, was_sent_before: false };
                 producer.pending.push_back(pending);

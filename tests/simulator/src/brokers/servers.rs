@@ -192,7 +192,7 @@ impl World {
             let Some(process) = &mut self.server(id).process else { return };
             let effects = process.core.flush();
             for change in effects.log {
-                // Who leads no more drops it.
+                // A broker that has lost the lead drops it.
                 let _ = process.replica.propose(at, change);
             }
             if let Some(number) = effects.settle {

@@ -46,7 +46,8 @@ const MAX_BROKERS: u8 = 5;
 /// The random part of an identity stands below the broker's number.
 const NUMBER_SHIFT: u32 = 56;
 
-/// Something that will happen. What a broker had begun before it was killed carries its incarnation, and comes to nothing.
+/// Something that will happen. What a broker had begun before it was killed carries its incarnation, and
+/// comes to nothing.
 pub(super) enum Event {
     Tick(NodeId, u64),
     Arrange(NodeId, u64),
@@ -270,7 +271,8 @@ impl World {
         self.schedule(back, Event::Start(id));
     }
 
-    /// Nothing gets through between this broker and some others, in one direction or both. Clients still reach it.
+    /// Nothing gets through between this broker and some others, in one direction or both. Clients still
+    /// reach it.
     fn cut_off(&mut self, id: NodeId) {
         let mut pairs = Vec::new();
         let both = self.rng.bool();
@@ -392,7 +394,7 @@ impl World {
 
     pub(super) fn note(&self, line: impl FnOnce() -> String) {
         if self.is_told {
-            // Whoever reads it may have seen enough.
+            // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
         }
     }

@@ -1,4 +1,4 @@
-//! What servers agree on beside the log: that a request fails everywhere, and that a batch is taken out.
+//! The agreements of servers beside the log: that a request fails everywhere, and that a batch is taken out.
 
 use quorumkv_sequel::core::ballot::{Count, Question, Voter};
 use quorumkv_sequel::core::{Hold, Input};
@@ -40,8 +40,8 @@ impl World {
         }
     }
 
-    /// Whether a server other than this one has said that it is past a position. Only then does a ballot promise to find an error that one
-    /// server has alone, whoever is killed meanwhile.
+    /// Whether a server other than this one has said that it is past a position. Only then does a ballot
+    /// promise to find an error that one server has alone, whoever is killed meanwhile.
     pub(super) fn another_has_passed(&self, id: usize, position: u64) -> bool {
         self.servers.iter().enumerate().any(|(other, server)| other != id && server.reached > position)
     }

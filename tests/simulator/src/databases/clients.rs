@@ -105,7 +105,8 @@ impl World {
 
     /// A server gets a request.
     pub(super) fn asked(&mut self, id: usize, call: Call) {
-        // Connections for reading break with the one for writing, and others are refused until clients are served again.
+        // Connections for reading break with the one for writing, and others are refused until clients are
+        // served again.
         let can_read = self.servers[id].can_be_read() || !matches!(call.wish, Wish::Read);
         let process = self.servers[id].process.as_mut();
         let Some(process) = process.filter(|process| process.core.is_serving() && can_read) else {

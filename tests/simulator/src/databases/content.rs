@@ -1,4 +1,4 @@
-//! What a database holds.
+//! The content of a database.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -73,7 +73,8 @@ impl Database {
         self.synced.standing.position
     }
 
-    /// The connection is gone: what was not committed is undone, but a commit that was under way may still come.
+    /// The connection is gone: what was not committed is undone, but a commit that was under way may still
+    /// come.
     pub(super) fn disconnect(&mut self, goes_on: bool) {
         let left = self.transaction.take().filter(|left| left.changes.noted.is_some() && !left.failed);
         if goes_on && left.is_some() {

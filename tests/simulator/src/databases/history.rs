@@ -1,4 +1,4 @@
-//! What all databases have done, and what clients know of it.
+//! The history of all databases, and the part of it that clients know.
 
 use std::collections::{BTreeMap, BTreeSet};
 

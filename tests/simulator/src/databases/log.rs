@@ -1,4 +1,4 @@
-//! ZooKeeper's part: znodes that get the next number, and who waits for them.
+//! ZooKeeper's part: znodes that get the next number, and the sessions that wait for them.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl Log {
         self.end.saturating_add_signed(i64::from(asked.wrapping_sub(number(self.end))))
     }
 
-    /// Makes a znode. Returns its position, and who waits for it.
+    /// Makes a znode. Returns its position, and the sessions that wait for it.
     pub(super) fn create(&mut self, node: Node) -> (u64, Vec<Session>) {
         let position = self.end;
         self.end += 1;
@@ -70,7 +70,8 @@ impl Log {
         None
     }
 
-    /// Why there is no request at a position: true if somebody else's znode is there, false if it was deleted, and `None` if it is there.
+    /// Why there is no request at a position: true if somebody else's znode is there, false if it was
+    /// deleted, and `None` if it is there.
     pub(super) fn explain(&self, position: u64) -> Option<bool> {
         match self.nodes.get(&position) {
             Some(Node::Request(_)) => None,

@@ -1,9 +1,11 @@
-//! Whole groups of databases that execute one order of requests, under random faults, with clients that watch what they are told.
+//! Whole groups of databases that execute one order of requests, under random faults, with clients that watch
+//! what they are told.
 //!
-//! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break while requests are being
-//! ordered, databases lose what they had not on disk, and servers are killed in the middle of a transaction. What clients are promised is
-//! checked all the while: all databases are equal at equal positions, what was acknowledged is in them once, what was refused is in none,
-//! a server never shows less than it has shown, and a read that waits for the order sees all that anybody has seen before.
+//! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break
+//! while requests are being ordered, databases lose what they had not on disk, and servers are killed in the
+//! middle of a transaction. What clients are promised is checked all the while: all databases are equal at
+//! equal positions, what was acknowledged is in them once, what was refused is in none, a server never shows
+//! less than it has shown, and a read that waits for the order sees all that anybody has seen before.
 
 mod agreements;
 mod clients;

@@ -143,7 +143,8 @@ impl World {
         }
     }
 
-    /// A server loses its connection to ZooKeeper. Its core may hear of that when there is another one already.
+    /// A server loses its connection to ZooKeeper. Its core may hear of that when there is another one
+    /// already.
     pub(super) fn cut_off(&mut self, id: usize) {
         let (now, is_late) = (self.now, self.rng.bool());
         let incarnation = self.servers[id].incarnation;

@@ -17,7 +17,8 @@ use crate::queue::Queue;
 /// How long there are faults, in microseconds.
 const CHAOS: u64 = 12_000_000;
 
-/// How long after them clients go on, and have to be served again. A server that had trouble may pause for 5 s.
+/// How long after them clients go on, and have to be served again. A server that had trouble may pause for 5
+/// s.
 const RECOVERY: u64 = 8_000_000;
 
 /// How long after the last request all databases agree. A znode that is missing is doubted for 2 s.
@@ -280,7 +281,7 @@ impl World {
 
     pub(super) fn note(&self, line: impl FnOnce() -> String) {
         if self.is_told {
-            // Whoever reads it may have seen enough.
+            // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
         }
     }

@@ -7,7 +7,7 @@ use quorumkv_protocol::peer::{
 };
 use quorumkv_protocol::{Epoch, NodeId};
 
-/// Appends that came too late: who got each, and under which correlation.
+/// Appends that came too late: the receiver and the correlation of each.
 #[derive(Default)]
 pub(crate) struct Accepts(BTreeSet<(NodeId, u64)>);
 

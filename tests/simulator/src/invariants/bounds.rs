@@ -1,4 +1,4 @@
-//! What a replica keeps is bounded, whatever happens (docs/design.md#limits).
+//! The memory of a replica is bounded, whatever happens (docs/design.md#limits).
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::entry::Body;
@@ -7,7 +7,8 @@ use quorumkv_replica::Settings;
 use crate::model::disk::Image;
 use crate::node::Process;
 
-/// Samples that may wait, and the room that an entry of a simulated client takes at most, and one that opens an epoch.
+/// Samples that may wait, and the room that an entry of a simulated client takes at most, and one that opens
+/// an epoch.
 const PARKED: usize = 4096;
 const ENTRY: usize = 4096;
 const OPENING: usize = 256;
@@ -19,8 +20,8 @@ pub(super) fn check(id: NodeId, process: &Process, log: &Image, settings: &Setti
     assert!(load.queued <= settings.reads, "{id} has queued too many writes: {load:?}");
     assert!(load.parked <= PARKED, "{id} has parked too many samples: {load:?}");
     assert!(load.in_flight <= settings.pipeline, "{id} has sent too much without an answer: {load:?}");
-    // What other leaders took in before, and what is taken over with a log, comes on top of what this one takes; and what was there
-    // when the node started, however seldom its state was saved before.
+    // What other leaders took in before, and what is taken over with a log, comes on top of what this one
+    // takes; and what was there when the node started, however seldom its state was saved before.
     let taken = 4 * (settings.backlog_bytes + settings.cache_bytes + settings.append_bytes) + 64 * ENTRY;
     let most = taken + process.recovered_bytes;
     if load.log_bytes > most {

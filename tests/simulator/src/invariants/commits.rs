@@ -56,7 +56,7 @@ impl Commits {
         entry.configuration().expect("it has brought a configuration")
     }
 
-    /// In which epoch the entry at this version was committed first. Whoever voted for that has promised it.
+    /// In which epoch the entry at this version was committed first. Its voters have promised that epoch.
     pub(super) fn epoch_of(&self, version: Version) -> Epoch {
         self.epochs[usize::try_from(version.get() - 1).expect("runs are short")]
     }

@@ -16,8 +16,8 @@ fn keeps(node: &Node, id: EntryId) -> bool {
     log.holds(id) || id.version <= log.base.version || id.version <= node.saved.applied.version
 }
 
-/// An entry is committed: a crash of everybody would leave a quorum of the configuration in which votes were counted with
-/// it. A disk that was lost since it was written counts as well.
+/// An entry is committed: a crash of everybody would leave a quorum of the configuration in which votes were
+/// counted with it. A disk that was lost since it was written counts as well.
 pub(super) fn check_quorum(entry: EntryId, configuration: &Configuration, nodes: &BTreeMap<NodeId, Node>) {
     let durable = configuration.count(|voter| keeps(&nodes[&voter], entry));
     assert!(
@@ -37,8 +37,8 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         PeerMessage::VoteReply(VoteReply::Write(AppendReply::Accepted { epoch, durable }))
         | PeerMessage::PropagateReply(PropagateReply::Entries(AppendReply::Accepted { epoch, durable })) => {
             let reaches = |version: Version| version <= log.last().version.max(sender.saved.applied.version);
-            // What a later leader has replaced since, in the same batch even, is in none of its quorum's logs: the vote that
-            // was given before comes too late to count.
+            // What a later leader has replaced since, in the same batch even, is in none of its quorum's
+            // logs: the vote that was given before comes too late to count.
             let is_replaced = log.promise > *epoch;
             assert!(
                 reaches(*durable) || is_replaced,

@@ -1,5 +1,5 @@
-//! Equal ids mean equal entries after equal prefixes, on all nodes at all times, and no log drops what is committed
-//! (docs/design.md#writes; Raft's log matching).
+//! Equal ids mean equal entries after equal prefixes, on all nodes at all times, and no log drops what is
+//! committed (docs/design.md#writes; Raft's log matching).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Entries(BTreeMap<EntryId, (Arc<Entry>, EntryId)>);
 impl Entries {
     /// A node, whose log is as `before`, logs these records.
     pub(super) fn logged(&mut self, id: NodeId, before: &Image, records: &[LogRecord], commits: &Commits) {
-        // Whoever has accepted an entry has promised its epoch, whatever became of the record of that.
+        // A node that has accepted an entry has promised its epoch, whatever became of the record of that.
         let (mut last, mut promise) = (before.last(), before.promise.max(before.last().epoch));
         let check_dropped = |from: Version, by: EntryId, promise: Epoch| {
             check_dropped(id, before, from, by, promise, commits);
@@ -58,9 +58,10 @@ impl Entries {
     }
 }
 
-/// What the log holds from this version on gives way to another entry, or to a snapshot: none of it may be committed, in an
-/// epoch that this node has promised or an earlier one. A later one may have committed what an earlier leader was to replace:
-/// whoever voted for that hears that leader no more, and the copies of others were not counted.
+/// What the log holds from this version on gives way to another entry, or to a snapshot: none of it may be
+/// committed, in an epoch that this node has promised or an earlier one. A later one may have committed what
+/// an earlier leader was to replace: a node that voted for that hears that leader no more, and the copies of
+/// others were not counted.
 fn check_dropped(id: NodeId, before: &Image, from: Version, by: EntryId, promise: Epoch, commits: &Commits) {
     let committed = commits.entries().len() as u64;
     let dropped = before.entries.iter().rev().take_while(|entry| entry.id.version >= from);

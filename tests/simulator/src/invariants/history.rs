@@ -1,7 +1,8 @@
-//! What clients saw is linearizable, and true of what was committed (docs/design.md#guarantees).
+//! The answers to clients are linearizable, and agree with the committed log (docs/design.md#guarantees).
 //!
-//! Versions are positions of the one log, so the order is known and only needs to be checked: nobody who asks after
-//! something was seen may see what was before it. That is linear in the history, where a search would explode.
+//! Versions are positions of the one log, so the order is known and only needs to be checked: nobody who asks
+//! after something was seen may see what was before it. That is linear in the history, where a search would
+//! explode.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl History {
     /// Checks all of it against what was committed.
     pub(super) fn check(&self, log: &[Arc<Entry>]) {
         let timeline = self.check_log(log);
-        // Who asks now must see at least the log up to here.
+        // A read that begins now must see at least the log up to here.
         let mut bound = Version::ZERO;
         let mut begun: BTreeMap<Token, Version> = BTreeMap::new();
         let mut asked: BTreeMap<RequestId, Version> = BTreeMap::new();
@@ -127,7 +128,8 @@ impl History {
         }
     }
 
-    /// Every entry does what its request asked for in the state that it met; none was reported as not applied.
+    /// Every entry does what its request asked for in the state that it met; none was reported as not
+    /// applied.
     fn check_log<'a>(&self, log: &'a [Arc<Entry>]) -> Timeline<'a> {
         let mut timeline: Timeline<'a> = BTreeMap::new();
         for entry in log {
@@ -178,7 +180,7 @@ fn entry_at(log: &[Arc<Entry>], version: Version) -> &Entry {
     &log[usize::try_from(version.get() - 1).expect("runs are short")]
 }
 
-/// Who begins when `bound` was seen may be shown this value.
+/// A read that began when `bound` was seen may return this value.
 fn check_value(timeline: &Timeline<'_>, key: &Bytes, value: &Versioned, bound: Version) {
     let past = timeline.get(key).map_or(&[][..], Vec::as_slice);
     let committed =

@@ -1,5 +1,5 @@
-//! While a leader believes that nobody else leads, that is so: its lease never reaches beyond the moment at which a later
-//! epoch was established.
+//! While a leader believes that nobody else leads, that is so: its lease never reaches beyond the moment at
+//! which a later epoch was established.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,5 +1,6 @@
-//! Who counts, counts by right: a leader was promised its epoch by a majority of the voters of its own configuration, and
-//! nobody but a member grants or answers samples; voters come and go one at a time (docs/design.md#members).
+//! Only members are counted: a leader was promised its epoch by a majority of the voters of its own
+//! configuration, and nobody but a member grants or answers samples; voters come and go one at a time
+//! (docs/design.md#members).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use quorumkv_replica::Outgoing;
 
 use crate::node::Node;
 
-/// A leader's opening entry is committed: a majority of its voters would remember their promise after a crash.
+/// A leader's opening entry is committed: a majority of its voters would remember their promise after a
+/// crash.
 pub(super) fn check_leader(epoch: Epoch, configuration: &Configuration, nodes: &BTreeMap<NodeId, Node>) {
     let promised = configuration.count(|voter| nodes[&voter].disk.synced.promise >= epoch);
     assert!(
@@ -19,7 +21,8 @@ pub(super) fn check_leader(epoch: Epoch, configuration: &Configuration, nodes: &
     );
 }
 
-/// Nodes that have found themselves members. A node that begins with an empty disk is none of them for a long time.
+/// Nodes that have found themselves members. A node that begins with an empty disk is none of them for a long
+/// time.
 #[derive(Default)]
 pub(super) struct Known(BTreeSet<NodeId>);
 
@@ -30,7 +33,7 @@ impl Known {
         }
     }
 
-    /// Who has never been a member grants nothing and answers no samples.
+    /// A node that has never been a member grants nothing and answers no samples.
     pub(super) fn sent(&self, id: NodeId, message: &Outgoing) {
         let body = &message.envelope.body;
         let counts = matches!(

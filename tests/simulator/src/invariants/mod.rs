@@ -1,4 +1,4 @@
-//! What must hold at every moment of a run, and what must hold of its history.
+//! The invariants that must hold at every moment of a run, and of its history.
 
 mod accepts;
 mod bounds;
@@ -186,7 +186,7 @@ impl Invariants {
         assert!(!newest.is_voter(id), "{id} is told that it was removed, and votes by {newest:?}");
     }
 
-    /// The administrator was told that his change is made by the entry at this version.
+    /// The administrator was told that the change is made by the entry at this version.
     pub(crate) fn change_acknowledged(&self, request: &ChangeRequest, version: Version) {
         let configuration = self.commits.entry(version).configuration();
         let configuration = configuration.expect("a change of the members came to something else");

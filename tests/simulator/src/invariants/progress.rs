@@ -1,5 +1,5 @@
-//! What a node knows never becomes less: committed while it runs, and, over crashes too, the accepted epoch of its durable log,
-//! unless it has promised a higher one (docs/design.md#writes).
+//! A node never goes back. Its commit does not decrease while it runs. The accepted epoch of its durable log
+//! does not decrease, even over crashes, unless it has promised a higher one (docs/design.md#writes).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A promise never decreases, not over restarts either, and an epoch has one leader (docs/design.md#takeover).
+//! A promise never decreases, not over restarts either, and an epoch has one leader
+//! (docs/design.md#takeover).
 
 use std::collections::BTreeMap;
 

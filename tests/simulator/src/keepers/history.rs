@@ -1,4 +1,4 @@
-//! What the log of an ensemble says was done, in its order.
+//! The history that the log of an ensemble records, in its order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use quorumkv_protocol::{NodeId, Version};
 /// The znode that everybody reads and writes.
 pub(super) const SHARED: &str = "/shared";
 
-/// The znode that whoever holds the lock has created.
+/// The znode that the holder of the lock has created.
 pub(super) const LOCK: &str = "/lock";
 
 /// All that was committed.

@@ -18,7 +18,8 @@ pub(super) struct Lane {
     is_open: bool,
     /// When the last thing that was said in each direction arrives.
     arrival: [u64; 2],
-    /// Since it broke, nothing arrives at its maker any more, and at the leader only what was sent before this.
+    /// Since it broke, nothing arrives at its maker any more, and at the leader only what was sent before
+    /// this.
     broken: Option<u64>,
 }
 

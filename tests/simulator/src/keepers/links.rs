@@ -1,4 +1,4 @@
-//! What keepers need for the connections between their replicas.
+//! The connections between the replicas of keepers.
 
 use std::convert::Infallible;
 

@@ -1,7 +1,7 @@
-//! Which servers there are: their first start, machines that come and go, and disks that get lost.
+//! The servers of an ensemble: their first start, machines that come and go, and disks that get lost.
 //!
-//! A server has a number, which the operator gave it. Its identity is that of its disk. So one that comes back without its disk is
-//! another server with the same number.
+//! A server has a number, which the operator gave it. Its identity is that of its disk. So one that comes
+//! back without its disk is another server with the same number.
 
 use std::collections::BTreeMap;
 
@@ -140,13 +140,13 @@ impl World {
             return Some(formation.introduction());
         }
         let members = &server.process.as_ref()?.keeper.state().members;
-        // Who has no list has no port for others.
+        // A server without a list has no port for others.
         let list = server.list.as_ref()?;
         Some(introduce(server.number, &list.addresses(), &server.identity, members))
     }
 
     fn begin(&mut self, id: NodeId, identity: Identity) {
-        let ensemble = identity.ensemble.as_ref().expect("who begins knows with whom");
+        let ensemble = identity.ensemble.as_ref().expect("a founder knows the other founders");
         let known = *self.machines.ensemble.get_or_insert(ensemble.id);
         assert!(known == ensemble.id, "{id} begins another ensemble than others");
         self.note(|| format!("{id} takes part, and knows {:?}", ensemble.members));
@@ -222,7 +222,7 @@ impl World {
             Server { process: Some(it), .. } => {
                 bears(it.replica.configuration()) && bears(it.replica.committed_configuration())
             }
-            // Who does not run may have logged a configuration that nobody else knows.
+            // A server that does not run may have logged a configuration that no other knows.
             server => server.forming.is_some(),
         };
         let committed = self.history.members.as_ref().is_some_and(bears);

@@ -1,9 +1,11 @@
 //! Whole ensembles of keepers under random faults, with clients that watch what they are told.
 //!
-//! Each server is a replica and a keeper's core, with the same glue between them as in the real server. They begin without knowing each
-//! other, lose their disks, and an operator adds and removes some. Clients write, read, hold locks and move from server to server. What
-//! they are promised is checked all the while: every request is carried out once if it was acknowledged, and never twice; each client's requests in their order; a client never sees an older state than before; after a
-//! `sync` it sees everything that was acknowledged before; and no two clients ever believe that they hold one lock.
+//! Each server is a replica and a keeper's core, with the same glue between them as in the real server. They
+//! begin without knowing each other, lose their disks, and an operator adds and removes some. Clients write,
+//! read, hold locks and move from server to server. What they are promised is checked all the while: every
+//! request is carried out once if it was acknowledged, and never twice; each client's requests in their
+//! order; a client never sees an older state than before; after a `sync` it sees everything that was
+//! acknowledged before; and no two clients ever believe that they hold one lock.
 
 mod clients;
 mod history;

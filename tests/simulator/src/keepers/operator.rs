@@ -1,4 +1,4 @@
-//! The operator: he changes his mind about the servers, by new lists for all of them or by `reconfig`.
+//! The operator, who keeps changing the servers, by new lists for all of them or by `reconfig`.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,10 @@ pub(super) const SUPER: &str = "super:secret";
 /// The numbers that servers can have.
 const NUMBERS: std::ops::RangeInclusive<u8> = 1..=6;
 
-/// The most servers that he wants.
+/// The most servers that the operator wants.
 const MAX_SERVERS: usize = 5;
 
-/// What he wants.
+/// The servers that the operator wants.
 pub(super) struct Operator {
     /// The servers that there are to be.
     pub(super) wanted: BTreeSet<u8>,
@@ -29,9 +29,9 @@ pub(super) struct Operator {
     pub(super) is_served: bool,
     /// Whether `reconfig` was ever used. From then on lists do not count.
     has_reconfigured: bool,
-    /// Servers that he was told are not needed, and that he may switch off.
+    /// Servers that the operator may switch off, having been told that they are not needed.
     released: BTreeSet<NodeId>,
-    /// As long as he is not served, there are never fewer voters than this.
+    /// Until the operator's request is answered, there are never fewer voters than this.
     pub(super) least: usize,
 }
 
@@ -42,7 +42,7 @@ impl Operator {
     }
 }
 
-/// How he shows who he is.
+/// The operator's credentials.
 pub(super) fn authentication() -> Bytes {
     packet(|encoder| {
         let auth = Some(SUPER.as_bytes());
@@ -55,7 +55,7 @@ fn numbers(members: &Configuration) -> BTreeSet<u8> {
 }
 
 impl World {
-    /// What he does next. Returns whether to ask for the servers that he wants.
+    /// Takes the operator's next step. Returns whether to ask for the wanted servers.
     pub(super) fn operate(&mut self) -> bool {
         if self.operator.is_served {
             if !self.healed && self.rng.u32(0..10) == 0 {
@@ -84,7 +84,8 @@ impl World {
             && process.replica.configuration() == members
     }
 
-    /// The list for a server with an empty disk. Servers that knew only each other would be an ensemble of their own.
+    /// The list for a server with an empty disk. Servers that knew only each other would be an ensemble of
+    /// their own.
     pub(super) fn list_for_new(&self) -> Servers {
         let known: BTreeSet<u8> = self.ids().into_iter().map(number).collect();
         list(known.union(&self.operator.wanted))

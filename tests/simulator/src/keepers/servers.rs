@@ -249,7 +249,7 @@ impl World {
         let deadline = at + std::time::Duration::from_secs(2);
         let Some(process) = &mut self.server(id).process else { return };
         for logged in effects.log {
-            // Who leads no more drops it.
+            // A server that has lost the lead drops it.
             let _ = process.replica.propose(at, logged);
         }
         for number in effects.syncs {
@@ -429,7 +429,7 @@ impl World {
         }
     }
 
-    /// Keeps a lane to whoever leads.
+    /// Keeps a lane to the current leader.
     fn follow(&mut self, id: NodeId) {
         let Some(process) = &mut self.server(id).process else { return };
         let leader = process.replica.status().leader.filter(|&leader| leader != id);

@@ -44,7 +44,8 @@ const HEARTBEAT: u64 = 10_000;
 /// Between two ticks of a server's keeper.
 const TICK: u64 = 100_000;
 
-/// Something that will happen. What a server had begun before it was killed carries its incarnation, and comes to nothing.
+/// Something that will happen. What a server had begun before it was killed carries its incarnation, and
+/// comes to nothing.
 pub(super) enum Event {
     Heartbeat(NodeId, u64),
     Tick(NodeId, u64),
@@ -102,7 +103,8 @@ pub(super) struct World {
     /// Whether clients ask nothing more.
     pub(super) clients_rest: bool,
     pub(super) healed: bool,
-    /// Whether nothing goes wrong any more but the death of a leader: no other server closes a connection then.
+    /// Whether nothing goes wrong any more but the death of a leader: no other server closes a connection
+    /// then.
     pub(super) is_calm: bool,
     events: Queue<Event>,
     is_told: bool,
@@ -393,7 +395,7 @@ impl World {
 
     pub(super) fn note(&self, line: impl FnOnce() -> String) {
         if self.is_told {
-            // Whoever reads it may have seen enough.
+            // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
         }
     }

@@ -82,7 +82,8 @@ impl<P: Payload> Image<P> {
         while self.last().version > version && self.entries.pop_back().is_some() {}
     }
 
-    /// Whether a log that holds all of `found` comes to this. It may reach further back, for it is trimmed in pieces.
+    /// Whether a log that holds all of `found` comes to this. It may reach further back, for it is trimmed in
+    /// pieces.
     fn is_read_as(&self, found: &Self) -> bool {
         let same = self.promise == found.promise && self.last() == found.last();
         let first = self.base.version.max(found.base.version).next();
@@ -100,7 +101,8 @@ impl<P: Payload> Image<P> {
         }
     }
 
-    /// Entries from `from` on, up to `max_bytes` of them but at least one; none if the log no longer has them.
+    /// Entries from `from` on, up to `max_bytes` of them but at least one; none if the log no longer has
+    /// them.
     pub(crate) fn read(&self, from: Version, max_bytes: usize) -> Vec<Arc<Entry<P>>> {
         if from <= self.base.version {
             return Vec::new();
@@ -149,8 +151,9 @@ impl<P: Payload> Disk<P> {
         self.pending.iter().map(|batch| batch.records.len()).sum()
     }
 
-    /// What a log may hold after a crash: what was synced, and the beginning of what was not. Takes on what `found` says if
-    /// that is possible; entries of both that lie after `after` are compared. False if it is not possible.
+    /// What a log may hold after a crash: what was synced, and the beginning of what was not. Takes on what
+    /// `found` says if that is possible; entries of both that lie after `after` are compared. False if it is
+    /// not possible.
     pub(crate) fn crash_to(&mut self, found: &Image<P>) -> bool {
         let pending: Vec<LogRecord<P>> = self.pending.drain(..).flat_map(|batch| batch.records).collect();
         let mut image = self.synced.clone();
@@ -161,7 +164,7 @@ impl<P: Payload> Disk<P> {
             }
             match next.next() {
                 Some(LogRecord::Entry(entry)) if entry.id.version <= image.last().version => {
-                    // Whoever writes over entries drops them first.
+                    // A node drops entries before it writes over them.
                     image.truncate_after(entry.id.version.previous());
                     if image.is_read_as(found) {
                         break;
@@ -197,8 +200,8 @@ impl<P: Payload> Disk<P> {
 
     /// What a node finds when it starts with a state that has applied everything up to `applied`.
     ///
-    /// The state may have outrun the log: a snapshot was installed, or an entry was committed by others before this
-    /// log had synced it. Then the state is all that counts, and the log goes on from there.
+    /// The state may have outrun the log: a snapshot was installed, or an entry was committed by others
+    /// before this log had synced it. Then the state is all that counts, and the log goes on from there.
     pub(crate) fn recover(&mut self, applied: EntryId) -> Recovered<P> {
         assert!(self.pending.is_empty(), "a node that starts has written nothing yet");
         assert!(

@@ -1,4 +1,4 @@
-//! What the replica's shell is made of, in memory: a log that loses what is not synced, and a state.
+//! A model of the replica's shell, in memory: a log that loses unsynced records, and a state.
 
 // Each of the two test programs uses a part of it.
 #![allow(dead_code, reason = "each test binary uses its own part of the model")]

@@ -55,7 +55,7 @@ fn member(member: &Member) -> String {
     }
 }
 
-/// Who votes, who learns, and who is to take whose place.
+/// The voters, the learners, and the member that each learner is to replace.
 pub(crate) fn configuration(configuration: &Configuration) -> String {
     let nodes = |members: &[Member]| members.iter().map(member).collect::<Vec<_>>().join(" ");
     let mut line = format!("voters {}", nodes(&configuration.voters));
@@ -253,7 +253,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
     }
 }
 
-/// The evidence of a read: how it was decided, and who said what.
+/// The evidence of a read: how it was decided, and the answer of each node.
 fn witnesses(evidence: &Evidence) -> String {
     let rule = match evidence.rule {
         Some(Rule::KnownCommitted) => "known committed",

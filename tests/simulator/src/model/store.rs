@@ -74,7 +74,8 @@ impl PartialEq for Store {
 }
 
 impl Store {
-    /// An empty state of a cluster that began with this configuration. It remembers the results of `capacity` requests.
+    /// An empty state of a cluster that began with this configuration. It remembers the results of `capacity`
+    /// requests.
     pub(crate) fn new(configuration: Configuration, capacity: usize) -> Self {
         let requests = Requests::with_capacity(capacity);
         Self {
@@ -121,7 +122,8 @@ impl Store {
         self.sum
     }
 
-    /// Something happens to a key on the disk: its value becomes this, or cannot be read any more. False if there is no such key.
+    /// Something happens to a key on the disk: its value becomes this, or cannot be read any more. False if
+    /// there is no such key.
     pub(crate) fn damage(&mut self, key: &Bytes, value: Option<Bytes>) -> bool {
         let Some(record) = self.keys.get_mut(key) else { return false };
         self.is_spoiled = true;
@@ -133,7 +135,8 @@ impl Store {
         true
     }
 
-    /// The digest of `size` pieces from `cursor` on, and the cursor of the next; `None` if a piece cannot be read.
+    /// The digest of `size` pieces from `cursor` on, and the cursor of the next; `None` if a piece cannot be
+    /// read.
     fn digest(&self, cursor: &[u8], size: u32) -> Option<(Digest, Option<Bytes>)> {
         let chunk = self.snapshot()?.chunk(cursor, size as usize);
         let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);

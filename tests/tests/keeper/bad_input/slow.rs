@@ -33,14 +33,14 @@ fn silent_connections_are_closed_and_slow_ones_are_served() -> Result<()> {
 
     for mut connection in silent {
         let said = connection.rest()?;
-        ensure!(said.is_empty(), "who says nothing is answered {said:?}");
+        ensure!(said.is_empty(), "a silent client is answered {said:?}");
     }
     bystander.end()?;
     check(&mut keeperd)
 }
 
 #[test]
-fn who_does_not_read_fills_nothing_but_its_own_buffers() -> Result<()> {
+fn a_client_that_does_not_read_fills_only_its_own_buffers() -> Result<()> {
     let mut keeperd = Keeperd::start(&[])?;
     let bystander = Bystander::start(&keeperd.address(), "reading")?;
     let mut session = Session::start(&keeperd.address())?;
@@ -61,8 +61,8 @@ fn who_does_not_read_fills_nothing_but_its_own_buffers() -> Result<()> {
         bystander.is_served()?;
         check(&mut keeperd)?;
     }
-    // Watches are not waited for either: whoever does not take them is closed in the end, and meanwhile costs
-    // little.
+    // Watches are not waited for either: a client that does not take them is closed in the end, and meanwhile
+    // costs little.
     drop(greedy);
     bystander.end()?;
     session.close()?;

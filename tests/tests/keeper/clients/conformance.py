@@ -208,7 +208,7 @@ def reattachment(client, other):
 
 
 def expiry(other):
-    """Who is silent for too long loses the session, and is told so when it comes back."""
+    """A client that is silent for too long loses the session, and is told so when it comes back."""
     child = subprocess.Popen(
         [sys.executable, __file__, HOSTS, "child"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )

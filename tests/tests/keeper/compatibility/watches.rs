@@ -84,7 +84,7 @@ pub(super) fn in_four_letter_words(server: &Server) -> Result<()> {
     ensure!(wchc == ["", "\t/words", "\t/words/a", &me], "{wchc:?}");
     let wchp = ask("wchp")?;
     ensure!(wchp == ["", &format!("\t{me}"), &format!("\t{me}"), "/words", "/words/a"], "{wchp:?}");
-    // Who has watched something is still counted when that has fired.
+    // A connection that had a watch is still counted after the watch has fired.
     first.ok(op::REMOVE_WATCHES, &body::numbered("/words", 4))?;
     first.ok(op::SET_DATA, &body::set("/words/a", None, -1))?;
     let wchs = ask("wchs")?;

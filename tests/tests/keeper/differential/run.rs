@@ -31,7 +31,7 @@ pub(crate) fn run(address: &str, root: &str, steps: &[Step]) -> Result<Transcrip
 /// The kind of event that tells of a deletion.
 const DELETED: i32 = 2;
 
-/// The error of who may not look.
+/// The error for a client that may not read.
 const NO_AUTH: i32 = -102;
 
 struct Run<'a> {

@@ -1,4 +1,5 @@
-//! What a client is warned of, when all that stands in a statement or in one pair of its parentheses is known.
+//! Chooses the warning for a level, which is a statement or one pair of its parentheses, once all of it was
+//! read.
 
 use super::{Clause, Level, Owner};
 use crate::sql::effects::Verb;

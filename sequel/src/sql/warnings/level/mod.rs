@@ -1,4 +1,5 @@
-//! What stands in a statement or in one pair of its parentheses. `findings` says what its client is warned of.
+//! Gathers the facts of one level: a statement, or one pair of its parentheses. `findings` turns them into a
+//! warning.
 
 mod findings;
 
@@ -120,7 +121,8 @@ pub(super) struct Level {
     /// Whether it stands within the parentheses of one of `SUMS`.
     is_summed: bool,
     has_floats: bool,
-    /// Whether it is a list whose order does not show: one of distinct values, or of the column that it is sorted by.
+    /// Whether it is a list whose order does not show: one of distinct values, or of the column that it is
+    /// sorted by.
     is_sorted: bool,
     /// The orders of its lists and windows. They stand before the `FROM`, by which they are judged.
     orders: Vec<(Owner, Vec<Column>)>,
