@@ -18,7 +18,7 @@ use crate::store::{Files, Store};
 
 const NAME: &str = "checkpoint";
 
-/// What a file begins with: the name, and the version of its form.
+/// The first bytes of a file: the name, and the version of its format.
 const MAGIC: &[u8] = b"qkvqueue\x01";
 
 /// A checkpoint follows after so many bytes of the log, or after this time if there are any.

@@ -92,7 +92,7 @@ pub struct Committed {
     pub offset: i64,
     /// The leader's epoch that the consumer knew; −1 if it knew none.
     pub leader_epoch: i32,
-    /// What the consumer has noted beside it.
+    /// The text that the consumer has committed with it.
     pub metadata: String,
 }
 
@@ -105,7 +105,7 @@ impl Parts for Change {
 }
 
 impl Payload for Change {
-    /// What does not fit the state changes nothing.
+    /// A change that does not fit the state changes nothing.
     fn is_sound(&self) -> bool {
         match self {
             Self::Append(parts) => !parts.is_empty(),

@@ -27,7 +27,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// Its value; `None` for one that says that the key is gone.
     pub value: Option<Bytes>,
-    /// What stands beside it.
+    /// Its headers.
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 

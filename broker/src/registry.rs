@@ -40,7 +40,7 @@ const REPORT: Duration = Duration::from_secs(10);
 pub struct Registry {
     /// `host:port,…`
     pub servers: String,
-    /// What stands before the names of znodes; nothing or a path.
+    /// The prefix of all znodes: nothing, or a path.
     pub root: String,
     /// This broker.
     pub me: Registered,

@@ -117,7 +117,7 @@ mutants! {
     ConflictNotTruncated,
     /// Everything after the entries of an append is dropped, even if it does not differ.
     TruncatesAfterEveryAppend,
-    /// What was dropped still counts as durable.
+    /// Entries that were dropped still count as durable.
     TruncationKeepsDurable,
     /// An append that does not fit drops everything after what the state has applied, committed or not.
     TruncatesCommitted,
@@ -129,11 +129,11 @@ mutants! {
     SendsWhatWasTrimmed,
     /// A backlog of uncommitted entries refuses the entry that would commit it.
     BacklogRefusesCommit,
-    /// What was sent over a connection that broke is not sent again.
+    /// Appends that were sent over a connection that broke are not sent again.
     LostAppendsNotResent,
 
     // The write-ahead log (docs/design.md#storage).
-    /// What is written to the log is not synced.
+    /// The log is written and not synced.
     LogNotSynced,
     /// A segment that is full is not synced before the next one is begun.
     FullSegmentNotSynced,
@@ -178,7 +178,7 @@ mutants! {
     ReadHighestVersion,
     /// A delete that is not committed is returned.
     ReadUncommittedDelete,
-    /// What the decider holds is returned, committed or not.
+    /// A read returns the deciding voter's entry, committed or not.
     ReadUncommitted,
     /// Samples show what is not synced.
     SampleShowsUnsynced,
@@ -241,7 +241,7 @@ mutants! {
     LeaderIsRight,
 
     // Ensembles of keepers (docs/design.md#keepers). They come last: other runs look for them.
-    /// What was asked over a lane that broke is asked again although its leader goes on.
+    /// Requests over a lane that broke are sent again although its leader goes on.
     LaneAskedAgain,
     /// Requests are carried out wherever their session is served by now.
     SessionServedAnywhere,
@@ -251,7 +251,7 @@ mutants! {
     SyncAnsweredAtOnce,
     /// A client that comes from another server is served before the log says that it has come.
     ResumesInThePast,
-    /// What was asked of the last leader is not asked again.
+    /// Requests to the last leader are not sent again.
     NotAskedAgain,
     /// A server that joins knows itself as a voter from the start.
     NewcomerVotes,
@@ -301,7 +301,7 @@ mutants! {
     TrimsWhatIsNeeded,
     /// Sequences that have moved on in a transaction that was given up stay where they are.
     TroubleMovesSequences,
-    /// What is committed counts as being on disk.
+    /// A committed transaction counts as being on disk.
     MemoryCountsAsDisk,
     /// Requests that do nothing take time where they are in a transaction.
     BarriersTakeTime,

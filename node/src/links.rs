@@ -25,7 +25,7 @@ use crate::tasks::Tasks;
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
-/// What the owner of a replica hears of another node.
+/// The events of a connection to another node, for the owner of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEvent<P = EvaluatedWrite> {
     /// The link to it is open.

@@ -55,7 +55,7 @@ pub struct Member<P: Payload> {
     me: NodeId,
     /// The ensemble.
     pub cluster: ClusterId,
-    /// What connections with others need.
+    /// The context of the connections to other nodes.
     pub peers: Peers<PeerEvent<P>, P>,
     links: Links<PeerEvent<P>, P>,
     /// The moment that timestamps count from.
@@ -152,7 +152,7 @@ impl<P: Payload> Member<P> {
         self.handle(Input::Barrier { token: Token(number), deadline });
     }
 
-    /// What everything since the last call comes to.
+    /// The effects of all inputs since the last call.
     pub fn flush(&mut self) -> Effects<P> {
         self.replica.flush(rand::random())
     }

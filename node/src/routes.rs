@@ -33,7 +33,7 @@ pub enum OutgoingFrame<P = EvaluatedWrite> {
     Shared {
         /// That of this member.
         correlation: u64,
-        /// What all of them get.
+        /// The body that all of them get.
         body: Arc<SharedBody<P>>,
     },
 }

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use smallvec::{Array, SmallVec};
 
-/// What the elements of a frame's sequences may take beyond a multiple of the frame's size.
+/// The bytes that the elements of a frame's sequences may take beyond a multiple of the frame's size.
 const BASE: usize = 8 << 20;
 
 /// The multiple of the frame's size that the elements of its sequences may take.
@@ -23,8 +23,8 @@ const FACTOR: usize = 4;
 const RESERVE: usize = 64;
 
 thread_local! {
-    /// What is left for the frame that this thread is decoding. serde offers no way to hand a context to
-    /// `deserialize_with`; decoding is synchronous, so a thread holds at most one frame's budget.
+    /// The budget that is left for the frame that this thread is decoding. serde offers no way to hand a
+    /// context to `deserialize_with`; decoding is synchronous, so a thread holds at most one frame's budget.
     static LEFT: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn grant(frame_length: usize) {
     LEFT.set(BASE + FACTOR * frame_length);
 }
 
-/// What a sequence is decoded to.
+/// A collection into which a sequence is decoded.
 pub(crate) trait Sequence {
     type Element;
 

@@ -24,7 +24,7 @@ pub struct RequestEnvelope {
     pub correlation: u64,
     /// How long the client will wait, in milliseconds; the answer is sent before that.
     pub timeout_ms: u32,
-    /// What it asks.
+    /// The request.
     pub body: Request,
 }
 
@@ -37,8 +37,8 @@ pub struct ResponseEnvelope {
     pub body: Response,
 }
 
-/// What a client asks. Variants are stable: their order is the wire format. [`request`](crate::request) says
-/// who answers which.
+/// A request of a client. Variants are stable: their order is the wire format. [`request`](crate::request)
+/// says which node answers it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Change something.
@@ -54,7 +54,7 @@ pub enum Request {
     },
     /// Read the keys that begin with a prefix, in order, from one snapshot.
     Scan {
-        /// What the keys begin with.
+        /// The prefix of the keys.
         prefix: Bytes,
         /// Only keys after this one: the last key of the page before.
         after: Option<Bytes>,
@@ -74,7 +74,7 @@ pub enum Request {
     Members,
     /// Change the members of the cluster. The leader answers; other nodes forward it.
     Change {
-        /// What to change.
+        /// The change to make.
         request: ChangeRequest,
         /// Whether only to say if it would be done.
         dry_run: bool,
@@ -90,7 +90,7 @@ pub enum Request {
     ScanSnapshot {
         /// The snapshot of the page before; `None` takes one of everything that is committed.
         snapshot: Option<u64>,
-        /// What the keys begin with.
+        /// The prefix of the keys.
         prefix: Bytes,
         /// Only keys after this one: the last key of the page before.
         after: Option<Bytes>,
@@ -105,11 +105,11 @@ pub enum Consistency {
     /// Linearizable: a random read quorum agrees.
     #[default]
     Quorum,
-    /// What the asked node has applied: fast, and possibly old.
+    /// The state that the asked node has applied: fast, and possibly old.
     Local,
 }
 
-/// What a node answers. Variants are stable: their order is the wire format.
+/// The response of a node. Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Response {
     /// The write is committed, or its condition did not hold.
@@ -141,7 +141,7 @@ pub enum Response {
 /// A finished write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Written {
-    /// What it came to.
+    /// The outcome of the write.
     pub outcome: Outcome,
     /// The version of its log entry, and of the key if it was set.
     pub version: Version,
@@ -228,7 +228,7 @@ pub enum Rule {
     Chosen,
 }
 
-/// What one member said in a sample.
+/// The answer of one member in a sample.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Witness {
     /// The member.
@@ -256,11 +256,11 @@ pub struct Failure {
     pub message: String,
     /// The address of the leader, if this node knows it and it would have helped to ask there.
     pub leader: Option<String>,
-    /// What a read that gave up had seen.
+    /// The answers that a read had gathered when it gave up.
     pub evidence: Option<Evidence>,
 }
 
-/// What a node is doing.
+/// The role of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum NodeRole {
     /// The cluster has no configuration yet.
@@ -301,7 +301,7 @@ pub struct NodeStatus {
     pub address: String,
     /// The cluster that it belongs to.
     pub cluster: Option<ClusterId>,
-    /// What it is doing.
+    /// Its role.
     pub role: NodeRole,
     /// The epoch that it follows or leads: its promise.
     pub epoch: Epoch,
@@ -345,7 +345,7 @@ pub struct NodeStatus {
 pub struct DamageFound {
     /// Which part.
     pub part: DamagedPart,
-    /// What was found, for people.
+    /// A description of the damage, for people.
     pub what: String,
     /// How long ago that was, in seconds.
     pub ago_s: u64,
@@ -353,7 +353,7 @@ pub struct DamageFound {
     pub repaired_s: Option<u64>,
 }
 
-/// What can be damaged. Variants are stable: their order is the wire format.
+/// A part of a node's data that can be damaged. Variants are stable: their order is the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DamagedPart {
     /// The applied state. Another node's takes its place.
@@ -378,7 +378,7 @@ impl DamagedPart {
 pub struct GaveUp {
     /// The epoch that it led.
     pub epoch: Epoch,
-    /// What was wrong with it, for people.
+    /// The reason, for people.
     pub why: String,
     /// How long ago that was, in seconds.
     pub ago_s: u64,
@@ -423,7 +423,7 @@ pub struct Members {
     pub members: Vec<MemberStatus>,
 }
 
-/// What the leader knows of a member.
+/// The leader's view of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MemberStatus {
     /// Its identity and address.
@@ -438,7 +438,7 @@ pub struct MemberStatus {
     pub caught_up: bool,
     /// Versions of the leader's log that it is not known to hold.
     pub behind: u64,
-    /// What it has been sent of a snapshot; `None` if it receives none from the leader.
+    /// The progress of its snapshot; `None` if it receives none from the leader.
     pub snapshot: Option<SnapshotProgress>,
 }
 

@@ -14,8 +14,8 @@ use crate::slices;
 const SHARED_BUFFER_BYTES: usize = 64 << 10;
 const MAX_SHARED_BYTES: usize = SHARED_BUFFER_BYTES / 8;
 
-/// Room for most values that have no parts. It grows for a longer one.
-const INITIAL_CAPACITY: usize = 1 << 10;
+/// A shared buffer with less room than this is replaced. That suffices for most values without parts.
+const MIN_ROOM_BYTES: usize = 1 << 10;
 
 /// A value whose byte strings can be parts of its own encoding.
 pub trait Parts {
@@ -28,8 +28,8 @@ pub trait Parts {
 
 /// A value that cannot be changed, with the bytes that it is encoded as.
 ///
-/// What is replicated is encoded once, by the leader that makes it. Every log and every frame on the way
-/// holds these same bytes: where it arrives they are a part of the frame, and go to the disk from there.
+/// A replicated value, which the leader that makes it encodes once. Every log and every frame on the way
+/// holds these same bytes. At a follower they are a part of the frame, and go to the disk from there.
 ///
 /// Within a message it is a byte string. Parts of the value share its memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl<T: Serialize + Parts> Encoded<T> {
     #[must_use]
     pub fn new(value: T, space: &mut BytesMut) -> Self {
         if !T::ANY {
-            if space.capacity() < INITIAL_CAPACITY {
+            if space.capacity() < MIN_ROOM_BYTES {
                 *space = BytesMut::with_capacity(SHARED_BUFFER_BYTES);
             }
             return Self::encode(value, space);
@@ -74,7 +74,7 @@ impl<T: Serialize + Parts> Encoded<T> {
         }
         let mut copied = frame::encode_traced(&value, space).into_iter();
         let bytes = space.split().freeze();
-        // What they were taken from is not to be held by them.
+        // The parts must not hold on to the memory that they were taken from.
         value.each_part(|part| {
             let found = copied.find(|copied| copied.is_of(part));
             *part = found.map_or_else(|| Bytes::copy_from_slice(part), |copied| bytes.slice(copied.to));

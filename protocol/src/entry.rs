@@ -31,8 +31,8 @@ pub const fn is_key(key: &[u8]) -> bool {
     !key.is_empty() && key.len() <= MAX_KEY_LENGTH
 }
 
-/// What entries carry for the state that a cluster replicates. The leader has decided everything about it, so
-/// that applying it cannot fail.
+/// The content of entries, for the state that a cluster replicates. The leader has decided everything about
+/// it, so that applying it cannot fail.
 ///
 /// That of kvd is the [`EvaluatedWrite`], and types that hold entries mean that one unless they say
 /// otherwise.
@@ -54,7 +54,7 @@ pub trait Payload:
 pub struct Entry<P = EvaluatedWrite> {
     /// Its identity: the epoch that created it, and its version.
     pub id: EntryId,
-    /// What it does.
+    /// Its body.
     pub body: Encoded<Body<P>>,
 }
 
@@ -105,7 +105,7 @@ impl<P: Payload> Entry<P> {
     }
 }
 
-/// What an entry does. Variants are stable: their order is the wire and disk format.
+/// The body of an entry. Variants are stable: their order is the wire and disk format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
 pub enum Body<P = EvaluatedWrite> {
@@ -230,7 +230,7 @@ impl Effect {
         }
     }
 
-    /// What the key holds afterwards; `None` if it is absent.
+    /// The value of the key afterwards; `None` if it is absent.
     #[must_use]
     pub const fn value(&self) -> Option<&Bytes> {
         match self {

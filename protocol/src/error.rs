@@ -46,7 +46,7 @@ pub enum ErrorCode {
     NotMember,
 }
 
-/// What is certain about a write that failed.
+/// The certain knowledge about a write that failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Certainty {
     /// It was not applied and never will be.
@@ -56,7 +56,7 @@ pub enum Certainty {
 }
 
 impl ErrorCode {
-    /// What a write that was answered with this code came to, given that it was sent only once.
+    /// The outcome of a write that was answered with this code, given that it was sent only once.
     #[must_use]
     pub const fn certainty(self) -> Certainty {
         match self {

@@ -34,9 +34,9 @@ pub enum FrameError {
     /// The header announces more than this connection permits. Not a byte of the body was buffered.
     #[error("{}", too_long(*length, *limit))]
     TooLong {
-        /// What the header announces, in bytes.
+        /// The length that the header announces, in bytes.
         length: u32,
-        /// What is permitted, in bytes.
+        /// The greatest permitted length, in bytes.
         limit: u32,
     },
     /// The body is not a message: an unknown variant, bad UTF-8, a length that lies, too many elements, an
@@ -147,7 +147,7 @@ impl Flavor for Tracer<'_> {
 /// what was taken from it, and copies what it holds, or grows, whenever it comes to the end.
 pub fn rewind(buffer: &mut BytesMut) {
     debug_assert!(buffer.is_empty(), "there is nothing to keep");
-    // What is in front of the buffer is taken back for more than there is behind it.
+    // The room in front of the buffer is taken back by asking for more than there is behind it.
     let _ = buffer.try_reclaim(buffer.capacity() + 1);
 }
 

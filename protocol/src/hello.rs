@@ -43,7 +43,7 @@ impl VersionRange {
     }
 }
 
-/// What the side that connects says first.
+/// The first message of the side that connects.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Hello {
     /// Always [`MAGIC`].
@@ -73,7 +73,7 @@ impl Hello {
     }
 }
 
-/// What a connection is for. It decides which messages may follow.
+/// The purpose of a connection. It decides which messages may follow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Role {
     /// Sends client requests; the name is for the other side's log.
@@ -93,7 +93,7 @@ pub enum Role {
     },
 }
 
-/// What the side that was connected to answers.
+/// The answer to a [`Hello`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HelloReply {
     /// The connection is open.
@@ -118,11 +118,11 @@ pub struct Welcome {
     pub node: NodeId,
     /// A version that is committed: a write sent for the first time after this carries it as `since`.
     pub committed: Version,
-    /// What this node takes from a client.
+    /// The limits of this node for clients.
     pub limits: Limits,
 }
 
-/// What a node takes from a client.
+/// The limits of a node for the requests of clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Limits {
     /// Longest key, in bytes.
@@ -157,7 +157,7 @@ pub enum HelloError {
         VERSIONS.lowest, VERSIONS.highest, theirs.lowest, theirs.highest
     )]
     Version {
-        /// What the other side speaks.
+        /// The versions that the other side speaks.
         theirs: VersionRange,
     },
     /// The other side belongs to another cluster.
@@ -165,7 +165,7 @@ pub enum HelloError {
     Cluster {
         /// The cluster of this node.
         ours: ClusterId,
-        /// What the other side expects.
+        /// The cluster that the other side expects.
         theirs: ClusterId,
     },
 }
@@ -185,7 +185,7 @@ impl HelloError {
 /// Checks what the other side said first against what this node is; returns the protocol version to speak.
 ///
 /// # Errors
-/// What the other side is to be refused with.
+/// The refusal to send to the other side.
 pub fn negotiate(hello: &Hello, ours: Option<ClusterId>) -> Result<u16, HelloError> {
     if hello.magic != MAGIC {
         return Err(HelloError::Magic);

@@ -129,7 +129,7 @@ pub struct ChangeRequest {
     pub floor: u64,
     /// A version that the client knew to be committed before it sent this request for the first time.
     pub since: Version,
-    /// What to do.
+    /// The change to make.
     pub change: Change,
     /// Whether to do it although fewer voters than a quorum may be left that can vote.
     pub force: bool,

@@ -49,7 +49,7 @@ pub enum PeerMessage<P = EvaluatedWrite> {
     /// Sent by the node that serves a read, to as many voters as a quorum needs. Without it only the leader
     /// could answer reads, and would need a lease for it.
     ReadSample(ReadSample),
-    /// What the voter holds: the reader decides by a quorum of these.
+    /// The voter's entries for the keys. The reader decides by a quorum of these.
     ReadSampleReply(ReadSampleReply),
     /// Sent by the leader at regular intervals. It keeps followers from doubting the leader, tells them what
     /// is committed where no append does, and has them compare their states.
@@ -73,11 +73,11 @@ pub enum PeerMessage<P = EvaluatedWrite> {
         /// The epoch.
         epoch: Epoch,
     },
-    /// A voter has no live leader. Where a quorum says so, one of them contends. Only voters that elect by
-    /// themselves send it, and without it they would never elect. Repeated as long as it is so; needs no
-    /// reply.
+    /// A member has no live leader. Where a quorum of voters says so, one of them contends. It is sent only
+    /// in clusters whose voters elect by themselves, which would never elect without it. Repeated as long as
+    /// it is so; needs no reply.
     Leaderless {
-        /// What the voter has promised: the next epoch must be higher.
+        /// The sender's promise: the next epoch must be higher.
         promise: Epoch,
         /// The last entry of its log: the voter with the best log contends first.
         last: EntryId,
@@ -158,7 +158,7 @@ pub enum VoteReply {
         epoch: Epoch,
         /// The last entry of this replica's log; its epoch is the accepted epoch.
         last: EntryId,
-        /// What this replica knows to be committed.
+        /// The last version that this replica knows to be committed.
         committed: Version,
     },
     /// Answers [`Vote::Write`].
@@ -167,7 +167,7 @@ pub enum VoteReply {
     Refused {
         /// The epoch that was refused.
         epoch: Epoch,
-        /// What it promised.
+        /// Its promise.
         promise: Epoch,
     },
 }
@@ -207,8 +207,8 @@ pub enum Propagate<P = EvaluatedWrite> {
     },
     /// Committed entries for a replica that lags: nothing is left to vote on.
     Entries(Append<P>),
-    /// What this replica misses is no longer in the leader's log, so it has to pull a snapshot with
-    /// [`Propagate::Fetch`].
+    /// The entries that this replica lacks are no longer in the leader's log, so it has to pull a snapshot
+    /// with [`Propagate::Fetch`].
     Restore {
         /// The leader's epoch.
         epoch: Epoch,
@@ -233,8 +233,8 @@ pub enum Propagate<P = EvaluatedWrite> {
         epoch: Epoch,
         /// The comparison that showed it.
         round: u64,
-        /// What a quorum holds. A replica that answers the same by now is right: the comparison was about a
-        /// state that it had before.
+        /// The digest of a quorum. A replica that answers the same by now is right: the comparison was about
+        /// a state that it had before.
         right: Digest,
     },
 }
@@ -281,7 +281,7 @@ pub enum PropagateReply<P = EvaluatedWrite> {
     Refused {
         /// The epoch that was refused.
         epoch: Epoch,
-        /// What it promised.
+        /// Its promise.
         promise: Epoch,
     },
 }
@@ -322,7 +322,7 @@ pub struct KeyProbe {
     pub held: Option<EntryId>,
 }
 
-/// What a replica holds durably, at one moment.
+/// The durable entries of a replica for the sampled keys, at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadSampleReply {
     /// The newest configuration of the replica's log.
@@ -354,7 +354,7 @@ impl Standing {
     }
 }
 
-/// What a replica holds for a key, by its last durable accepted entry.
+/// The last durable accepted entry of a replica for a key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KeyAnswer {
     /// The key is absent.

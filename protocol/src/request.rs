@@ -40,7 +40,7 @@ pub enum LeaderRequest {
     Members,
     /// [`Request::Change`]
     Change {
-        /// What to change.
+        /// The change to make.
         request: ChangeRequest,
         /// Whether only to say if it would be done.
         dry_run: bool,
@@ -61,7 +61,7 @@ pub enum DataRequest {
     },
     /// [`Request::Scan`]
     Scan {
-        /// What the keys begin with.
+        /// The prefix of the keys.
         prefix: Bytes,
         /// Only keys after this one.
         after: Option<Bytes>,
@@ -74,7 +74,7 @@ pub enum DataRequest {
     ScanSnapshot {
         /// The snapshot of the page before.
         snapshot: Option<u64>,
-        /// What the keys begin with.
+        /// The prefix of the keys.
         prefix: Bytes,
         /// Only keys after this one.
         after: Option<Bytes>,

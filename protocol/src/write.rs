@@ -17,7 +17,7 @@ pub struct WriteRequest {
     /// that has forgotten results from after it cannot tell a retry from a first try, and answers
     /// [`ErrorCode::RequestExpired`](crate::ErrorCode::RequestExpired).
     pub since: Version,
-    /// What to do.
+    /// The write.
     pub write: Write,
 }
 

@@ -81,7 +81,7 @@ impl Leader {
         })
     }
 
-    /// What is to be done next for a replacement, if the time for it has come.
+    /// The next step of a replacement, if the time for it has come.
     fn step<M: Machine>(&self, core: &Core<M>, Replacement { old, new }: Replacement) -> Option<Change> {
         let configuration = core.configurations.latest();
         let old_votes = configuration.is_voter(old);

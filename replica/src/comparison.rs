@@ -50,7 +50,7 @@ impl Comparison {
         Self { rounds: 0, begin: Bytes::new(), under_way: None, due }
     }
 
-    /// What all replicas are to compare now.
+    /// The comparison that all replicas are to make now.
     pub(crate) fn ask(&self) -> Option<Compare> {
         self.under_way.as_ref().map(|round| round.ask.clone())
     }
@@ -117,8 +117,8 @@ impl Comparison {
                 else configuration.is_quorum(|voter| group.contains(&voter)))
         };
         let right = groups.iter().find(|(_, group)| is_right(group)).map(|(&digest, _)| digest);
-        // A part is compared again if a replica differs from a quorum. A part without a quorum is passed, so
-        // that the others get their turn.
+        // A part is compared again if a replica differs from a quorum. A part whose digests differ without a
+        // quorum for any is passed, so that the others get their turn.
         if let (true, Some(next)) = (right.is_some() == (groups.len() == 1), round.next) {
             if next.is_empty() {
                 self.due = now + period * PAUSES_BETWEEN_PASSES;

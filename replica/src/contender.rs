@@ -161,7 +161,7 @@ impl Contender {
             .filter(|(node, _)| **node != core.me)
             .map(|(&node, grant)| (node, grant.last))
             .collect();
-        // What any of the quorum knew to be committed is in the log that was adopted from it.
+        // Every commit that a voter of the quorum knew is in the log that was adopted from it.
         let committed = self.grants.values().map(|grant| grant.committed).max().unwrap_or_default();
         let opening = EntryId::new(epoch, core.log.last().next());
         let (now, compared) = (core.now, core.now + core.settings.compare);

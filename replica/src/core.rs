@@ -26,7 +26,7 @@ use crate::waiting::Waiting;
 /// Nearly always, at most so many entries go together.
 const USUAL_APPEND_ENTRIES: usize = 1024;
 
-/// What all roles share.
+/// The state that all roles share.
 pub(crate) struct Core<M: Machine> {
     pub(crate) me: NodeId,
     pub(crate) settings: Settings,

@@ -44,7 +44,7 @@ pub struct Effects<P = EvaluatedWrite> {
     pub replies: Vec<(Token, Reply)>,
     /// Read or write in the background.
     pub tasks: Vec<Task>,
-    /// What happened, for logs, metrics and the election.
+    /// Events for logs, metrics and the election.
     pub notices: Vec<Notice>,
 }
 
@@ -69,7 +69,7 @@ impl<P> Default for Effects<P> {
 pub struct Outgoing<P = EvaluatedWrite> {
     /// Whom it is for.
     pub to: NodeId,
-    /// What to send. A reply goes back over the connection that its request came on, or is dropped with it.
+    /// The message. A reply goes back over the connection that its request came on, or is dropped with it.
     pub envelope: PeerEnvelope<P>,
 }
 
@@ -89,7 +89,7 @@ pub enum LogRecord<P = EvaluatedWrite> {
 pub enum Reply {
     /// The write, or the change of the members, is committed.
     Written {
-        /// What it came to.
+        /// The outcome of the write.
         outcome: Outcome,
         /// The version of its entry.
         version: Version,
@@ -135,7 +135,7 @@ pub enum Task {
         to: NodeId,
         /// The correlation of its request.
         correlation: u64,
-        /// The correlation of its request.
+        /// The epoch of its request.
         epoch: Epoch,
         /// Where to go on; `None` begins a new snapshot.
         resume: Option<SnapshotPosition>,
@@ -160,7 +160,7 @@ pub enum Task {
 pub struct DigestTask {
     /// The leader's epoch.
     pub epoch: Epoch,
-    /// What is asked.
+    /// The comparison that was asked for.
     pub compare: Compare,
 }
 
@@ -173,11 +173,11 @@ pub struct LogRead {
     pub max_bytes: usize,
     /// The node that needs them.
     pub to: NodeId,
-    /// What for.
+    /// The purpose of the read.
     pub purpose: LogPurpose,
 }
 
-/// What entries are read from disk for.
+/// The purpose for which entries are read from disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogPurpose {
     /// The leader streams to a replica that lags.
@@ -189,12 +189,12 @@ pub enum LogPurpose {
     Fetch {
         /// The correlation of the request.
         correlation: u64,
-        /// The correlation of the request.
+        /// The epoch of the request.
         epoch: Epoch,
     },
 }
 
-/// What happened, for people and for the election.
+/// An event for people and for the election.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
     /// This node promised to follow an epoch that another node wants to open.
@@ -209,7 +209,7 @@ pub enum Notice {
     },
     /// The epoch that the election allocated is not above what this node has promised: allocate a higher one.
     EpochTooLow {
-        /// What was promised.
+        /// The epoch that was promised.
         promise: Epoch,
     },
     /// The election chose this node, which has no vote by its log or was removed: another must lead.
@@ -356,7 +356,7 @@ pub enum StoodDown {
     Damaged,
 }
 
-/// What is wrong with a state.
+/// The kind of damage to a state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Damage {
     /// A part of it cannot be read.

@@ -1,9 +1,9 @@
-//! The election among voters that have no ZooKeeper to name a leader (docs/design.md#own-election).
+//! The election that voters hold by themselves, in keeperd and brokerd (docs/design.md#own-election).
 //!
 //! A member without a live leader says so to the voters, with the end of its log. Where a quorum says so, the
-//! voter with the best log contends at once, and the others after it one by one, in case it fails. A single
-//! member without a leader does nothing, so one that was cut off disturbs nobody when it is back. A learner
-//! says it too: the log of another may have made it a voter already.
+//! voter with the best log contends at once, and the others after it one by one, in case it fails. A member
+//! that is the only one to miss the leader does not contend, so one that was cut off disturbs nobody when it
+//! is back. A learner says it too: the log of another may have made it a voter already.
 //!
 //! All of this gives progress only. A contender adopts the best log before it leads, and two that contend at
 //! the same time are told apart by their epochs.
@@ -28,7 +28,7 @@ const SAYING_LIFETIME: Duration = Duration::from_millis(350);
 /// Heartbeats that a voter leaves to each that is better.
 const HEARTBEATS_FOR_BETTER: u32 = 2;
 
-/// What this voter knows of others without a leader.
+/// This voter's knowledge of the others that have no leader.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
     /// The last entries of those that have said that they have no leader, and when they last did.

@@ -36,7 +36,7 @@ const OWN_STALL: Duration = Duration::from_millis(100);
 /// When a follower last heard the leader. Other roles follow nobody.
 pub(crate) type Heard = Option<Timestamp>;
 
-/// What this replica knows of doubts in the leader of the epoch that it promised.
+/// The doubts in the leader of the epoch that this replica promised.
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
     /// The last sign of life of the epoch's node but its heartbeats: when its epoch was promised, when it

@@ -13,7 +13,7 @@ use crate::effects::Notice;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
-/// What a replica knows of the leader of the epoch that it promised.
+/// A replica's knowledge of the leader of the epoch that it promised.
 #[derive(Debug, Default)]
 pub(crate) struct Follower {
     /// The leader, once it has been heard.
@@ -24,7 +24,7 @@ pub(crate) struct Follower {
     pub(crate) inquired: Timestamp,
     /// Its last version, as it last said.
     pub(crate) last: Version,
-    /// What it, or a leader before it, has said to be committed.
+    /// The last version that it, or a leader before it, has called committed.
     pub(crate) committed: Version,
     /// Up to here the log is known to equal the leader's.
     pub(crate) matched: Version,
@@ -34,8 +34,8 @@ pub(crate) struct Follower {
     pub(crate) fresh: Option<Timestamp>,
 }
 
-/// What becomes of an append: the entry after which its entries go, and those that are not committed here; or
-/// the version at which the logs differ, and the last entry at or before it that may match.
+/// The place of an append in the log: the entry after which its entries go, and those that are not committed
+/// here; or the version at which the logs differ, and the last entry at or before it that may match.
 pub(crate) type Placed<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (Version, EntryId)>;
 
 impl Follower {
@@ -85,8 +85,8 @@ impl<M: Machine> Core<M> {
     /// Finds the place of an append in the log.
     pub(crate) fn place(&mut self, append: Append<M::Payload>) -> Placed<M::Payload> {
         let at = append.previous.version;
-        // What is committed here is in the log of every later leader, so the logs match there without a
-        // comparison.
+        // The entries that are committed here are in the log of every later leader, so the logs match there
+        // without a comparison.
         let differs = at > self.committed && !self.log.holds(append.previous);
         if mutant!(PreviousNotCompared => false, else differs) {
             mutant!(TruncatesCommitted => self.log.truncate_after(self.applied));

@@ -22,7 +22,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     Message {
         /// The peer, as its handshake named it.
         from: NodeId,
-        /// What it said.
+        /// The message.
         envelope: PeerEnvelope<P>,
     },
     /// The link to a peer is open: requests reach it.
@@ -56,7 +56,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     Write {
         /// Names the request.
         token: Token,
-        /// What it wants.
+        /// The request.
         request: R,
         /// When the client stops waiting.
         deadline: Timestamp,
@@ -67,7 +67,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     Change {
         /// Names the request.
         token: Token,
-        /// What it wants.
+        /// The request.
         request: ChangeRequest,
         /// Whether only to say if it would be done: [`Reply::Permitted`](crate::Reply::Permitted).
         dry_run: bool,
@@ -95,7 +95,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
     /// Entries were read from the log on disk, as [`Task::ReadLog`](crate::Task::ReadLog) asked.
     LogRead {
-        /// What was asked.
+        /// The read that was asked for.
         read: LogRead,
         /// The entries, in order from the version asked for; none if the log no longer has it.
         entries: Vec<Arc<Entry<P>>>,
@@ -132,7 +132,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
 }
 
-/// What is known of a node's log when it starts: all of it is durable.
+/// A node's log as it is found at the start. All of it is durable.
 #[derive(Clone, Debug)]
 pub struct Recovered<P = EvaluatedWrite> {
     /// The highest epoch promised.

@@ -1,9 +1,9 @@
 //! This node's own state: compared when the leader asks, and not used while it is damaged
 //! (docs/design.md#damage).
 //!
-//! What a node has voted for and promised is in its log, so a node whose state is damaged goes on voting. It
-//! shows nothing of the state to anybody, does not lead, and applies nothing, until it has pulled the
-//! leader's state as a whole.
+//! A node's votes and promises are in its log, so a node whose state is damaged goes on voting. It shows
+//! nothing of the state to anybody, does not lead, and applies nothing, until it has pulled the leader's
+//! state as a whole.
 
 use quorumkv_protocol::peer::{Compare, Compared, Digest, MAX_COMPARED_BYTES};
 use quorumkv_protocol::{Epoch, Version};
@@ -11,7 +11,7 @@ use quorumkv_protocol::{Epoch, Version};
 use crate::effects::Damage;
 use crate::input::Recovered;
 
-/// What is known of this node's own state.
+/// This node's knowledge of damage to its own state.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
     /// While the state is damaged: the commit at the time when that was found. No later entry is on its way
@@ -19,7 +19,7 @@ pub(crate) struct Integrity {
     damaged: Option<Version>,
     /// In which way, if that is known: it was found since this node started.
     damage: Option<Damage>,
-    /// What was found out and not acted upon yet.
+    /// Damage that was found and not acted upon yet.
     found: Option<Damage>,
     /// Whether it was said, by a node that has to go on with what it has.
     told: bool,
@@ -89,7 +89,7 @@ impl Integrity {
         }
     }
 
-    /// What was found out and not acted upon yet.
+    /// Damage that was found and not acted upon yet.
     pub(crate) const fn take_found(&mut self) -> Option<Damage> {
         self.found.take()
     }

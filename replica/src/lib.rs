@@ -14,7 +14,7 @@
 //! 3. Any node answers reads, by asking a quorum what it holds: `reads`, and `samples` on the other side.
 //! 4. A replica that lacks too much fetches it as entries or as a snapshot: `pull`.
 //!
-//! What entries mean, only its [`Machine`] knows: that of kvd, [`Keyed`], stands in `kv`.
+//! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is [`Keyed`], in `kv`.
 //!
 //! Each role, and each task that does not depend on the role, is an object of its own. It is lent the `core`,
 //! which all share, and can change nothing else; only `replica` knows all of them. ARCHITECTURE.md says what

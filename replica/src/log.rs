@@ -12,7 +12,7 @@ use quorumkv_protocol::{EntryId, Epoch, Version};
 use crate::effects::PersistId;
 use crate::input::Recovered;
 
-/// What an entry takes in memory beside its encoding, roughly.
+/// The bytes that an entry takes in memory beside its encoding, roughly.
 const ENTRY_OVERHEAD: usize = 200;
 
 /// The log, as a sequence of ids from `base` to `last`, with the newest entries themselves.
@@ -108,7 +108,7 @@ impl<P: Payload> Log<P> {
         Version::new(self.last.get() - self.tail.len() as u64).next()
     }
 
-    /// What the entries in memory take, roughly, in bytes.
+    /// The bytes that the entries in memory take, roughly.
     pub(crate) const fn memory_bytes(&self) -> usize {
         self.tail_bytes
     }
@@ -174,7 +174,7 @@ impl<P: Payload> Log<P> {
             run.1 = run.1.max(base.version.next());
         }
         self.base = base;
-        // What was trimmed is in the durable state, whether or not the log has reported its sync yet.
+        // Trimmed entries are in the durable state, whether or not the log has reported its sync yet.
         self.durable = self.durable.max(base.version);
     }
 
@@ -203,7 +203,7 @@ impl<P: Payload> Log<P> {
     }
 }
 
-/// What an entry takes in memory, roughly, in bytes.
+/// The bytes that an entry takes in memory, roughly.
 #[must_use]
 pub fn footprint<P>(entry: &Entry<P>) -> usize {
     ENTRY_OVERHEAD + entry.body.bytes().len()

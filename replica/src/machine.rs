@@ -11,19 +11,19 @@ use quorumkv_protocol::{RequestId, Version};
 use crate::log::Log;
 use crate::requests::Known;
 
-/// What the machine holds is damaged, so that it cannot be read.
+/// The machine's state is damaged, so that it cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unreadable;
 
-/// What entries mean. The core orders, replicates and commits them; only its machine looks inside.
+/// Gives entries their meaning. The core orders, replicates and commits them; only its machine looks inside.
 ///
 /// The shell applies entries to the state. A machine sees that state, and beside it what the log holds and
 /// the state does not yet. One that decides about its requests before they come here
 /// ([`Replica::propose`](crate::Replica::propose)) has nothing to keep: the defaults are for that.
 pub trait Machine {
-    /// What its entries carry.
+    /// The content of its entries.
     type Payload: Payload;
-    /// What clients ask the leader for; [`Infallible`] if they ask the shell.
+    /// The requests of clients to the leader; [`Infallible`] if they ask the shell.
     type Request: Request;
 
     /// The configuration after the last applied entry: the newest that was applied or came with a snapshot,
@@ -31,7 +31,7 @@ pub trait Machine {
     /// been told it. All nodes of a cluster begin with the same one.
     fn configuration(&self) -> Configuration;
 
-    /// What a request comes to after everything in the log, committed or not.
+    /// Evaluates a request after everything in the log, committed or not.
     ///
     /// # Errors
     /// [`Unreadable`].
@@ -55,12 +55,12 @@ pub trait Machine {
         None
     }
 
-    /// What the state knows of a request that was sent for the first time when `since` was committed.
+    /// The fate of a request that was sent for the first time when `since` was committed.
     fn lookup(&self, _request: RequestId, _since: Version) -> Known {
         Known::Fresh
     }
 
-    /// What a key holds by the last entry at or before `limit` that touched it.
+    /// The value of a key, by the last entry at or before `limit` that touched it.
     ///
     /// # Errors
     /// [`Unreadable`].

@@ -161,13 +161,13 @@ impl Progress {
         current
     }
 
-    /// What comes next cannot be sent now: looks again after a while.
+    /// The next entries cannot be sent now, so this waits a while.
     pub(crate) fn pause(&mut self, now: Timestamp) {
         self.phase = Phase::Probing { sent: Some(now) };
         self.forget_in_flight();
     }
 
-    /// What was sent and not answered may be lost.
+    /// Appends that were sent and not answered may be lost.
     pub(crate) fn disconnected(&mut self) {
         match &mut self.phase {
             Phase::Streaming => {

@@ -83,7 +83,7 @@ impl Pull {
     }
 }
 
-/// What this replica fetches from another, if anything.
+/// This replica's pull from another, if there is one.
 #[derive(Debug, Default)]
 pub(crate) struct Puller {
     pull: Option<Pull>,

@@ -42,7 +42,7 @@ pub use status::{Load, Membership, PeerProgress, Status};
 pub struct Replica<M: Machine> {
     core: Core<M>,
     role: Role,
-    /// What this node knows as a follower. Some of it outlasts other roles.
+    /// This node's knowledge as a follower. Some of it outlasts other roles.
     follower: Follower,
     detector: FailureDetector,
     candidacy: Candidacy,
@@ -51,7 +51,7 @@ pub struct Replica<M: Machine> {
     samples: Samples,
 }
 
-/// What the replica is doing about the epoch in `promise`.
+/// The replica's role in the epoch in `promise`.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a replica has only one")]
 enum Role {
@@ -126,7 +126,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// What everything handled since the last call comes to. `entropy` is a random number.
+    /// The effects of all inputs since the last call. `entropy` is a random number.
     pub fn flush(&mut self, entropy: u64) -> Effects<M::Payload> {
         if let Role::Contender(contender) = &mut self.role
             && let Some(leader) = contender.drive(&mut self.core, &mut self.puller)
@@ -171,7 +171,7 @@ impl<M: Machine> Replica<M> {
         !self.core.is_full()
     }
 
-    /// What this replica's entries are about.
+    /// The machine that gives this replica's entries their meaning.
     pub const fn machine(&self) -> &M {
         &self.core.machine
     }

@@ -35,7 +35,7 @@ pub struct Requests {
     capacity: usize,
 }
 
-/// What is known of one client. It has at least one result.
+/// The results of one client. It has at least one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Client {
     /// Requests below this sequence number are finished.
@@ -64,11 +64,11 @@ impl Kept {
 pub struct Done {
     /// The version of its entry.
     pub version: Version,
-    /// What it came to.
+    /// Its outcome.
     pub outcome: Outcome,
 }
 
-/// What the table knows of a request.
+/// The table's knowledge of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Known {
     /// It was applied: this is its result.
@@ -88,7 +88,7 @@ pub struct Row {
     pub floor: u64,
     /// The version of the request's entry. Unique among the rows of a table.
     pub version: Version,
-    /// What the request came to.
+    /// The outcome of the request.
     pub outcome: Outcome,
 }
 
@@ -144,8 +144,8 @@ impl Requests {
         self.horizon
     }
 
-    /// What is known of `request`, whose client knew `since` to be committed before it sent the request for
-    /// the first time: everything that the request ever came to has a higher version.
+    /// The fate of `request`, whose client knew `since` to be committed before it sent the request for the
+    /// first time: any result of the request has a higher version.
     #[must_use]
     pub fn lookup(&self, request: RequestId, since: Version) -> Known {
         let client = self.clients.get(&request.client);

@@ -101,8 +101,8 @@ impl<M: Machine> Core<M> {
         let answer = |probe: &KeyProbe| {
             Ok(match self.holding(&probe.key)? {
                 KeyAnswer::Present { id, checksum, value: Some(value) } => {
-                    // What would make the answer too long is left out; the asker asks again about that key
-                    // alone.
+                    // A value that would make the answer too long is left out; the asker asks again about
+                    // that key alone.
                     let is_wanted = probe.held != Some(id) && value_bytes < MAX_REPLY_BYTES;
                     value_bytes += if is_wanted { value.len() } else { 0 };
                     KeyAnswer::Present { id, checksum, value: is_wanted.then_some(value) }
@@ -124,7 +124,7 @@ impl<M: Machine> Core<M> {
         Standing { last, promise: self.promise, committed: self.committed }
     }
 
-    /// What this replica holds for a key, by the last durable entry that touched it.
+    /// This replica's answer for a key, by the last durable entry that touched it.
     pub(crate) fn holding(&self, key: &[u8]) -> Result<KeyAnswer, Unreadable> {
         self.machine.holding(key, self.durable(), &self.log)
     }

@@ -57,7 +57,7 @@ impl Waiting {
             let reply = if waiter.entry == entry.id { written(entry) } else { SUPERSEDED };
             out.answer(waiter.token, reply);
         }
-        // What a lower epoch logged after the entry that is committed now is in no later leader's log.
+        // Entries that a lower epoch logged after the one that is committed now are in no later leader's log.
         let epoch = log.id_at(version).expect("a committed version is in the log").epoch;
         while let Some(waiter) = self.by_version.pop_back_if(|waiter| waiter.entry.epoch < epoch) {
             out.answer(waiter.token, SUPERSEDED);

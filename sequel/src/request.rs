@@ -32,7 +32,7 @@ pub struct Batch {
     pub number: u64,
     /// The sender's clock, in microseconds since 1970: `now()` for these requests.
     pub time: i64,
-    /// What random values come from.
+    /// The seed of random values.
     pub seed: u64,
     /// The requests, in their order.
     pub requests: Vec<Arc<Request>>,

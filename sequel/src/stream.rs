@@ -18,9 +18,9 @@ pub const fn keepalive() -> TcpKeepalive {
 /// A connection over TCP, or within this machine.
 #[derive(Debug)]
 pub struct Stream {
-    /// What comes from the database.
+    /// The half that reads from the database.
     pub read: Either<tcp::OwnedReadHalf, unix::OwnedReadHalf>,
-    /// What goes there.
+    /// The half that writes to it.
     pub write: Either<tcp::OwnedWriteHalf, unix::OwnedWriteHalf>,
 }
 

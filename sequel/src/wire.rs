@@ -198,7 +198,7 @@ pub fn frame(out: &mut BytesMut, tag: u8, body: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
     out.put_i32(0);
     body(out);
-    // What this program writes is far below 2 GiB.
+    // The messages of this program are far below 2 GiB.
     let length = i32::try_from(out.len() - start).unwrap_or(i32::MAX);
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }

@@ -20,7 +20,7 @@ pub enum ReadError {
         /// The first version that the log holds, or will hold next.
         first: u64,
     },
-    /// What the disk returned is not what was written.
+    /// The disk returned other bytes than were written.
     #[error("the record of version {version} in {} at offset {offset} is damaged", segment.display())]
     Damaged {
         /// The segment file.

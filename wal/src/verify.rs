@@ -29,7 +29,7 @@ pub struct DamagedSegment {
 /// Why a segment could not be verified.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// What the disk returned is not what was written.
+    /// The disk returned other bytes than were written.
     #[error(transparent)]
     Damaged(#[from] DamagedSegment),
     /// The disk returned an error.

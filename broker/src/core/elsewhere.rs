@@ -19,7 +19,7 @@ use crate::wire::topics::{
 };
 use crate::wire::{ErrorCode, Request, Response};
 
-/// What a broker that does not lead says about groups, topics and partitions.
+/// The errors with which a follower answers requests about groups, topics and partitions.
 const OF_GROUP: i16 = ErrorCode::NotCoordinator.number();
 const OF_TOPIC: i16 = ErrorCode::NotController.number();
 const OF_PARTITION: i16 = ErrorCode::NotLeaderOrFollower.number();

@@ -42,7 +42,7 @@ pub struct Broker {
 pub struct Settings {
     /// This broker.
     pub me: Broker,
-    /// What the cluster is called.
+    /// The name of the cluster.
     pub cluster: String,
     /// Whether topics come into being when they are first named.
     pub auto_create: bool,
@@ -59,13 +59,13 @@ pub struct Asked {
     pub id: RequestId,
     /// Its version.
     pub version: i16,
-    /// What the client calls itself.
+    /// The client's name for itself.
     pub client: Arc<str>,
     /// Where it is.
     pub host: IpAddr,
     /// Random bits, which are used for nothing else.
     pub entropy: u128,
-    /// What it wants.
+    /// The request.
     pub request: Request,
 }
 

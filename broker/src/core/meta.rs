@@ -22,7 +22,7 @@ const MAX_NAME: usize = 249;
 /// The kind of coordinator that groups have.
 const OF_GROUPS: i8 = 0;
 
-/// What this broker understands.
+/// The requests and versions that this broker understands.
 pub(super) fn api_versions(error: ErrorCode) -> ApiVersionsResponse {
     // A client that asks in a later version than ours can read only the versions of this one request.
     let offered = Key::ALL.iter().filter(|key| error == ErrorCode::None || **key == Key::ApiVersions);

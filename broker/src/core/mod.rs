@@ -36,7 +36,7 @@ use crate::wire::{ErrorCode, Request, Response};
 #[derive(Debug)]
 enum Held {
     Answer(RequestId, Answer),
-    /// What is asked can be answered when the change is there.
+    /// The request can be answered once the change is applied.
     Again(Box<Asked>),
 }
 
@@ -98,7 +98,7 @@ impl Core {
         }
     }
 
-    /// What is applied.
+    /// The applied state.
     #[must_use]
     pub const fn state(&self) -> &State {
         &self.state
@@ -110,7 +110,7 @@ impl Core {
         &self.settings.me
     }
 
-    /// What the cluster is called.
+    /// The name of the cluster.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.settings.cluster
@@ -181,7 +181,7 @@ impl Core {
             Input::StoodDown => {
                 self.epoch = None;
                 self.leader = None;
-                // What others have never got is waited for no more.
+                // Proposals that no other broker has got are no longer awaited.
                 (self.proposed, self.applied) = (0, 0);
                 self.leave_groups();
                 mutant!(OffsetsOfLostRecords => (), else self.ahead.clear());
@@ -222,7 +222,7 @@ impl Core {
         }
     }
 
-    /// What everything since the last call comes to.
+    /// The effects of all inputs since the last call.
     pub fn flush(&mut self) -> Effects {
         use std::mem::take;
         Effects {

@@ -1,4 +1,4 @@
-//! Offsets: the first and the last of each partition, and those that groups have committed.
+//! Offsets: the start and the end of each partition, and those that groups have committed.
 
 use super::{Answer, Core, Lookup, RequestId};
 use crate::log::{Committed, PartitionId};

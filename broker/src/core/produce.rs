@@ -173,7 +173,7 @@ fn is_out_of_order(responses: &[TopicProduceResponse]) -> bool {
     { partitions }.any(|partition| codes.iter().any(|code| code.number() == partition.error_code))
 }
 
-/// What is told of transactions.
+/// The answer to requests about transactions.
 pub(super) const NO_TRANSACTIONS: &str = "this broker has no transactions";
 
 /// A batch with its place.

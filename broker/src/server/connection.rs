@@ -75,7 +75,7 @@ impl Serving {
         let reading = self.read(reader, host, to_writer);
         tokio::pin!(writing, reading);
         tokio::select! {
-            // What was asked before is still answered.
+            // Requests that came before are still answered.
             read = &mut reading => match read {
                 Err(Ended::Io(error)) => Err(error.into()),
                 read => writing.await.and(read),

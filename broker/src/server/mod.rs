@@ -69,7 +69,7 @@ pub struct Config {
 pub struct Cluster {
     /// ZooKeeper's servers: `host:port,…`
     pub servers: String,
-    /// What stands before the names of znodes; nothing or a path.
+    /// The prefix of all znodes: nothing, or a path.
     pub root: String,
     /// How many brokers begin together.
     pub size: usize,

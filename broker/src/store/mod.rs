@@ -33,7 +33,7 @@ pub type Files = Vec<(PartitionId, Vec<Kept>)>;
 pub struct Store {
     root: PathBuf,
     partitions: RwLock<BTreeMap<PartitionId, Arc<Partition>>>,
-    /// What the next checkpoint will not name.
+    /// The files that the next checkpoint will not name.
     condemned: Mutex<Vec<PathBuf>>,
 }
 

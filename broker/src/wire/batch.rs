@@ -10,7 +10,7 @@ pub const HEADER_BYTES: usize = 61;
 /// The bytes that stand before what the length counts.
 const PREFIX_BYTES: usize = 12;
 
-/// What the checksum covers begins here.
+/// The checksum covers the bytes from here on.
 const CHECKED_FROM: usize = 21;
 
 /// The only format that Kafka 4 knows.
@@ -31,7 +31,7 @@ pub enum BadBatch {
     /// An older format.
     #[error("the batch has the format {0}, and only 2 is supported")]
     Magic(i8),
-    /// What arrived is not what was sent.
+    /// The checksum does not fit the bytes.
     #[error("the batch has a wrong checksum")]
     Checksum,
     /// Its numbers contradict each other, or it is one that only brokers write.
@@ -39,7 +39,7 @@ pub enum BadBatch {
     Record(&'static str),
 }
 
-/// What stands before the records of a batch.
+/// The header before the records of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Batch {
     /// The offset of its first record.

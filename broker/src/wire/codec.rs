@@ -25,7 +25,7 @@ const MIN_ZERO_COPY_BYTES: usize = 4 << 10;
 /// The longest text: in messages that are not flexible there is no longer one.
 const MAX_TEXT: usize = i16::MAX as usize;
 
-/// What came is no message.
+/// The bytes are no message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Malformed {
     /// It ends too early.
@@ -151,7 +151,7 @@ impl Reader {
 /// Writes one message.
 #[derive(Debug)]
 pub struct Writer {
-    /// What is complete. Long bytes stand by themselves, so that nobody copies them.
+    /// The parts that are complete. Long bytes stand by themselves, so that nobody copies them.
     parts: Vec<Bytes>,
     last: BytesMut,
     version: i16,

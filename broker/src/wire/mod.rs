@@ -61,16 +61,16 @@ pub enum Unanswerable {
     },
 }
 
-/// What a request says about itself.
+/// The header of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Header {
-    /// What is asked.
+    /// The kind of the request.
     pub key: Key,
     /// The form of question and answer.
     pub version: i16,
     /// Names the request on its connection.
     pub correlation: i32,
-    /// What the client calls itself.
+    /// The client's name for itself.
     pub client: Option<String>,
 }
 
@@ -109,14 +109,14 @@ macro_rules! requests {
             }
         }
 
-        /// What a client wants.
+        /// The request of a client.
         #[allow(missing_docs, reason = "they are named as in `Key`")]
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub enum Request {
             $($name($request),)*
         }
 
-        /// What it is told.
+        /// The response to a client.
         #[allow(missing_docs, reason = "they are named as in `Key`")]
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub enum Response {

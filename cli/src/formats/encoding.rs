@@ -25,8 +25,7 @@ impl Foreign {
     /// The text as UTF-8, without a byte-order mark.
     pub(super) fn decode(self, input: Box<dyn BufRead + Send>) -> Box<dyn BufRead + Send> {
         let mut builder = DecodeReaderBytesBuilder::new();
-        // What is UTF-8 but for its mark is passed on as it is, so that a wrong byte is noticed and not
-        // replaced.
+        // UTF-8 is passed on as it is, without its mark, so that a wrong byte is noticed and not replaced.
         builder.strip_bom(true).utf8_passthru(true).encoding((self.0 != UTF_8).then_some(self.0));
         Box::new(BufReader::with_capacity(256 << 10, builder.build(input)))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// What background work gives way to.
+/// The load of clients, to which background work gives way.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     leads: AtomicBool,

@@ -31,7 +31,8 @@ const IDLE_BYTES: u64 = 4 << 20;
 /// The most bytes to copy at a time. Views wait meanwhile.
 const MAX_BYTES: u64 = 32 << 20;
 
-/// What counts as in use of a file in which a sample has found nothing, if there is something after all.
+/// The share that counts as in use where a sample of a file has found nothing, but there is something after
+/// all.
 const MIN_IN_USE: f64 = 0.01;
 
 /// The most values to go through at a time.
@@ -163,7 +164,7 @@ impl Store {
             let row = snapshot.range(self.places(), first..=format::place_key(file, offset)).next_back();
             let Some(row) = row else { continue };
             let (place, key) = row.into_inner()?;
-            // What a failed batch has left behind belongs to no value.
+            // The leftovers of a failed batch belong to no value.
             let value = self.place_in_use(&place, &key)?;
             in_use += u32::from(value.is_some_and(|(_, at)| offset < at.offset + u64::from(at.length)));
         }
@@ -211,7 +212,7 @@ impl Store {
         }
         if !batch.is_empty() {
             self.values().sync()?;
-            // What was copied is nothing new.
+            // Copied values do not count as newly written.
             self.values().take_written();
             self.write(batch, || ())?;
         }

@@ -28,7 +28,7 @@ pub(super) struct Asks {
     ticket: u64,
     /// Requests that were asked over the lane and neither applied nor refused, in their order.
     asked: VecDeque<(u64, ConnectionId)>,
-    /// What is to be said to the leader.
+    /// The messages that wait to be sent to the leader.
     out: Vec<Ask>,
     /// Sessions that were heard since the last report.
     heard: BTreeSet<i64>,
@@ -224,7 +224,7 @@ impl Keeper {
         }
         self.asks.lane = Some((self.opened, lane));
         self.asks.is_open = true;
-        self.leaderless_ms = None;
+        self.leaderless_since_ms = None;
         for id in self.all_connections() {
             self.ask_again(id);
         }

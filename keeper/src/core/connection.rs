@@ -95,7 +95,7 @@ impl Answer {
         if let Self::Refused(refused) = self
             && refused.after > last
         {
-            // What it held is dropped with the connection's queue at the latest.
+            // Its content is dropped with the connection's queue at the latest.
             *self = Self::Awaited;
         }
     }

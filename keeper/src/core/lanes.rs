@@ -1,7 +1,7 @@
 //! The messages by which servers forward their clients' requests to the leader, and its answers. They travel
 //! over a *lane*: a connection that ends with the leader.
 //!
-//! What a leader logs for a lane needs no answer: the server finds its request in the log, by lane and
+//! A request that the leader logs needs no answer: the server finds its request in the log, by lane and
 //! [ticket](Asked).
 
 use bytes::Bytes;

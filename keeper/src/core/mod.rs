@@ -82,7 +82,7 @@ pub struct Keeper {
     welcome: Option<(Epoch, u32)>,
     asks: Asks,
     /// Since when there is no way to a leader.
-    leaderless_ms: Option<u64>,
+    leaderless_since_ms: Option<u64>,
     /// The connections that serve sessions.
     attached: HashMap<i64, ConnectionId>,
     watches: Watches,
@@ -131,7 +131,7 @@ impl Keeper {
             lease_ms: now.steady_ms,
             welcome: None,
             asks: Asks::default(),
-            leaderless_ms: Some(now.steady_ms),
+            leaderless_since_ms: Some(now.steady_ms),
             attached: HashMap::new(),
             watches: Watches::default(),
             connections: HashMap::new(),
@@ -382,9 +382,9 @@ impl Keeper {
         self.go_on_reconfiguring();
         self.report();
         if self.is_led() {
-            self.leaderless_ms = None;
+            self.leaderless_since_ms = None;
         } else {
-            self.leaderless_ms.get_or_insert(self.now.steady_ms);
+            self.leaderless_since_ms.get_or_insert(self.now.steady_ms);
         }
         if self.has_no_quorum() {
             // Other servers may have one.
@@ -401,7 +401,7 @@ impl Keeper {
     /// Whether there has been no leader for so long that clients should try another server.
     fn has_no_quorum(&self) -> bool {
         let limit_ms = u64::from(self.settings.tick_ms).max(MIN_LEADERLESS_MS);
-        self.leaderless_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > limit_ms)
+        self.leaderless_since_ms.is_some_and(|since| self.now.steady_ms.saturating_sub(since) > limit_ms)
     }
 
     /// Another state has taken the place of this server's: it was too far behind. Nobody can tell what became

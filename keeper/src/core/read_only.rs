@@ -1,7 +1,7 @@
 //! Clients that read from a server without a leader, because they have said that they accept that.
 //!
-//! What they see may be old, but never older than what they have seen. Their sessions are known to this
-//! server alone, and end when it has a leader again.
+//! Their reads may be old, but never older than their earlier ones. Their sessions are known to this server
+//! alone, and end when it has a leader again.
 
 use quorumkv_mutants::mutant;
 

@@ -154,7 +154,7 @@ impl Keeper {
         let Some(under_way) = leader.reconfiguring.as_mut().filter(|it| it.logged.is_none()) else { return };
         let (asked, session) = (under_way.asked, under_way.session);
         let wanted = Wanted::new(&under_way.servers, true);
-        // What is logged already may bring back one that is not wanted.
+        // A change that is logged already may bring back a server that is not wanted.
         let is_settled = !self.is_rearranging;
         if mutant!(ReconfigAnsweredEarly => true, else is_settled && wanted.is_reached(members)) {
             // The next reconfiguration is compared with this list, so it has to wait until that is applied.

@@ -79,7 +79,7 @@ impl Formation {
         self.heard.insert(other.server, other);
     }
 
-    /// What a step wanted is on disk.
+    /// The identity that a step asked to store is on disk.
     pub fn remembered(&mut self, identity: Identity) {
         self.identity = identity;
     }

@@ -105,7 +105,7 @@ impl Servers {
             let (number, address) = server(joining)?;
             next.0.insert(number, address);
         }
-        // What a list must not have, this must not have either.
+        // The result has to pass the same checks as any list.
         next.to_string().parse()
     }
 

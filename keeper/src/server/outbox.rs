@@ -295,7 +295,7 @@ impl Outbox {
     ) -> Result<(), ConnectionError> {
         while !bytes.is_empty() {
             // The client may have read enough by then, which the next turn checks.
-            let Ok(written) = timeout(pace.stall_timeout()?, half.write(bytes)).await else { continue };
+            let Ok(written) = timeout(pace.time_left()?, half.write(bytes)).await else { continue };
             let written = written?;
             if written == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
@@ -326,7 +326,7 @@ struct Pace {
 
 impl Pace {
     /// The time that the client has left now.
-    fn stall_timeout(&mut self) -> Result<Duration, ConnectionError> {
+    fn time_left(&mut self) -> Result<Duration, ConnectionError> {
         if self.since.elapsed() >= self.stall {
             if self.taken < MIN_PROGRESS_BYTES {
                 return Err(ConnectionError::Stalled);
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_most_waits_for_is_given_up_when_too_much_waits_altogether() {
+    fn the_longest_queue_is_given_up_when_all_together_are_too_long() {
         let total = Arc::new(Total::new(1 << 20));
         let outboxes = [0; 4].map(|_| Outbox::new(usize::MAX, Arc::clone(&total)));
         let relieved = || relieve(&total, &outboxes.iter().enumerate());

@@ -116,8 +116,8 @@ pub(super) struct Owner {
     unled: Option<(Instant, bool)>,
     /// For lanes.
     events: mpsc::Sender<Event>,
-    /// What the tasks of the replica report. That is always taken: there may be no room for requests until it
-    /// is.
+    /// The reports of the replica's tasks. They are always taken, since there may be no room for requests
+    /// until they are.
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     connections: HashMap<ConnectionId, Connection>,
     /// Connections with packets that have to wait.
@@ -231,8 +231,8 @@ impl Owner {
                 () = sources.stopping.cancelled() => break,
                 _ = sources.failure.wait_for(Option::is_some) => return self.storage,
             }
-            // What is durable comes first. So committed transactions are reported at once, and nobody who
-            // asks this server after its vote has counted finds it without that.
+            // News of durable records comes first. So committed transactions are reported at once, and a
+            // request that follows this server's vote finds the entry durable here.
             self.on_durable(&mut sources.durable);
             for message in messages.drain(..) {
                 self.member.on_peer(message);

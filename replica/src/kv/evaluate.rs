@@ -11,7 +11,8 @@ use crate::log::Log;
 use crate::machine::Unreadable;
 
 impl<S: StateView> Keyed<S> {
-    /// What the write comes to, against the newest state including entries that are not committed yet.
+    /// The effects and the outcome of the write, against the newest state including entries that are not
+    /// committed yet.
     pub(super) fn outcome(&self, write: Write, log: &Log) -> Result<(Effects, Outcome), Unreadable> {
         Ok(match write {
             Write::Put { key, value } => (smallvec![Effect::Put { key, value }], Outcome::Applied),

@@ -26,7 +26,7 @@ pub struct Keyed<S> {
 }
 
 impl<S: StateView> Keyed<S> {
-    /// What the replica sees of this state.
+    /// The replica's view of this state.
     pub fn new(state: S) -> Self {
         Self { state, overlay: Overlay::new(Version::ZERO) }
     }

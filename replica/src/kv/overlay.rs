@@ -17,8 +17,8 @@ const HASH_MASK: u64 = if cfg!(test) { 1 } else { u64::MAX };
 
 /// Versions of unapplied entries by the key they touch and by the request they came from.
 ///
-/// What is applied meanwhile stays here without effect until there is much of it: to remove each entry again
-/// takes as long as to add it.
+/// Entries that are applied meanwhile stay here without effect until there are many, since removing one takes
+/// as long as adding it.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     /// By the hash of the key. A lookup compares the key with that of the entry. The hash is a random one,

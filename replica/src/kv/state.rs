@@ -11,7 +11,7 @@ use crate::requests::Known;
 ///
 /// It may be further on than the last [`Input::Applied`](crate::Input::Applied) said, never behind it.
 pub trait StateView {
-    /// What the key holds.
+    /// The record of the key.
     ///
     /// # Errors
     /// [`Unreadable`]. An implementation whose storage fails otherwise ends the process.
@@ -22,6 +22,6 @@ pub trait StateView {
     /// been told it. All nodes of a cluster begin with the same one.
     fn configuration(&self) -> Configuration;
 
-    /// What became of a request that was sent for the first time when `since` was committed.
+    /// The fate of a request that was sent for the first time when `since` was committed.
     fn lookup(&self, request: RequestId, since: Version) -> Known;
 }

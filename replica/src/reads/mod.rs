@@ -46,7 +46,7 @@ pub(crate) struct Reader {
     contested: BTreeMap<u64, Contested>,
     /// Scans that know how far this node's state must be.
     barriers: Vec<(EntryId, Barrier)>,
-    /// What is to be sampled for again after a while.
+    /// The reads that are to be sampled again after a while.
     void: Vec<Resample>,
     /// Smoothed time that each member takes to answer.
     latency: BTreeMap<NodeId, Duration>,
@@ -68,7 +68,7 @@ impl Reader {
 struct Sample {
     /// Each read; `None` once it has been given up.
     reads: Vec<Option<Read>>,
-    /// What is asked about them, in the same order.
+    /// The questions about them, in the same order.
     probes: Vec<KeyProbe>,
     barriers: Vec<Barrier>,
     asked: Vec<NodeId>,
@@ -146,7 +146,7 @@ impl Reader {
             && key_bytes + held < MAX_SAMPLE_BYTES
             && let Some(read) = self.waiting.pop_front()
         {
-            // A node without a vote has the values sent along.
+            // A node whose own state does not count (no vote, or damaged) has the values sent along.
             let unknown = KeyAnswer::Absent { deleted: None };
             let own = match if counts { core.holding(&read.key) } else { Ok(unknown.clone()) } {
                 Ok(own) => own,

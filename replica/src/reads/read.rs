@@ -67,7 +67,7 @@ pub(super) fn value_bytes(answer: &KeyAnswer) -> usize {
     }
 }
 
-/// What a read would return.
+/// The value that a read would return.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Found {
     /// This, or `None` if the key is absent.
@@ -92,7 +92,7 @@ pub(super) fn find_value(candidate: &Candidate, answers: &[Answer]) -> Found {
     })
 }
 
-/// What a read has come to know.
+/// The answers that a read has gathered.
 pub(super) struct Seen<'a> {
     pub(super) answers: &'a [Answer],
     pub(super) candidate: &'a Candidate,
@@ -135,7 +135,7 @@ pub(super) struct Contested {
     /// The last answer of each member.
     pub(super) answers: Vec<Answer>,
     pub(super) candidate: Candidate,
-    /// What the read returns if the candidate is committed.
+    /// The value that the read returns if the candidate is committed.
     pub(super) value: Found,
     /// Bytes of values that it was found to hold when it became contested.
     pub(super) held: usize,

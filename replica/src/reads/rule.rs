@@ -22,7 +22,7 @@ use quorumkv_protocol::client::Rule;
 use quorumkv_protocol::peer::{KeyAnswer, Standing};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
-/// What one member answered about one key.
+/// One member's answer about one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Answer {
     pub(crate) node: NodeId,
@@ -32,7 +32,7 @@ pub(crate) struct Answer {
     pub(crate) key: KeyAnswer,
 }
 
-/// What a read will return if it turns out to be committed.
+/// The entry that a read will return if it turns out to be committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Candidate {
     /// The member that decided.

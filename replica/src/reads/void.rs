@@ -18,7 +18,7 @@ use crate::machine::Machine;
 use crate::time::Timestamp;
 
 impl Reader {
-    /// What was asked under this correlation counts for nothing: a replica with that configuration answered.
+    /// The sample with this correlation is void: a replica with that configuration answered.
     pub(super) fn void<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64, configuration: EntryId) {
         core.out.notice(Notice::SampleVoid { configuration });
         let mut again = self.take_back(correlation);

@@ -89,7 +89,7 @@ impl<M: Machine> Replica<M> {
 
     /// A snapshot took the place of the state. If that was damaged, what was committed since follows.
     fn mended(&mut self, snapshot: EntryId) {
-        // What was found in the state before, or answered about it, is not true of this one.
+        // Findings and answers about the former state are not true of this one.
         let before = mem::take(&mut self.core.integrity);
         if !before.is_damaged() {
             return;

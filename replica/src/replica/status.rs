@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 /// A replica's account of itself, for the shell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// What it is doing.
+    /// Its role.
     pub role: NodeRole,
     /// The highest epoch promised.
     pub promise: Epoch,
@@ -38,11 +38,11 @@ pub struct Status {
     pub damaged: bool,
     /// Voters that requests reach, this node included if it is one.
     pub reachable: usize,
-    /// What this node is to the cluster.
+    /// This node's place in the cluster.
     pub membership: Membership,
 }
 
-/// What a node is to the cluster, as far as its log tells.
+/// A node's place in the cluster, as far as its log tells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Membership {
     /// Its votes count.
@@ -61,7 +61,7 @@ pub enum Membership {
     Outsider,
 }
 
-/// What the leader knows of another node.
+/// The leader's view of another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerProgress {
     /// The node.
@@ -80,7 +80,7 @@ pub struct PeerProgress {
     pub caught_up: bool,
 }
 
-/// What a replica keeps that must be bounded.
+/// The sizes of a replica's queues and caches, all of which must be bounded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Load {
     /// Reads of clients that are not answered.
@@ -96,7 +96,7 @@ pub struct Load {
 }
 
 impl<M: Machine> Replica<M> {
-    /// What this replica keeps.
+    /// The sizes of this replica's queues and caches.
     pub fn load(&self) -> Load {
         let in_flight = match &self.role {
             Role::Leader(leader) => leader.progress.values().map(Progress::in_flight).max().unwrap_or(0),
@@ -172,7 +172,7 @@ impl<M: Machine> Replica<M> {
         self.core.configurations.committed()
     }
 
-    /// What the leader knows of the other nodes, ordered by id; nothing if this node does not lead.
+    /// The leader's view of the other nodes, ordered by id; nothing if this node does not lead.
     pub fn progress(&self) -> Vec<PeerProgress> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let account = |(&node, progress): (&NodeId, &Progress)| PeerProgress {

@@ -32,7 +32,7 @@ pub struct Skip {
     pub position: u64,
 }
 
-/// What takes the place of the batch. It is none, so every server skips it.
+/// The content that replaces the batch. It is no batch, so every server skips it.
 const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 
 /// How long the servers may take to stop before the batch.

@@ -314,7 +314,7 @@ impl Core {
         let last = standing.senders.get(&self.sequencer.sender()).copied().unwrap_or(0);
         self.applier.opened(now, standing, &mut self.sequencer, outputs);
         self.reader.reset(position);
-        // What was executed and not answered is what was under way when the connection broke.
+        // The batches that were executed and not answered were under way when the connection broke.
         let lost = self.sequencer.reopened(last);
         outputs.extend(lost.into_iter().map(|ticket| Output::Answer(ticket, Answer::ResultLost)));
         mutant!(ServesBeforeReplay => {

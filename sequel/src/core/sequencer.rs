@@ -77,7 +77,7 @@ enum Place {
 pub(super) enum Placed {
     /// This batch stands there, so it need not be read.
     Known(Arc<Batch>),
-    /// What stands there has to be read, if anybody still needs it.
+    /// The znode at that place has to be read, if a client still waits for it.
     Unknown,
     /// The log was longer before. It cannot be the same.
     OlderLog,
@@ -224,7 +224,7 @@ impl Sequencer {
         Vec::new()
     }
 
-    /// What stands here is no batch any more. Those who wait for it are told so, if it was one of this
+    /// The batch at this position was taken out. Its waiting clients are told so, if it was one of this
     /// server's.
     pub(super) fn taken_out(&mut self, position: u64, outputs: &mut Vec<Output>) {
         let Some(sent) = self.sent.pop_front_if(|sent| sent.place == Place::At(position)) else { return };

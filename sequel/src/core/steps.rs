@@ -26,7 +26,7 @@ pub struct Moment {
     pub position: u64,
     /// Microseconds since 1970. It never goes back.
     pub time: i64,
-    /// What random values come from.
+    /// The seed of random values.
     pub seed: u64,
 }
 

@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use crate::core::Answer;
 use crate::wire::{Frame, Message, WireError};
 
-/// What a client is told whose message cannot be read.
+/// The error for a message that cannot be read.
 pub(super) fn misunderstood(error: WireError) -> Message {
     match error {
         WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
@@ -19,14 +19,14 @@ pub(super) fn warning(message: String) -> Message {
     Message { severity: "WARNING", code: "01000".to_owned(), message, ..Message::default() }
 }
 
-/// What a client is told that writes in a transaction which goes on after its message.
+/// The error for a write in a transaction that goes on after its message.
 pub(super) fn held_open() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(
         "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
     )
 }
 
-/// What a client is told that writes, and undoes it in the same message.
+/// The error for a write that its own message undoes.
 pub(super) fn rolled_back() -> Message {
     Message::error("0A000", "a transaction that writes cannot end with ROLLBACK here; nothing was executed")
         .hint("With PostgreSQL, a savepoint tries a write out: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.")
@@ -46,7 +46,7 @@ pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: 
     *notices = 0;
 }
 
-/// What a client is told when its request has no result.
+/// The error for a request without a result.
 pub(super) fn refusal(answer: Answer) -> Message {
     match answer {
         Answer::Unknown(reason) => {

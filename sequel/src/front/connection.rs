@@ -29,7 +29,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client waits for a server that executes what its database lacks.
 const REPLAY_WAIT: Duration = Duration::from_secs(30);
 
-/// What a client may have sent without waiting for answers.
+/// The bytes that a client may send without waiting for answers.
 const READ_AHEAD: usize = 64 * 1024;
 
 const CLIENT_BUFFER: usize = 8 * 1024;

@@ -47,7 +47,7 @@ pub(super) struct Group {
     pub(super) repeated: usize,
     /// The number of the next statement's notices that the client has already.
     pub(super) notices: usize,
-    /// What gives its request a name.
+    /// The statement that names its request.
     pub(super) naming: Option<Bound>,
     /// What the session's own database does when the log has done the rest.
     pub(super) after: Vec<Bound>,

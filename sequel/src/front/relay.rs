@@ -190,7 +190,7 @@ impl Session {
             b'A' => self.to_client.put_slice(message.bytes()),
             _ if relay.writes => {}
             b'E' => {
-                // What the database has not reached, it does not know.
+                // The database does not know the statements that it has not reached.
                 let unknown = relay.group.taught.get(relay.parsed..).unwrap_or_default();
                 self.statements.withhold(unknown);
                 let code = error_field(message.body(), b'C');

@@ -205,7 +205,7 @@ impl Applier {
             }
         }
         let failure = failure.map(|failure| {
-            // What PostgreSQL has not reached is not prepared.
+            // Statements that PostgreSQL has not reached are not prepared.
             self.prepared.forget_all();
             match failure {
                 PipelineError::Lost(reason) => {

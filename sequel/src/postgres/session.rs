@@ -34,7 +34,7 @@ pub(super) const OWN: &[(&str, &str)] = &[
     ("rollback", "ROLLBACK"),
 ];
 
-/// What requests begin with, unless they bring other settings.
+/// The settings of a request, unless it brings others.
 pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("TimeZone", "UTC"),
     ("DateStyle", "ISO, MDY"),

@@ -31,7 +31,7 @@ pub(super) async fn consult(
         let mut servers = list(session, root).await?;
         // A database that is known to be wrong has no say.
         servers.retain(|_, (about, _)| !about.outvoted);
-        // What this server has published may be from before a crash of its database.
+        // The position that this server has published may be from before a crash of its database.
         servers.entry(name.to_owned()).or_default().0.position = question.position;
         let voters: Vec<Voter<'_>> = servers
             .iter()

@@ -97,8 +97,9 @@ impl Clock {
         if let Some(Value::Text(zone)) = arguments.iter().find(|argument| is(argument, &["localtime", "utc"]))
         {
             let message = format!("'{zone}' is the time zone of one server, and others may have another");
-            self.reason
-                .set(Message::error("0A000", &message).hint("Compute with an offset, such as '+02:00'."));
+            self.reason.keep_first(
+                Message::error("0A000", &message).hint("Compute with an offset, such as '+02:00'."),
+            );
             return Err(rusqlite::Error::UserFunctionError(message.into()));
         }
         let marks = vec!["?"; arguments.len()].join(",");

@@ -67,7 +67,7 @@ fn code(code: ErrorCode, extended: i32, text: &str) -> &'static str {
         ErrorCode::Unknown => {
             TEXTS.iter().find(|(part, _)| text.contains(part)).map_or("42000", |(_, code)| code)
         }
-        // What is left concerns this process or this file, and no statement.
+        // The remaining errors concern this process or this file, and no statement.
         _ => "58000",
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Present(Arc<Mutex<State>>);
 pub(super) struct State {
     /// Microseconds since 1970.
     pub(super) time: i64,
-    /// What the next random value comes from.
+    /// The state of the generator of random values.
     random: u64,
     /// The rows that the request has changed up to this statement.
     pub(super) changes: i64,

@@ -84,7 +84,7 @@ pub(super) struct Reason(Arc<Mutex<Option<Message>>>);
 
 impl Reason {
     /// Notes it for the error that follows.
-    pub(super) fn set(&self, message: Message) {
+    pub(super) fn keep_first(&self, message: Message) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
     }
 
@@ -111,7 +111,7 @@ impl Guard {
             match judge(&context.action, purpose) {
                 None => Authorization::Allow,
                 Some(message) => {
-                    reason.set(message);
+                    reason.keep_first(message);
                     Authorization::Deny
                 }
             }

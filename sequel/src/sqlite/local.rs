@@ -114,6 +114,6 @@ fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
 
 fn refuse(reason: &Reason, message: Message) -> rusqlite::Error {
     let text = message.message.clone();
-    reason.set(message);
+    reason.keep_first(message);
     rusqlite::Error::UserFunctionError(text.into())
 }

@@ -280,7 +280,7 @@ mod tests {
         ] {
             assert!(read(Type::Named(kind), binary, bytes).is_err(), "{kind} {bytes:?}");
         }
-        // What is guessed changes no value that does not fit.
+        // A guessed type changes no value that does not fit it.
         for (kind, binary, bytes, value) in [
             (Kind::Bool, false, &b"true"[..], Value::Integer(1)),
             (Kind::Bool, false, b"maybe", Value::Text("maybe".to_owned())),

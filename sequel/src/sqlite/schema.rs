@@ -34,7 +34,7 @@ impl Schema {
     pub(super) fn of(connection: &Connection, words: &Words<'_>) -> Self {
         let mut schema = Self::default();
         for table in tables(words) {
-            // What is not known has no type, and the statement itself says what is wrong with it.
+            // A table that is not known gives no types, and the statement itself reports the error.
             let _ = schema.add(connection, &table);
         }
         schema

@@ -168,7 +168,7 @@ impl<'c> Session<'c> {
             b'S' => self.end_message(),
             // Everything is sent before the next message is waited for.
             b'H' => {}
-            // What is left of a COPY that was refused.
+            // The rest of a COPY that was refused.
             b'd' | b'c' | b'f' => {}
             _ => {
                 return Err(

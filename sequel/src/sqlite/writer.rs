@@ -20,7 +20,7 @@ use crate::request::{self, Request, Work};
 use crate::wire::{Message, command_complete, empty};
 
 /// The most bytes of rows that a client gets back from a write.
-const MAX_ROWS: usize = 64 << 20;
+const MAX_RESULT_BYTES: usize = 64 << 20;
 
 /// Statements that stay prepared.
 const MAX_PREPARED: usize = 256;
@@ -148,7 +148,7 @@ impl<'c> Writer<'c> {
     }
 
     fn open(&mut self) -> rusqlite::Result<()> {
-        // What a transaction that was not committed has left is given back first.
+        // A transaction that was not committed may still hold the brake.
         self.brake.release();
         self.brake.hold()?;
         self.connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -386,7 +386,7 @@ fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(Kept, u6
             size += row.iter().map(super::rows::size).sum::<usize>();
             rows.push(row);
         }
-        if size > MAX_ROWS {
+        if size > MAX_RESULT_BYTES {
             kept = None;
         }
     }

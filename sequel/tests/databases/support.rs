@@ -65,7 +65,7 @@ impl Drop for Server {
 }
 
 impl Servers {
-    /// So many servers, all of which serve.
+    /// Starts `count` servers, and waits until all serve.
     pub(crate) fn start(count: usize, kind: Kind) -> Result<Self> {
         Self::start_with(count, kind, &[])
     }

@@ -13,7 +13,7 @@ use quorumkv_chaos::testbed::{Node, Testbed};
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::Slot;
 
-/// So many syncs are to fail at each node: of the running process, and of several starts.
+/// The number of syncs that are to fail at each node: of the running process, and of several starts.
 const FAILED: u64 = 8;
 
 async fn ids(cluster: &Cluster) -> Result<BTreeSet<String>> {

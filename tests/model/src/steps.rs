@@ -69,7 +69,7 @@ pub enum Action {
     },
     /// A replica loses what is not durable, and starts again.
     Crash {
-        /// Who.
+        /// The node.
         node: usize,
         /// Whether only the first part of what it was writing is there: that entries were dropped, not what
         /// follows.

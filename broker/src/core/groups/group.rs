@@ -40,7 +40,7 @@ pub(super) enum State {
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) state: State,
-    /// What the members are, usually `consumer`.
+    /// The protocol type of the members, usually `consumer`.
     pub(super) kind: String,
     pub(super) generation: i32,
     /// How the partitions are divided, as far as that is settled.
@@ -106,7 +106,7 @@ impl Group {
         new
     }
 
-    /// What is wrong with the identity of somebody who says that it is a member.
+    /// The error for a client that names a member identity which is not valid.
     fn stranger(&self, member: &str, instance: Option<&str>) -> Option<ErrorCode> {
         let named = instance.and_then(|instance| self.instance(instance));
         match named {

@@ -39,7 +39,7 @@ const UNKNOWN_IS_ERROR: i16 = 6;
 pub(super) struct Groups(BTreeMap<String, Group>);
 
 impl Core {
-    /// What concerns the members of one group.
+    /// Handles a request about the members of one group.
     pub(super) fn group(&mut self, asked: Asked) {
         let now = self.now.monotonic_ms;
         let Asked { id, version, client, host, entropy, request } = asked;

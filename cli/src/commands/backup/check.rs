@@ -46,7 +46,7 @@ impl Problem {
     }
 }
 
-/// What ends before its time, as a compressed file may, is cut short as well.
+/// A file that ends early, as a compressed one may, is cut short as well.
 fn unreadable(error: &io::Error) -> Problem {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => Problem::damaged("is cut short: its end is missing"),

@@ -31,7 +31,7 @@ pub(super) struct Operator {
     has_reconfigured: bool,
     /// Servers that the operator may switch off, having been told that they are not needed.
     released: BTreeSet<NodeId>,
-    /// Until the operator's request is answered, there are never fewer voters than this.
+    /// Until the wanted servers are the members, there are never fewer voters than this.
     pub(super) least: usize,
 }
 
