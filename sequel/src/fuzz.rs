@@ -33,7 +33,7 @@ fn batch_in_a_znode() {
     });
 }
 
-/// Every message is read or refused.
+/// Every message is read or refused, and none has more items than its bytes can hold.
 #[test]
 fn message_of_a_client() {
     let mut samples = BytesMut::from(&b"P\0\0\0\x14s\0SELECT 1\0\0\x01\0\0\0\x17"[..]);
@@ -41,9 +41,13 @@ fn message_of_a_client() {
     fuzz!(vec![samples.to_vec()], |case: &mut Case| {
         let mut buffer = BytesMut::from(&case.bytes[..]);
         while let Ok(Some(frame)) = Frame::take(&mut buffer) {
-            let (parse, bind) = (Parse::read(frame.body()), Bind::read(frame.body()));
-            let most = frame.body().len();
-            assert!(parse.is_ok_and(|parse| parse.types.len() <= most) || bind.is_ok() || most < 1 << 20);
+            let length = frame.body().len();
+            if let Ok(parse) = Parse::read(frame.body()) {
+                assert!(4 * parse.types.len() <= length);
+            }
+            if let Ok(bind) = Bind::read(frame.body()) {
+                assert!(2 * bind.formats.len() + 4 * bind.values.len() + 2 * bind.results.len() <= length);
+            }
             let _ = error_field(frame.body(), b'C');
         }
     });
