@@ -193,8 +193,9 @@ pub(crate) enum Command {
     #[command(after_help = "Example, of three nodes of which two are gone:\n  \
         kvctl recover /var/lib/kvd-5002 --to /var/lib/kvd-new --address 10.0.0.7:5000 --dry-run\n  \
         kvctl recover /var/lib/kvd-5002 --to /var/lib/kvd-new --address 10.0.0.7:5000\n  \
-        kvd --data-dir /var/lib/kvd-new --port 5000 --advertise 10.0.0.7:5000 --zookeeper 10.0.0.1:2181/kv-2 …\n\n\
-        Name the data directories of all nodes that are left: the best is taken, and none is changed. Runs kvd, which must be beside\n\
+        kvd --data-dir /var/lib/kvd-new --port 5000 --advertise 10.0.0.7:5000 \\\n    \
+        --zookeeper 10.0.0.1:2181/kv-2 …\n\n\
+        Name the data directories of all nodes that are left: the best is taken, and none is changed. Runs kvd, which must be beside \
         kvctl or in PATH. See docs/members.md.")]
     Recover {
         /// Data directories of the nodes that are left

@@ -51,7 +51,8 @@ pub struct Flags {
     /// Port of ZooKeeper servers that are given without one [default: 2181]
     #[arg(long, env = "KVD_ZOOKEEPER_PORT", value_name = "PORT")]
     pub zookeeper_port: Option<u16>,
-    /// ZooKeeper has another node elected after not hearing this one for this time [default: 6s]
+    /// ZooKeeper ends this node's session after this much silence; another node may then be elected [default:
+    /// 6s]
     #[arg(long, env = "KVD_SESSION_TIMEOUT", value_name = "TIME")]
     pub session_timeout: Option<Time>,
     /// Number of nodes that form the cluster at its first start [default: 3]
@@ -80,7 +81,7 @@ pub struct Flags {
     #[arg(long, env = "KVD_HEARTBEAT", value_name = "TIME")]
     pub heartbeat: Option<Time>,
     /// A majority replaces a leader that it has not heard for this time, without waiting for its ZooKeeper
-    /// session; several heartbeats [default: five]
+    /// session; at least twice --heartbeat [default: five times --heartbeat]
     #[arg(long, env = "KVD_FAILOVER_TIMEOUT", value_name = "TIME")]
     pub failover_timeout: Option<Time>,
     /// Longest time that a read may take before it gives up [default: 30s]

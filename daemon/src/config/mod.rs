@@ -127,7 +127,7 @@ impl Config {
         let heartbeat = time("heartbeat", flags.heartbeat, Duration::from_millis(100))?;
         let failover_timeout = time("failover-timeout", flags.failover_timeout, heartbeat * 5)?;
         let is_longer = failover_timeout >= heartbeat * 2;
-        in_range("failover-timeout", "at least two of the --heartbeat", is_longer)?;
+        in_range("failover-timeout", "at least twice --heartbeat", is_longer)?;
         let cluster_size = flags.cluster_size.unwrap_or(3);
         in_range("cluster-size", "1 to 64", (1..=MAX_MEMBERS).contains(&cluster_size))?;
         let max_connections = flags.max_connections.unwrap_or(10_000);

@@ -74,6 +74,8 @@ fn what_makes_no_sense_is_refused_with_a_remedy() {
     for flag in ["--cache-mib", "--min-free-mib", "--log-retain-kib"] {
         assert!(error(&["--data-dir", "d", flag, "17592186044416"]).contains("1073741824"), "{flag}");
     }
-    assert!(error(&["--data-dir", "d", "--failover-timeout", "150ms"]).contains("two of the --heartbeat"));
+    assert!(
+        error(&["--data-dir", "d", "--failover-timeout", "150ms"]).contains("at least twice --heartbeat")
+    );
     assert!(error(&["--data-dir", "d", "--cluster-size", "0"]).contains("1 to 64"));
 }

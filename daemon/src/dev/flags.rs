@@ -37,7 +37,7 @@ pub struct DevFlags {
     #[arg(long, value_name = "PORT")]
     pub keeper_port: Option<u16>,
     /// Number of keepers, which elect a leader among themselves: 1, 3, 5, 7 or 9. They have the ports from
-    /// --keeper-port on, and speak to each other 100 above [default: 1, or as many as --data-dir has]
+    /// --keeper-port on, and use ports 100 higher among themselves [default: 1, or as many as --data-dir has]
     #[arg(long, value_name = "N", conflicts_with = "zookeeper")]
     pub keepers: Option<usize>,
     /// Start nodes again that have ended, whatever the reason
@@ -76,10 +76,7 @@ impl Keepers {
 
     fn check(self, shape: Shape) -> Result<Self, DevError> {
         if self.count > 9 || self.count.is_multiple_of(2) {
-            return Err(DevError::Usage(format!(
-                "--keepers {}: there are 1, 3, 5, 7 or 9 of them",
-                self.count
-            )));
+            return Err(DevError::Usage(format!("--keepers must be 1, 3, 5, 7 or 9, not {}", self.count)));
         }
         let Self { port, .. } = self;
         let is_possible = port > 0 && port <= u16::MAX - 2 * Self::PEER_OFFSET;

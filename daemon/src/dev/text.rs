@@ -70,7 +70,7 @@ impl ReadyMessage<'_> {
         let killing = if self.restart {
             "kill-leader ends a node for real; --restart starts it again a moment later."
         } else {
-            "kill-leader ends a node for real; how to start it again is told then (--restart does it by itself)."
+            "kill-leader ends a node for real; kvd dev then prints how to start it again (--restart does it by itself)."
         };
         format!(
             "\n{}\nThe data is in {} {keeps}.\n\nTo paste into another terminal:\n\n{}\n{killing}\nCtrl-C stops everything.\n\n",

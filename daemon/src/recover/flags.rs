@@ -9,7 +9,8 @@ use clap::Args;
 #[command(after_help = "Example, of three nodes of which two are gone for good:\n  \
     kvd recover /var/lib/kvd-5002 --to /var/lib/kvd-new --address 10.0.0.7:5000 --dry-run\n  \
     kvd recover /var/lib/kvd-5002 --to /var/lib/kvd-new --address 10.0.0.7:5000\n  \
-    kvd --data-dir /var/lib/kvd-new --port 5000 --advertise 10.0.0.7:5000 --zookeeper 10.0.0.1:2181/kv-2 …\n\n\
+    kvd --data-dir /var/lib/kvd-new --port 5000 --advertise 10.0.0.7:5000 \\\n    \
+    --zookeeper 10.0.0.1:2181/kv-2 …\n\n\
     Name the directories of all nodes that are left, stopped: the best of them is taken. Nodes of the old cluster that turn up later \
     are no part of the new one: do not start them.")]
 pub struct RecoverFlags {

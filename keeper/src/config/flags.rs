@@ -24,7 +24,8 @@ pub struct Flags {
     /// TCP port for clients; 0 for any free port, which is printed [default: 2181]
     #[arg(long, env = "KEEPERD_PORT")]
     pub port: Option<u16>,
-    /// Permit listening on other addresses than loopback, although clients need no encryption and no password
+    /// Permit listening on other addresses than loopback, although anyone can connect without
+    /// encryption or a password
     #[arg(
         long,
         env = "KEEPERD_INSECURE",
@@ -53,7 +54,7 @@ pub struct Flags {
     #[arg(long, env = "KEEPERD_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// After a majority of the servers was lost for good: the directory of the one that is left with the most
-    /// data. An empty --data-dir begins a new ensemble with that, and the others join it
+    /// data. A new ensemble begins with its data, in --data-dir, which must be empty; the others join it
     #[arg(long, env = "KEEPERD_RESCUE", value_name = "DIR")]
     pub rescue: Option<PathBuf>,
     /// Number of this server in the list of --servers
@@ -130,7 +131,9 @@ pub struct Flags {
     pub config: Option<PathBuf>,
 }
 
-const EXAMPLE: &str = "Examples:\n  \
-    keeperd --port 2181 --data-dir /var/lib/keeperd          a server for this machine\n  \
-    keeperd --id 1 --servers \"server.1=a:2888:3888;2181 server.2=b:2888:3888;2181 server.3=c:2888:3888;2181\" \\\n          \
-    --host 0.0.0.0 --insecure --data-dir /var/lib/keeperd  the first of three";
+const EXAMPLE: &str = r#"Examples:
+  # A server for this machine.
+  keeperd --port 2181 --data-dir /var/lib/keeperd
+  # The first of three servers, on the machines a, b and c.
+  keeperd --id 1 --host 0.0.0.0 --insecure --data-dir /var/lib/keeperd \
+    --servers "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181 server.3=c:2888:3888;2181""#;

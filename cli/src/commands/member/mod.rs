@@ -239,7 +239,7 @@ impl Cluster<'_> {
                 Err(Failure::new(Code::Usage, message).advise("give more digits: see `kvctl member list`"))
             }
             (None, _) => {
-                let message = format!("no member is at {named:?} or has an id that begins so");
+                let message = format!("no member is at {named:?} or has an id with that prefix");
                 Err(Failure::new(Code::NotFound, message)
                     .advise("nothing was changed: `kvctl member list` shows the members"))
             }
