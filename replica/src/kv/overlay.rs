@@ -1,6 +1,7 @@
 //! The newest state of keys and requests: what accepted entries that are not applied yet have changed.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use ahash::RandomState;
 use quorumkv_protocol::entry::{Effect, Entry};
@@ -80,12 +81,11 @@ impl Overlay {
         }
     }
 
-    /// Forgets what is applied.
-    #[expect(clippy::disallowed_methods, reason = "what is left does not depend on the order")]
+    /// Forgets the entries that are applied.
     fn sweep(&mut self) {
         let applied = self.applied;
-        self.keys.retain(|_, versions| versions.last().is_some_and(|&version| version > applied));
-        self.requests.retain(|_, version| *version > applied);
+        keep(&mut self.keys, |versions| versions.last().is_some_and(|&version| version > applied));
+        keep(&mut self.requests, |&version| version > applied);
         self.full = MIN_SWEEP_SIZE.max(2 * self.keys.len().max(self.requests.len()));
         self.keys.shrink_to(self.full);
         self.requests.shrink_to(self.full);
@@ -115,6 +115,14 @@ impl Overlay {
     fn hash(&self, key: &[u8]) -> u64 {
         self.keys.hasher().hash_one(key) & HASH_MASK
     }
+}
+
+/// Like `retain`, for a map of which little stays. Emptying it is quicker than removing most items one by
+/// one, and leaves no tombstones for later insertions to pass.
+#[expect(clippy::disallowed_methods, reason = "the result does not depend on the order")]
+fn keep<K: Eq + Hash, V>(map: &mut HashMap<K, V, RandomState>, stays: impl Fn(&V) -> bool) {
+    let kept: Vec<(K, V)> = map.drain().filter(|(_, value)| stays(value)).collect();
+    map.extend(kept);
 }
 
 #[cfg(test)]
