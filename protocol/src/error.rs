@@ -46,7 +46,7 @@ pub enum ErrorCode {
     NotMember,
 }
 
-/// The certain knowledge about a write that failed.
+/// Whether a write that failed may have been applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Certainty {
     /// It was not applied and never will be.

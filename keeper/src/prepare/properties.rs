@@ -128,7 +128,7 @@ fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Resu
             Some(world.prepare(*session, ids, write.clone()))
         }
         Step::Close(session) if open.remove(session) => {
-            // Pending znodes are deleted last within its bucket, so only the order depends on what was
+            // Pending znodes are deleted last within a bucket, so only the order depends on what was
             // applied already.
             let Change::CloseSession { mut ephemerals } = world.close(*session) else {
                 panic!("a session ends")
