@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     start().unwrap_or_else(|code| code)
 }
 
-/// What the program does besides serving.
+/// Runs a command other than serving, if the command line names one.
 fn other_command() -> Option<Result<ExitCode, ExitCode>> {
     let mut arguments = std::env::args_os().skip(1);
     let command = arguments.next()?;

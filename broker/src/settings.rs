@@ -9,9 +9,9 @@ pub struct Setting {
     pub name: &'static str,
     /// The usual value.
     pub usual: &'static str,
-    /// What values it has.
+    /// The kind of its values.
     pub kind: Kind,
-    /// What it does.
+    /// A description of its effect.
     pub what: &'static str,
 }
 
@@ -121,7 +121,7 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// What is wrong with a value.
+    /// Says why a value is invalid, if it is.
     #[must_use]
     pub fn problem(&self, value: &str) -> Option<String> {
         match self.kind {
@@ -138,7 +138,7 @@ impl Setting {
     }
 }
 
-/// What is wrong with a topic's settings.
+/// Says why a topic's settings are invalid, if they are.
 #[must_use]
 pub fn problem<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)> + Clone) -> Option<String> {
     let bytes: usize = settings.clone().into_iter().map(|(name, value)| name.len() + value.len()).sum();

@@ -31,7 +31,7 @@ pub struct State {
     pub names: BTreeMap<String, Uuid>,
     /// Where clients reach the brokers, by their numbers.
     pub brokers: BTreeMap<i32, Broker>,
-    /// What groups have committed, by their names.
+    /// The committed offsets of the groups, by their names.
     pub groups: BTreeMap<String, Group>,
     /// Whether a topic was ever deleted. Producers may go on in another one with its name.
     pub has_deleted: bool,
@@ -61,7 +61,7 @@ pub struct Partition {
     pub has_forgotten: bool,
 }
 
-/// What a partition knows of a producer.
+/// A producer's epoch and latest batches in one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Producer {
     /// The producer's epoch.
@@ -81,7 +81,7 @@ pub struct Sent {
     pub base: i64,
 }
 
-/// What a group has committed.
+/// The committed offsets of a group.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Group {
     /// Where it goes on.
@@ -90,7 +90,7 @@ pub struct Group {
     pub at_ms: i64,
 }
 
-/// What becomes of a batch with a number.
+/// The place of a numbered batch in its producer's sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Numbered {
     /// It is the next one.

@@ -49,7 +49,7 @@ impl Topic {
 }
 
 impl View {
-    /// What a core knows, and where the other brokers have their pages.
+    /// Makes the view from a core, and from the addresses of the other brokers' pages.
     #[must_use]
     pub fn of(core: &Core, other_pages: Vec<String>) -> Self {
         let state = core.state();

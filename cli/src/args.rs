@@ -66,7 +66,7 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// What to do
+/// The commands
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Set a key
@@ -385,7 +385,7 @@ pub(crate) enum Freshness {
     Local,
 }
 
-/// What to measure
+/// The load of a benchmark
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BenchArguments {
     /// What the clients do; mixed is 90 % get and 10 % put

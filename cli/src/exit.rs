@@ -48,7 +48,7 @@ impl Code {
         }
     }
 
-    /// What to do, unless the message itself says it.
+    /// Advice for the user, unless the message itself gives it.
     const fn advice(self) -> Option<&'static str> {
         match self {
             Self::Usage => Some("see `kvctl --help`, or `kvctl COMMAND --help`"),
@@ -98,7 +98,7 @@ pub(crate) enum Failure {
     Report(Box<Report>),
 }
 
-/// What happened and what to do.
+/// A failure as the user sees it: the event, and advice.
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) code: Code,

@@ -48,7 +48,7 @@ fn checkpoint() {
     });
 }
 
-/// What is shown to people stays on its line, and does nothing to a terminal.
+/// Text for people stays on its line, and does nothing to a terminal.
 #[test]
 fn bytes_as_text() {
     fuzz!(texts(&["gr\u{fc}n\n\"\\\0", "\u{1b}[2J", "\u{9b}"]), |case: &mut Case| {

@@ -38,7 +38,7 @@ const FOREIGN_COMMANDS: &[(&[&str], &str)] = &[
     (&["move-leader"], "`kvctl drain NODE` has a node hand over the lead"),
 ];
 
-/// What to do instead of a command that kvctl does not have.
+/// Advice for a command that kvctl does not have.
 pub(crate) fn instead_of(command: &str) -> Option<&'static str> {
     let small = command.to_ascii_lowercase();
     if small != command && ["get", "set", "del", "put", "scan"].contains(&small.as_str()) {

@@ -108,7 +108,7 @@ pub(crate) struct Scan {
     pub(crate) consistency: Consistency,
 }
 
-/// What to import.
+/// The input and the settings of an import.
 #[derive(Debug)]
 pub(crate) struct Import {
     pub(crate) input: Input,
@@ -118,7 +118,7 @@ pub(crate) struct Import {
     pub(crate) window: usize,
 }
 
-/// What to export, and where to.
+/// The keys of an export, and its destination.
 #[derive(Debug)]
 pub(crate) struct Export {
     pub(crate) prefix: Bytes,

@@ -35,7 +35,7 @@ pub(crate) struct Mark {
     pub(crate) whole: Option<Whole>,
 }
 
-/// What a whole backup holds.
+/// The totals of a whole backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Whole {
     pub(crate) records: String,

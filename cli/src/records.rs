@@ -171,8 +171,8 @@ fn one_of(name: &str, text: Option<Cow<'_, str>>, base64: Option<Cow<'_, str>>) 
     }
 }
 
-/// What Consul writes: `consul kv export`, and with capitals its HTTP API. The flags tell that the value is
-/// base64.
+/// A record as Consul writes it: `consul kv export`, and with capitals its HTTP API. The flags tell that the
+/// value is base64.
 #[derive(Deserialize)]
 struct ConsulJson<'a> {
     #[serde(borrow, alias = "Key")]

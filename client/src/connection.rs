@@ -67,7 +67,7 @@ pub(crate) enum WaitPolicy {
     WhileResponsive,
 }
 
-/// What a caller gets: the answer, or for how long the node has been silent.
+/// The result for a caller: the answer, or for how long the node has been silent.
 pub(crate) type Answer = Result<Response, Duration>;
 
 /// A request on its way to the connection's task. The caller gets no answer once this is dropped.

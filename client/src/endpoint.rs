@@ -16,7 +16,7 @@ pub struct Endpoint(Arc<str>);
 pub struct EndpointError {
     /// The text.
     pub text: String,
-    /// What is wrong with it.
+    /// The reason why it is invalid.
     pub problem: &'static str,
 }
 

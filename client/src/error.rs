@@ -26,7 +26,7 @@ pub enum ConnectError {
     NameTooLong {
         /// Its length in bytes.
         length: usize,
-        /// What is permitted.
+        /// The limit.
         limit: usize,
     },
 }
@@ -56,7 +56,7 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    /// What is certain about the write.
+    /// Says how certain the outcome of the write is.
     #[must_use]
     pub const fn certainty(&self) -> Certainty {
         match self {
@@ -125,7 +125,7 @@ impl ReadError {
         }
     }
 
-    /// What the read had seen when it gave up, if a node reported that.
+    /// The evidence that the read had when it gave up, if a node reported that.
     #[must_use]
     pub fn evidence(&self) -> Option<&Evidence> {
         match self {
@@ -205,7 +205,7 @@ pub struct Refusal {
     pub code: ErrorCode,
     /// The reason and what to do, for people.
     pub message: String,
-    /// What a read had seen when it gave up.
+    /// The evidence that a read had when it gave up.
     pub evidence: Option<Box<Evidence>>,
 }
 
@@ -245,7 +245,7 @@ impl Limited {
 pub struct TooLarge {
     /// The node that announced the limit.
     pub endpoint: Endpoint,
-    /// What is too large.
+    /// The part that is too large.
     pub what: Limited,
     /// Its size in bytes.
     pub size: usize,
@@ -259,11 +259,11 @@ pub struct TooLarge {
 pub struct ConnectionError {
     /// The node.
     pub endpoint: Endpoint,
-    /// What happened.
+    /// The cause.
     pub failure: ConnectionFailure,
 }
 
-/// What happened to a connection.
+/// The cause of a connection's failure.
 #[derive(Clone, Debug, Error)]
 pub enum ConnectionFailure {
     /// Connecting failed.

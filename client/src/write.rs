@@ -17,7 +17,7 @@ use crate::pool::Node;
 use crate::route::Route;
 use crate::sequences::Ticket;
 
-/// What the leader is to append to the log, before it has a request id.
+/// A proposal for the leader's log, before it has a request id.
 pub(crate) enum Proposal {
     Write(Write),
     Change { change: Change, force: bool, dry_run: bool },
@@ -45,7 +45,7 @@ pub(crate) struct Operation<'a> {
     renewed: bool,
 }
 
-/// What to do after an attempt.
+/// The step after an attempt.
 enum Next {
     Done(LeaderAnswer),
     TryAgain,

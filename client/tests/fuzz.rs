@@ -6,7 +6,7 @@ use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// What is accepted is kept as it was written, and has a port that can be connected to.
+/// An accepted address is kept as it was written, and has a port that can be connected to.
 #[test]
 fn endpoint() {
     let samples = ["127.0.0.1:5000", "kv-1.example.org:1", "[::1]:65535", "kvd_kv1_1:05000"];

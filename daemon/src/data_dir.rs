@@ -71,7 +71,7 @@ pub enum DataDirError {
     /// A file cannot be read or written.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What failed.
+        /// The action that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,
@@ -85,7 +85,7 @@ pub enum DataDirError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is refused.
         reason: String,
     },
     /// It holds other files.
@@ -363,7 +363,7 @@ pub fn encode_membership(membership: &Membership) -> Vec<u8> {
 /// Decodes the result of [`encode_membership`].
 ///
 /// # Errors
-/// What is wrong with it, for people.
+/// The content is invalid. The message is for people.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, String> {
     decode(bytes)?.membership.ok_or_else(|| "it names no cluster".to_owned())
 }

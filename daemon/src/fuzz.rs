@@ -39,7 +39,7 @@ fn membership() {
     });
 }
 
-/// What is accepted is written in one form, which means the same.
+/// An accepted value is written in one form, which means the same.
 fn check<T: FromStr + Display + PartialEq + Debug>(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (parsed, taken) = peak_of(|| text.parse::<T>());

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use crate::violation::Violation;
 use crate::{Action, Operation, Outcome};
 
-/// What an operation says.
+/// The role of an operation in the history of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Role {
     /// Nothing: it failed, or its answer is unknown and nobody saw an effect.

@@ -13,7 +13,7 @@ pub(crate) enum Gap {
     Costs(usize),
 }
 
-/// What is known at one moment about the unanswered deletes of each key.
+/// The unanswered deletes of each key, as they are known at one moment.
 pub(crate) struct Deletes {
     /// For each key, the version that had been reached when the first of them was called.
     first: Vec<Option<u64>>,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use crate::facts::end;
 use crate::{Action, Operation, Outcome};
 
-/// What the tried orders must respect.
+/// The constraint on the orders that are tried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Order {
     /// Writes are in the order of their versions, over all keys.

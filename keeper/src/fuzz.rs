@@ -153,7 +153,7 @@ fn content(request: &Request) -> usize {
     }
 }
 
-/// What is understood comes from the packet, and needs no more memory than a multiple of it.
+/// A decoded request comes from the packet, and needs no more memory than a multiple of it.
 #[test]
 fn request() {
     fuzz!(requests(), |case: &mut Case| {

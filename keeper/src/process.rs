@@ -72,7 +72,7 @@ fn build(program: &str, mut builder: Builder) -> Result<Runtime, ExitCode> {
 /// crates in `silent` then log nothing, and all others only warnings and errors.
 ///
 /// # Errors
-/// What is wrong with the filter, for people.
+/// The filter is invalid. The message is for people.
 ///
 /// # Panics
 /// The process logs already.

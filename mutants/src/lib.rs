@@ -63,7 +63,7 @@ macro_rules! mutants {
             /// All of them.
             pub const ALL: &[Self] = &[$(Self::$mutant,)*];
 
-            /// What is wrong, in one sentence.
+            /// Describes the bug in one sentence.
             #[must_use]
             pub const fn what(self) -> &'static str {
                 match self {

@@ -177,9 +177,9 @@ impl<P: Payload> LogWriter<P> {
         Ok((journal, recovered))
     }
 
-    /// What the replica needs to know about the log. A log that does not reach up to the state is begun anew
-    /// after it. In that case, the process ended between the installation of a snapshot and its record in the
-    /// log, or before the log had synced entries that other nodes committed.
+    /// Describes the log for the replica. A log that does not reach up to the state is begun anew after it.
+    /// In that case, the process ended between the installation of a snapshot and its record in the log, or
+    /// before the log had synced entries that other nodes committed.
     fn recover(
         &mut self,
         found: &wal::Recovered,

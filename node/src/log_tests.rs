@@ -84,7 +84,7 @@ fn what_waits_for_the_log_leaves_in_order_after_the_owner_knows_and_the_disk_has
             known = persisted;
         }
         assert!(known >= number, "a message left although only {known} was known to be durable");
-        // What a crash would leave at this moment.
+        // The copy is the log as a crash would leave it at this moment.
         let copy = TempDir::new().expect("a directory");
         for file in std::fs::read_dir(dir.path()).expect("the log's files") {
             let file = file.expect("a file");

@@ -30,7 +30,7 @@ fn allowance(frame: usize) -> usize {
     2 * ((8 << 20) + 4 * frame) + frame + (64 << 10)
 }
 
-/// Decodes as a `T`. What is accepted must be the only form of its message.
+/// Decodes as a `T`. Accepted bytes must be the only form of their message.
 fn decode<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     let (result, taken) = peak_of(|| frame::decode::<T>(bytes));
     assert!(taken <= allowance(bytes.len()), "{} bytes took {taken} to decode", bytes.len());
@@ -106,7 +106,7 @@ fn entry() {
     });
 }
 
-/// What an entry of the log holds: the log has its id.
+/// The body of an entry: the log has its id.
 #[test]
 fn entry_body() {
     fuzz!(all_encoded(samples::bodies()), |case: &mut Case| decode::<Body>(&case.bytes));
@@ -189,7 +189,7 @@ fn frames_in_pieces() {
     });
 }
 
-/// Parses a text. What is accepted must come back from how it is written.
+/// Parses a text. An accepted value must come back from its written form.
 fn parse<T: FromStr + Display + PartialEq + Debug>(text: &str) {
     if let Ok(id) = text.parse::<T>() {
         let written = id.to_string();

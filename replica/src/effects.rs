@@ -335,7 +335,7 @@ pub enum Notice {
     ProtocolViolation {
         /// The peer.
         node: NodeId,
-        /// What was wrong.
+        /// A description of the fault.
         what: &'static str,
     },
 }

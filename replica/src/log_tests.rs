@@ -180,7 +180,7 @@ impl Naive {
     }
 }
 
-/// What can happen to a log.
+/// An operation on a log.
 #[derive(Clone, Debug)]
 enum Step {
     Append { epochs_later: u64 },

@@ -1,7 +1,7 @@
 //! One replica: which of its parts handles what.
 //!
 //! Only this module knows all roles. A role is lent the [`Core`] that all share, and can change nothing else.
-//! What concerns several parts at once stands in the files below `replica/`.
+//! The files below `replica/` handle the events that concern several parts at once.
 
 use std::sync::Arc;
 

@@ -100,7 +100,7 @@ fn rows_that_are_no_table_are_refused() {
 
 const CAPACITY: usize = 6;
 
-/// What a client sent: the network may deliver it any number of times, at any later moment.
+/// A request that a client sent: the network may deliver it any number of times, at any later moment.
 #[derive(Clone, Copy)]
 struct Sent {
     request: RequestId,

@@ -10,7 +10,7 @@ use crate::core::verdict::Tables;
 use crate::core::{Outcome, Reply, Standing, Step};
 use crate::wire::Message;
 
-/// What a database says of itself before it takes part in a log.
+/// A database's description of itself, before it takes part in a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The log whose requests it has executed, if any.
@@ -19,11 +19,12 @@ pub struct Identity {
     pub empty: bool,
     /// `PostgreSQL` or `SQLite`. The statements of one log are in one dialect.
     pub kind: &'static str,
-    /// What has to be the same on all servers.
+    /// The properties that have to be the same on all servers.
     pub installation: Installation,
 }
 
-/// What decides results besides the data, by name: the version of the database, its collation and the like.
+/// The properties that decide results besides the data, by name: the version of the database, its collation
+/// and the like.
 pub type Installation = BTreeMap<String, String>;
 
 /// Why a database cannot be used.
@@ -67,7 +68,7 @@ pub trait Database: Send {
     /// read.
     fn snapshot(&mut self) -> impl Future<Output = Result<Summing, DatabaseError>> + Send;
 
-    /// What interrupts the present connection, if there is one.
+    /// A handle that interrupts the present connection, if there is one.
     fn interrupter(&self) -> Option<Interrupter>;
 
     /// Does these steps, up to the first that fails.

@@ -23,7 +23,7 @@ fn batch() -> Batch {
     Batch { sender: 1, number: 2, time: 3, seed: 4, requests: vec![Arc::new(request)] }
 }
 
-/// What is taken for a batch is one.
+/// A decoded batch is a valid one.
 #[test]
 fn batch_in_a_znode() {
     fuzz!(vec![batch().encode()], |case: &mut Case| {

@@ -38,18 +38,18 @@ pub struct Batch {
     pub requests: Vec<Arc<Request>>,
 }
 
-/// What a client has asked for. It is executed whole or not at all.
+/// A client's request. It is executed whole or not at all.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct Request {
     /// A name that the client has given, so that it can ask again.
     pub name: Option<String>,
     /// Settings of the client's session that are not the usual ones.
     pub settings: Vec<(String, String)>,
-    /// What to do.
+    /// Its work.
     pub work: Work,
 }
 
-/// What a request does.
+/// The work of a request.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub enum Work {
     /// Nothing: it only has a place in the order, so everything before it is done when it is.

@@ -137,7 +137,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// What a `Parse` says.
+/// The fields of a `Parse`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parse<'a> {
     /// The name of the statement; empty for the one without a name.
@@ -148,7 +148,7 @@ pub struct Parse<'a> {
     pub types: Vec<u32>,
 }
 
-/// What a `Bind` says.
+/// The fields of a `Bind`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bind<'a> {
     /// The name of the portal that comes to be.
@@ -216,11 +216,11 @@ pub struct Message {
     pub severity: &'static str,
     /// One of PostgreSQL's codes.
     pub code: String,
-    /// What has happened.
+    /// The description of the event.
     pub message: String,
     /// More about it.
     pub detail: Option<String>,
-    /// What to do.
+    /// Advice for the client.
     pub hint: Option<String>,
 }
 

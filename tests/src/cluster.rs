@@ -279,8 +279,8 @@ impl Cluster {
     }
 
     /// Holds back everything on the connections that node `from` has opened or will open to node `to`: its
-    /// requests and their answers. What was held is delivered once the link is healed, unless the connection
-    /// was given up.
+    /// requests and their answers. The held bytes are delivered once the link is healed, unless the
+    /// connection was given up.
     ///
     /// Needs [`ClusterBuilder::proxied`]. Clients are not affected.
     ///

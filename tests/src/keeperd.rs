@@ -121,7 +121,7 @@ impl Keeperd {
         self.arguments.push(argument.to_owned());
     }
 
-    /// What clients connect to: `127.0.0.1:port`. It stays the same over restarts.
+    /// The address for clients: `127.0.0.1:port`. It stays the same over restarts.
     #[must_use]
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port.port())
@@ -251,7 +251,7 @@ impl Keeperd {
         Ok(kibibytes * 1024)
     }
 
-    /// What a four-letter word is answered.
+    /// The answer to a four-letter word.
     ///
     /// # Errors
     /// There is no answer.

@@ -43,7 +43,7 @@ pub enum PostgresError {
     Failed {
         /// What.
         what: String,
-        /// What it has printed.
+        /// Its log.
         log: String,
     },
 }

@@ -124,7 +124,8 @@ impl ZooKeeper {
         Ok(Self { backend: Backend::Existing(Existing::connect(addresses)?), _slot: None })
     }
 
-    /// What a client connects to: `host:port[,host:port…][/path]`. It never changes, whatever is stopped.
+    /// The connect string for clients: `host:port[,host:port…][/path]`. It never changes, whatever is
+    /// stopped.
     pub fn connect_string(&self) -> String {
         match &self.backend {
             Backend::Docker(containers) => containers.connect_string(),

@@ -76,7 +76,7 @@ fn reserved_ports_differ_and_are_free() -> Result<()> {
     Ok(())
 }
 
-/// What needs several servers, or is about containers: with ZooKeeper in Docker in any case.
+/// Tests that need several servers, or are about containers: with ZooKeeper in Docker in any case.
 mod docker_only {
     use std::process::Command;
 

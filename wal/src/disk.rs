@@ -11,7 +11,7 @@ use crate::files::{FileSystem, Files, LogFile};
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {}", path.display())]
 pub struct IoError {
-    /// What failed, as a verb: "write", "sync".
+    /// The action that failed, as a verb: "write", "sync".
     pub action: &'static str,
     /// The file or directory.
     pub path: PathBuf,

@@ -16,7 +16,7 @@ const POSITION: u64 = 4096;
 const EPOCH: Epoch = Epoch { counter: 3, node: 9 };
 const MARK: Mark = Mark { epoch: EPOCH, version: 12 };
 
-/// What was written, from what was read.
+/// Rebuilds the written record from the one that was read.
 fn written(found: &FoundRecord, payload: &[u8]) -> Record {
     match found.change {
         Change::Entry(mark) => Record::Entry { mark, payload: payload.to_vec().into() },

@@ -3,8 +3,8 @@
 //! The log holds what a replica must not forget: its entries, its promise and the point from which its
 //! entries count (see [`Record`]). It knows nothing of replication; it is plain threads and files.
 //!
-//! - [`Log::open`] recovers a directory. What a torn write left behind its end is cleared; damage is reported
-//!   and left alone.
+//! - [`Log::open`] recovers a directory. The remains of a torn write behind its end are cleared; damage is
+//!   reported and left alone.
 //! - [`Log::spawn`] starts the thread that writes. [`Writer`] submits batches to it; a callback receives
 //!   their tickets, in order, once they are on disk.
 //! - [`Reader`] reads current entries from any thread, and verifies what was written.

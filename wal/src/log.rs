@@ -87,7 +87,7 @@ impl Log {
     /// what the caller has applied and persisted elsewhere. A log that ends below it is damaged, even if its
     /// end looks torn.
     ///
-    /// Whatever is behind the end, such as a torn write from a crash, is cleared durably. If the log is
+    /// Any bytes behind the end, such as a torn write from a crash, are cleared durably. If the log is
     /// damaged, nothing on disk is changed.
     ///
     /// # Errors

@@ -170,7 +170,7 @@ fn mix(random: &mut fastrand::Rng, unit: usize, old: &[u8], new: &[u8]) -> Vec<u
     parts.flat_map(|(old, new)| if random.bool() { old } else { new }).copied().collect()
 }
 
-/// Whatever the disk writes as one: sectors, or the lines of persistent memory, or less.
+/// The disk may write any unit as one: sectors, or the lines of persistent memory, or less.
 #[test]
 fn any_part_of_an_unsynced_group_is_a_torn_end_and_so_is_a_crash_while_it_is_cleared() {
     let mut random = fastrand::Rng::with_seed(1);

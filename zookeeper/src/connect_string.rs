@@ -151,7 +151,7 @@ pub enum ConnectStringError {
     Root {
         /// The path.
         root: String,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: &'static str,
     },
 }

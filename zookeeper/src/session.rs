@@ -78,7 +78,7 @@ pub enum OperationError {
     /// It may or may not have happened, and may still happen.
     #[error("{operation}: no answer within {within:?}")]
     TimedOut {
-        /// What was asked.
+        /// The operation.
         operation: &'static str,
         /// The time limit.
         within: Duration,
@@ -86,7 +86,7 @@ pub enum OperationError {
     /// It may or may not have happened.
     #[error("{operation}: connection lost ({source})")]
     Interrupted {
-        /// What was asked.
+        /// The operation.
         operation: &'static str,
         /// The client's error.
         source: ZkError,
@@ -94,7 +94,7 @@ pub enum OperationError {
     /// ZooKeeper refused.
     #[error("{operation}: refused ({source})")]
     Refused {
-        /// What was asked.
+        /// The operation.
         operation: &'static str,
         /// ZooKeeper's reason.
         source: ZkError,

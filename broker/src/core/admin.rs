@@ -35,7 +35,7 @@ const OF_BROKER: i8 = 4;
 const FROM_TOPIC: i8 = 1;
 const FROM_DEFAULT: i8 = 5;
 
-/// What is done to a setting.
+/// The operations on a setting.
 const SET: i8 = 0;
 const UNSET: i8 = 1;
 

@@ -20,7 +20,7 @@ pub(super) struct Doubts {
     /// Those that wait for an answer of the replica, by its number.
     open: BTreeMap<u64, Vec<Asked>>,
     last: u64,
-    /// What was found out for the request that is being answered.
+    /// The result of the check for the request that is being answered.
     is_certain: Option<bool>,
 }
 

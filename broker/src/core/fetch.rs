@@ -25,7 +25,7 @@ pub(super) struct Fetches {
     of: BTreeMap<PartitionId, Vec<RequestId>>,
 }
 
-/// What a fetch asks for.
+/// The fetch in a request, if it is one.
 pub(super) const fn wanted(request: &Request) -> Option<&FetchRequest> {
     match request {
         Request::Fetch(request) => Some(request),
@@ -105,7 +105,7 @@ impl Core {
         }
     }
 
-    /// What there is to tell of a partition, and to read from it.
+    /// Describes a partition, and chooses the bytes to read from it.
     fn look(
         &self,
         topic: Option<Uuid>,

@@ -95,7 +95,7 @@ pub enum Input {
     Tick,
 }
 
-/// What to do.
+/// The work that the core asks of its server.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Log these, in order.
@@ -128,7 +128,7 @@ pub enum Answer {
 pub struct Fetching {
     /// The answer.
     pub response: FetchResponse,
-    /// What to read for it, in order.
+    /// The reads that fill the answer, in order.
     pub reads: Vec<Read>,
     /// The most bytes for all partitions together. The first batch comes whatever its length is.
     pub max_bytes: usize,

@@ -126,7 +126,7 @@ impl Core {
         OffsetFetchResponse { topics: topics.collect(), ..Default::default() }
     }
 
-    /// What a group has committed for these topics and partitions, or for all.
+    /// The offsets that a group has committed for these topics and partitions, or for all.
     fn committed(
         &self,
         group: &str,

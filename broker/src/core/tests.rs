@@ -22,7 +22,7 @@ pub(super) struct Bench {
     committed: u64,
     log: VecDeque<Change>,
     answers: BTreeMap<RequestId, Answer>,
-    /// What the replica finds out when it is asked whether this broker has everything.
+    /// The replica's answer when it is asked whether this broker has everything.
     is_certain: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The pages themselves. Whatever clients have sent is shown as text.
+//! The pages themselves. Everything that clients have sent is shown as text.
 
 use bytes::Bytes;
 use maud::{DOCTYPE, Markup, html};

@@ -51,10 +51,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; connect-src 'self'";
 
-/// What the page is made from.
+/// The sources of the page.
 #[derive(Clone, Debug)]
 pub struct Page {
-    /// What the broker knows.
+    /// The broker's current view of the cluster.
     pub view: watch::Receiver<Arc<View>>,
     /// Its records.
     pub store: Arc<Store>,

@@ -47,7 +47,7 @@ pub(super) enum Ended {
     Stopping,
 }
 
-/// What all connections need.
+/// The parts that all connections share.
 #[derive(Clone, Debug)]
 pub(super) struct Serving {
     pub(super) events: mpsc::Sender<Event>,

@@ -57,7 +57,7 @@ const MAX_EVENTS_PER_TURN: usize = 1_024;
 /// Messages of other brokers that wait.
 const QUEUED_MESSAGES: usize = 1 << 14;
 
-/// What a connection tells the owner.
+/// A message of a connection to the owner.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A client wants something.
@@ -84,7 +84,7 @@ pub(super) struct Owner {
     done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
     /// The brokers that are registered; `None` if this one is alone.
     brokers: Option<watch::Receiver<BTreeMap<i32, Registered>>>,
-    /// What the core was told of them last.
+    /// The brokers and their leader, as the core was last told.
     told: (Vec<Broker>, Option<i32>),
     /// Whether it is a full member.
     votes: bool,

@@ -74,7 +74,7 @@ impl Reader {
         if self.bytes.is_empty() { Ok(()) } else { Err(Malformed::Long(self.bytes.len())) }
     }
 
-    /// What is left.
+    /// The bytes that are not read yet.
     #[must_use]
     pub fn rest(self) -> Bytes {
         self.bytes
@@ -232,7 +232,7 @@ impl Writer {
     }
 }
 
-/// What a message is made of.
+/// A part of a message.
 pub trait Value: Sized {
     /// Reads one.
     ///

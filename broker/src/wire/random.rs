@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use super::codec::Uuid;
 
-/// What can be made at random. Fields that a version does not have are as usual.
+/// A value that can be made at random. Fields that a version does not have are as usual.
 pub(super) trait Random {
     fn random(rng: &mut Rng, version: i16) -> Self;
 }

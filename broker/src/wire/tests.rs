@@ -80,7 +80,7 @@ fn frames_that_lie_take_no_memory() {
         frame[..2].copy_from_slice(&key.number().to_be_bytes());
         frame[2..4].copy_from_slice(&version.to_be_bytes());
         frame.extend((0..rng.usize(..80)).map(|_| if rng.bool() { 0 } else { rng.u8(..) }));
-        // Whatever comes of it, it ends.
+        // Decoding ends, with or without an error.
         let _ = Request::decode(frame.into());
     }
 }

@@ -186,7 +186,7 @@ impl Cluster {
         self.data.as_deref().unwrap_or(self.directory.path()).join(at.to_string())
     }
 
-    /// What the page of a broker says.
+    /// The text of a broker's page.
     pub(crate) fn page(&self, at: usize, path: &str) -> Result<String> {
         self.page_as("localhost", at, path)
     }

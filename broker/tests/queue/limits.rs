@@ -44,7 +44,7 @@ fn old_records_go_and_their_room_with_them() -> Result<()> {
     let printed = run(Command::new(newest()?).args([RETENTION, &cluster.addresses()]))?;
     ensure!(printed.ends_with("all is well\n"), "{printed}");
     cluster.wait_until("little is left on the disk", |cluster| {
-        // What it may keep, and a segment that is being written.
+        // The limit covers the retained records, and a segment that is being written.
         let is_little = |data: &Path| bytes(&data.join("records")) < 8 << 20 && bytes(data) < 512 << 20;
         Ok((0..3).all(|at| is_little(&cluster.data(at))))
     })

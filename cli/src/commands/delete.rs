@@ -20,7 +20,7 @@ const WINDOW: usize = 256;
 const NAMED_KEYS: usize = 10;
 const NAMED_BYTES: usize = 200;
 
-/// What to delete.
+/// The keys to delete.
 #[derive(Debug)]
 pub(crate) enum Selection {
     Keys(Vec<Bytes>),

@@ -36,7 +36,7 @@ const BATCHES: usize = 4;
 /// How often the checkpoint is written.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is written.
+/// The kind of input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     /// Any file with keys and values.
@@ -51,7 +51,7 @@ pub(super) struct Imported {
     records: u64,
     /// Lines of the input.
     lines: u64,
-    /// What these are called: `line`, or `record` if the lines mean nothing.
+    /// Their name: `line`, or `record` if the lines mean nothing.
     unit: &'static str,
     /// Lines that an earlier run had written.
     resumed_after: u64,
@@ -105,7 +105,7 @@ pub(super) async fn write_all(
 /// An input whose first lines were not read yet.
 struct Opened {
     lines: Lines<Box<dyn BufRead + Send>>,
-    /// What the input is counted in.
+    /// The unit in which the input is counted.
     unit: &'static str,
     bytes_read: Arc<AtomicU64>,
 }
@@ -233,9 +233,9 @@ struct Limits {
     timeout: Duration,
 }
 
-/// What people see of an import under way.
+/// The progress bar of an import.
 struct Progress {
-    /// What the input is counted in: `line`, or `record` if its lines mean nothing.
+    /// The unit in which the input is counted: `line`, or `record` if its lines mean nothing.
     unit: &'static str,
     bytes_read: Arc<AtomicU64>,
     bar: ProgressBar,

@@ -125,7 +125,7 @@ fn show(asked: &[Asked], absent: &[Absent], problems: &[String], output: &mut Ou
     }
 }
 
-/// What it means that ZooKeeper is away, for people. The cluster is healthy without it, until a leader dies.
+/// Tells people what it means that ZooKeeper is away. The cluster is healthy without it, until a leader dies.
 fn without_zookeeper(asked: &[Asked]) -> Option<String> {
     let reached = asked.iter().filter_map(|asked| Some((&asked.endpoint, asked.answer.as_ref().ok()?)));
     let (connected, away): (Vec<_>, Vec<_>) =

@@ -1,5 +1,5 @@
 //! Turns the files that people have into JSON lines: compressed ones, other encodings, JSON of other shapes,
-//! tables, and what etcd and Consul write. What could be read in two ways is refused with the reason.
+//! tables, and what etcd and Consul write. A file that could be read in two ways is refused with the reason.
 
 mod documents;
 mod encoding;

@@ -6,7 +6,7 @@ use flate2::write::GzEncoder;
 use super::*;
 use crate::records::Lines;
 
-/// What comes of an input: its records, or the problem.
+/// The records of an input, or its problem.
 fn import(input: impl Into<Vec<u8>>) -> Result<Vec<(String, String)>, String> {
     let converted = open(Cursor::new(input.into())).map_err(|error| error.to_string())?;
     let mut lines = Lines::new(converted.lines);

@@ -32,7 +32,7 @@ log = "info"
 log-format = "json"
 "#;
 
-/// What is accepted is in range, whatever the numbers were.
+/// Accepted settings are in range, whatever the numbers were.
 #[test]
 fn settings_file() {
     let small = "data-dir = \"d\"\nheartbeat = \"1day\"\nfailover-timeout = 18446744073709551615\n";

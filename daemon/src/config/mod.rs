@@ -65,7 +65,7 @@ pub struct Config {
     pub log_segment_bytes: u64,
     /// Writes are refused when the disk has fewer free bytes than this.
     pub min_free_bytes: u64,
-    /// What to log.
+    /// The filter of the log.
     pub log: String,
     /// How to log.
     pub log_format: LogFormat,
@@ -103,7 +103,7 @@ impl Config {
     /// Settings from flags and variables, and from the file of `--config` where those say nothing.
     ///
     /// # Errors
-    /// What to change, in one line.
+    /// A setting is invalid. The message says in one line what to change.
     ///
     /// # Panics
     /// The matches are not those of a command with [`Flags`].

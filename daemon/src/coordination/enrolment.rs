@@ -25,7 +25,7 @@ use quorumkv_zookeeper::{OperationError, Session, Watch};
 const LOOKS_BEFORE_PAUSE: usize = 5;
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// What this node knows of the election and of its own znode.
+/// This node's knowledge of the election and of its own znode.
 #[derive(Debug)]
 pub(super) struct Enrolment {
     /// Path of the folder.

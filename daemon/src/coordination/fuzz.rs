@@ -7,7 +7,8 @@ use super::epochs::parse_epoch;
 use super::registry::parse_id;
 use crate::fuzz::texts;
 
-/// What it accepts is the number in decimal digits; zeros before it and white space around it change nothing.
+/// The accepted text is the number in decimal digits; zeros before it and white space around it change
+/// nothing.
 #[test]
 fn epoch_node() {
     let samples = texts(&["0", "17\n", " 18446744073709551615 ", "0007"]);

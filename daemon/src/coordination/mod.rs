@@ -84,7 +84,7 @@ impl Config {
         }
     }
 
-    /// What the session needs to know.
+    /// The settings of the session.
     fn sessions(&self) -> quorumkv_zookeeper::Config {
         quorumkv_zookeeper::Config {
             connect: self.connect.clone(),

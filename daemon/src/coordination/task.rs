@@ -86,7 +86,7 @@ enum End {
     Abandoned,
 }
 
-/// What ended a wait.
+/// The reason why a wait ended.
 enum Wake {
     Look,
     Broken,

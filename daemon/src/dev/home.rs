@@ -54,7 +54,7 @@ pub(super) struct Home {
     fresh: Option<Created>,
 }
 
-/// What was created for a new cluster. It is deleted again if the cluster does not start.
+/// The files of a new cluster. They are deleted again if the cluster does not start.
 #[derive(Debug)]
 struct Created {
     directory: bool,

@@ -65,13 +65,13 @@ pub enum DevError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why it is refused.
         reason: String,
     },
     /// An operation on a file, directory or program failed.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What failed.
+        /// The action that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,

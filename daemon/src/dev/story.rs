@@ -47,7 +47,7 @@ impl Ending {
     }
 }
 
-/// What happens to a node that has ended.
+/// The plan for a node that has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Afterwards {
     /// It is started again after this time.

@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// A node that has not answered for this long is reported as silent. A busy machine should not cause that.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What was seen of a node.
+/// One observation of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sighting {
     pub(super) node: usize,

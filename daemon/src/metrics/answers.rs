@@ -51,7 +51,7 @@ pub(crate) struct Received {
 /// The bound of the first bucket is 2 to this power, in microseconds: 64 µs.
 const FIRST_BOUND_LOG2: usize = 6;
 
-/// The buckets, each twice as wide as the one before, up to 34 s. What takes longer is in a further one.
+/// The buckets, each twice as wide as the one before, up to 34 s. Longer times are in a further one.
 const BUCKETS: usize = 20;
 
 /// The latencies of one kind of requests. It takes no lock, because each answer is counted.

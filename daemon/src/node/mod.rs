@@ -60,7 +60,7 @@ pub(crate) struct Node {
     pub(crate) disk_full: AtomicBool,
     /// Whether this node is not a member of its cluster, or not yet.
     outsider: AtomicBool,
-    /// What to do, if it waits for a cluster of which too few members are left.
+    /// Advice for the operator, if the node waits for a cluster of which too few members are left.
     lost: Mutex<Option<String>>,
     /// Whether it was told to serve no clients.
     drained: AtomicBool,
@@ -223,7 +223,7 @@ impl Node {
         &self.state
     }
 
-    /// What the connections with other members need.
+    /// The parts that the connections with other members need.
     pub(crate) fn peers(&self) -> Peers<Event> {
         Peers {
             me: self.id,
@@ -323,7 +323,7 @@ impl Node {
         self.published.read().unwrap_or_else(PoisonError::into_inner).zookeeper == CONNECTED
     }
 
-    /// What the node waits for before it takes part in the protocol, as a sentence.
+    /// Notes, as a sentence, what the node waits for before it takes part in the protocol.
     pub(crate) fn set_forming(&self, what: String) {
         self.change(|published| published.forming = what);
     }

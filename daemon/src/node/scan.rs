@@ -24,7 +24,7 @@ pub(crate) struct Scan {
     pub(crate) limit: u32,
 }
 
-/// What a page is read from.
+/// The source of a page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {
     /// The state as it is.

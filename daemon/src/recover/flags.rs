@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// What to recover, and where to.
+/// The directories to recover, and the new one.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example, of three nodes of which two are gone for good:\n  \
     kvd recover /var/lib/kvd-5002 --to /var/lib/kvd-new --address 10.0.0.7:5000 --dry-run\n  \

@@ -10,7 +10,7 @@ use super::RecoverError;
 use super::new::NewCluster;
 use super::survivor::Survivor;
 
-/// What the given directories add up to.
+/// The findings in the given directories.
 pub(super) struct Report<'a> {
     survivors: &'a [Survivor],
     best: &'a Survivor,

@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// After all sessions were lost, a leader that was heard within this time may enrol first.
 const INCUMBENT_SILENCE: Duration = Duration::from_secs(1);
 
-/// What the election asks of the replica.
+/// An order of the election to the replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ElectionAction {
     /// Lead an epoch with this counter.

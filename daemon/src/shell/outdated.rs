@@ -39,7 +39,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time for which a node that stops waits for ZooKeeper.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
-/// What is known about a node's directory when the node may go on.
+/// The result of checking a node's directory, if the node may go on.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirectoryCheck {
     /// The directory holds all of the node's promises.
@@ -52,7 +52,7 @@ pub(super) enum DirectoryCheck {
     RunsAt(String),
 }
 
-/// What ZooKeeper knows about a start.
+/// ZooKeeper's verdict on a start.
 #[derive(Clone, Copy, Debug)]
 enum Count {
     /// It was counted with this number, and the directory is the latest.

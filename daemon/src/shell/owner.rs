@@ -76,7 +76,7 @@ pub(super) struct Owner {
     pub(super) doubt: CancellationToken,
 }
 
-/// What remains when the owner has ended.
+/// The parts that the owner hands back when it has ended.
 pub(super) struct Ended {
     pub(super) log: LogWriter,
     pub(super) applier: Applier,

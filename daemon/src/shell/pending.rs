@@ -29,7 +29,7 @@ struct Waiting {
     kind: Kind,
 }
 
-/// What is needed to interpret the replica's answer to a request.
+/// The kind of a request, by which the replica's answer is interpreted.
 #[derive(Debug)]
 enum Kind {
     /// A write, or a change of the members. `retried` says whether another leader may have received it
@@ -123,7 +123,7 @@ impl Pending {
         }
     }
 
-    /// What happened and what to do, in one line.
+    /// Says in one line what happened and what to do.
     fn message(&self, code: ErrorCode, differing: Option<(NodeId, NodeId)>) -> String {
         match code {
             ErrorCode::Overloaded => "this node is overloaded, and did nothing: try again".to_owned(),

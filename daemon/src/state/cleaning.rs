@@ -38,7 +38,7 @@ const MIN_IN_USE: f64 = 0.01;
 /// The most values to go through at a time.
 const MAX_VALUES: usize = 2048;
 
-/// What is known of the files.
+/// The notes on the files of values.
 #[derive(Default, Debug)]
 pub(super) struct Cleaning {
     notes: Mutex<Notes>,

@@ -136,7 +136,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// What this error says about the state.
+    /// Classifies the error by its meaning for the state.
     #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
@@ -161,7 +161,7 @@ impl ReadError {
     }
 }
 
-/// What an error in writing to the state says about it.
+/// The meaning of a failed write for the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
     /// The state is damaged.
@@ -187,7 +187,7 @@ impl Cause {
 }
 
 impl ApplyError {
-    /// What this error says about the state.
+    /// Classifies the error by its meaning for the state.
     #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
@@ -198,7 +198,7 @@ impl ApplyError {
 }
 
 impl PersistError {
-    /// What this error says about the state.
+    /// Classifies the error by its meaning for the state.
     #[must_use]
     pub fn cause(&self) -> Cause {
         match self {

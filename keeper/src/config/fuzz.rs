@@ -26,7 +26,7 @@ super-digest = "super:bHVja3kgbnVtYmVycyAxMjM0NTY="
 log = "info"
 "#;
 
-/// What is accepted is in range.
+/// Accepted settings are in range.
 #[test]
 fn settings_file() {
     let tls = "data-dir = \"d\"\nsecure-port = 2\ntls-cert = \"c\"\ntls-key = \"k\"\ntls-client-ca = \"a\"\n";

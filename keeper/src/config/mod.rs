@@ -23,7 +23,7 @@ const INSECURE_REASON: &str = "keeperd lets everybody in without encryption";
 pub struct Config {
     /// The settings of the server.
     pub server: server::Config,
-    /// What to log.
+    /// The filter of the log.
     pub log: String,
     /// How to log.
     pub log_format: LogFormat,
@@ -83,7 +83,7 @@ impl Config {
     /// Settings from flags and variables, and from the file of `--config` where those say nothing.
     ///
     /// # Errors
-    /// What to change, in one line.
+    /// A setting is invalid. The message says in one line what to change.
     ///
     /// # Panics
     /// The matches are not those of [`Flags`].

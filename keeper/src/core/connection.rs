@@ -34,9 +34,9 @@ pub(super) enum Item {
     Asked {
         /// Names the request on the lane over which it was asked last.
         ticket: u64,
-        /// What is wanted.
+        /// The request.
         wanted: Wanted,
-        /// What it came to.
+        /// Its outcome.
         answer: Answer,
     },
     /// The client wants to see everything that was committed before.
@@ -62,7 +62,7 @@ pub(super) enum Item {
     Read(Request),
 }
 
-/// What the leader is asked for. It can be asked again.
+/// A request to the leader. It can be asked again.
 #[derive(Debug)]
 pub(super) enum Wanted {
     /// A change.
@@ -78,7 +78,7 @@ pub(super) enum Wanted {
     End,
 }
 
-/// What a request came to.
+/// The outcome of a request.
 #[derive(Debug)]
 pub(super) enum Answer {
     /// That is not known yet.

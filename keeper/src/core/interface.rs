@@ -88,7 +88,7 @@ pub enum Input {
     Tick,
 }
 
-/// What to do. For each connection, first send, then close.
+/// The work that the core asks of its server. For each connection, first send, then close.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Log these, in order.
@@ -141,7 +141,7 @@ pub enum Notice {
     FromTheFuture {
         /// Where the client is.
         address: SocketAddr,
-        /// What it has seen.
+        /// The last transaction that the client has seen.
         zxid: i64,
     },
     /// A reconfiguration was given up.

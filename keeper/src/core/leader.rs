@@ -34,7 +34,7 @@ pub(super) struct Leader {
     /// The newest lane of each server.
     lanes: BTreeMap<u32, NodeId>,
     reaped_ms: u64,
-    /// What is to be logged, in order.
+    /// The transactions to log, in order.
     log: Vec<Logged>,
     pub(super) disk_full: bool,
     pub(super) reconfiguring: Option<Reconfiguring>,

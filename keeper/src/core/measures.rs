@@ -4,8 +4,7 @@ use std::collections::HashMap;
 
 use crate::wire::{ErrorCode, op};
 
-/// The buckets, each twice as wide as the one before, from 1 ms to 16 s. What takes longer is in a further
-/// one.
+/// The buckets, each twice as wide as the one before, from 1 ms to 16 s. Longer times are in a further one.
 const BUCKETS: usize = 15;
 
 /// How long requests of one kind took.
@@ -30,7 +29,7 @@ impl Latencies {
     }
 }
 
-/// What was counted since the start.
+/// The counts since the start.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Measures {
     /// Requests that change nothing.

@@ -5,7 +5,7 @@ use super::*;
 use crate::jute::Decoder;
 use crate::wire::{ErrorCode, op};
 
-/// What a server without a leader waits before it looks for such clients.
+/// A server without a leader has looked for such clients after this time.
 const LONG_MS: u64 = MIN_LEADERLESS_MS + 500;
 
 impl Bench {

@@ -18,8 +18,8 @@ use crate::tree::{Node, Tree};
 use crate::txn::{Asked, Change};
 use crate::wire::{ErrorCode, Id, Reconfig, permission};
 
-/// The version of `/zookeeper/config` as a znode after a reconfiguration, as in ZooKeeper. What anybody else
-/// writes there has another.
+/// The version of `/zookeeper/config` as a znode after a reconfiguration, as in ZooKeeper. A write by anybody
+/// else gives it another.
 const CONFIG_VERSION: i32 = -1;
 
 /// Within so many milliseconds a server has to be found, or the next change to be possible.

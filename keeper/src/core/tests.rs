@@ -17,7 +17,7 @@ const TIMEOUT_MS: i32 = 4_000;
 /// A keeper that is alone, and whose log is durable when the test says so.
 pub(super) struct Bench {
     pub(super) keeper: Keeper,
-    /// What is in the log and not committed.
+    /// The entries that are in the log and not committed.
     log: VecDeque<Arc<Entry<Logged>>>,
     last: EntryId,
     pub(super) now: Now,
@@ -52,7 +52,7 @@ impl Bench {
         bench
     }
 
-    /// What is committed when the log is durable up to this zxid.
+    /// The input that commits the log up to this zxid.
     fn upto(&mut self, zxid: i64) -> Input {
         let is_durable = |entry: &Arc<Entry<Logged>>| match &*entry.body {
             Body::Write(logged) => logged.txn.zxid <= zxid,

@@ -87,7 +87,7 @@ impl Keeper {
         self.latency
     }
 
-    /// What was counted for monitoring since the start.
+    /// The counts for monitoring, since the start.
     #[must_use]
     pub const fn measures(&self) -> &Measures {
         &self.measures

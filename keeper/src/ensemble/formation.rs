@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::{Ensemble, First, Identity};
 
-/// What servers say to each other before they are an ensemble. All of it is on disk.
+/// The message that servers exchange before they are an ensemble. All of it is on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Introduction {
     /// The server's number.
@@ -37,7 +37,7 @@ pub struct Introduction {
     pub members: Vec<(NodeId, String)>,
 }
 
-/// What a server knows of the others before it is a member.
+/// A server's knowledge of the others before it is a member.
 #[derive(Debug)]
 pub struct Formation {
     server: u8,
@@ -46,7 +46,7 @@ pub struct Formation {
     heard: BTreeMap<u8, Introduction>,
 }
 
-/// What is to be done next.
+/// The next step of a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     /// These servers have said nothing yet, or nothing that fits.
@@ -84,7 +84,8 @@ impl Formation {
         self.identity = identity;
     }
 
-    /// What to do, by what is known now. `fresh` is a random number for the identity of an ensemble.
+    /// Chooses the next step by the present knowledge. `fresh` is a random number for the identity of an
+    /// ensemble.
     #[must_use]
     pub fn step(&self, fresh: u64) -> Step {
         let begun = self.heard.values().filter(|other| other.has_begun);
@@ -174,7 +175,7 @@ impl Formation {
     }
 }
 
-/// What a server with this identity says of itself, and of the members as far as it knows them.
+/// Makes the introduction of a server with this identity: itself, and the members as far as it knows them.
 #[must_use]
 pub fn introduce(
     server: u8,

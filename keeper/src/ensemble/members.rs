@@ -101,7 +101,7 @@ impl Wanted {
         steps
     }
 
-    /// What is to be done about a server with this number and identity, which was found at its address.
+    /// The change, if any, for a server with this number and identity, which was found at its address.
     #[must_use]
     pub fn found(&self, members: &Configuration, server: u8, node: NodeId) -> Option<Change> {
         let address = self.servers.get(&server)?;

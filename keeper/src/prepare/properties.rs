@@ -15,7 +15,7 @@ use crate::wire::{
     AskedAcl, Check, Create, CreateKind, Delete, EventKind, Id, MultiOp, SetAcl, SetData, Write, permission,
 };
 
-/// What happens to a server.
+/// An event at a server.
 #[derive(Clone, Debug)]
 enum Step {
     Write {
@@ -119,7 +119,7 @@ fn world() -> World {
     world
 }
 
-/// What a step comes to, unless it is one that a server does not take.
+/// The result of a step, unless it is one that a server does not take.
 fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Result<Change, Rejected>> {
     match step {
         Step::Write { session, write } if open.contains(session) => {

@@ -27,7 +27,7 @@ use super::owner::Event;
 use crate::core::{Latencies, Measures};
 use crate::monitoring::{OPENMETRICS, register_build, register_process};
 
-/// What the owner tells for the metrics.
+/// The owner's figures for the metrics.
 #[derive(Debug)]
 pub(super) struct Measured {
     /// The values of `mntr`.

@@ -85,7 +85,7 @@ pub(super) async fn be_joined(card: &Card) -> Result<(), StartError> {
     foreigner.map_or(Ok(()), |server| Err(StartError::Ensemble(foreign(server))))
 }
 
-/// What is wrong if another server of the list has data of its own.
+/// The error message for another server of the list that has data of its own.
 pub(super) fn foreign(server: u8) -> String {
     format!(
         "this server and server {server} both have data that began without the other: keep that of one, and start the other with an empty --data-dir"

@@ -26,7 +26,7 @@ const QUEUED_BATCHES: usize = 1 << 14;
 /// The pause before a lane is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a leader sends over a lane.
+/// A leader's message over a lane.
 #[derive(Debug, Serialize, Deserialize)]
 enum FromLeader {
     /// The lane is open.
@@ -35,7 +35,7 @@ enum FromLeader {
     Tell(Tell),
 }
 
-/// What happens to the lane of this server.
+/// An event of this server's lane.
 #[derive(Debug)]
 pub(super) enum LaneEvent {
     /// The leader of this epoch has given it this number. Messages for the leader go into the queue.

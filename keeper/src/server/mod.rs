@@ -59,7 +59,7 @@ use crate::storage::{self, Storage};
 pub use self::four_letter::{NoWord, Whitelist, Word};
 pub use self::tls::{Secure, TlsError};
 
-/// What the replica hears of other servers.
+/// An event from other servers, for the replica.
 type PeerEvent = quorumkv_node::PeerEvent<crate::txn::Logged>;
 
 /// The most events that wait for the owner. This is more than all connections together can have, so none of

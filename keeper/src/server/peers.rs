@@ -29,7 +29,7 @@ const MAX_CONNECTIONS: usize = 256;
 /// The pause after the system had no file descriptor or memory for another connection.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
-/// What this server is to others, which changes while an ensemble is formed.
+/// This server as others see it, which changes while an ensemble is formed.
 #[derive(Clone, Debug)]
 pub(super) struct Card {
     pub(super) server: u8,

@@ -195,7 +195,7 @@ mod tests {
         [&head, content].concat()
     }
 
-    /// What is written for a name of these parts.
+    /// The text of a name with these parts.
     fn name_of(parts: &[&[Attribute]]) -> String {
         let attribute = |(kind, tag, value): &Attribute| {
             element(tag::SEQUENCE, &[element(tag::OBJECT_IDENTIFIER, kind), element(*tag, value)].concat())

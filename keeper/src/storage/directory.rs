@@ -46,7 +46,7 @@ pub enum DirectoryError {
     /// A file cannot be read or written.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What failed.
+        /// The action that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,

@@ -45,7 +45,7 @@ fn written(txn: &Txn) -> Vec<u8> {
     postcard::to_allocvec(txn).expect("it encodes")
 }
 
-/// What is taken for a transaction is in the one form in which it is written, and its memory is bounded.
+/// A decoded transaction is in the one form in which it is written, and its memory is bounded.
 #[test]
 fn txn() {
     let sample = |change| written(&Txn { zxid: ZXID, session: -2, time_ms: 300, change });

@@ -157,7 +157,7 @@ pub struct Storage {
     directory: DataDirectory,
 }
 
-/// What a directory holds.
+/// The content of a directory.
 #[derive(Debug)]
 pub struct Opened {
     /// The state: what is certainly committed of the log.

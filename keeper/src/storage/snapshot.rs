@@ -56,7 +56,7 @@ pub enum SnapshotError {
     /// It cannot be read or written.
     #[error("cannot {action} the snapshot {path}: {source}")]
     Io {
-        /// What failed.
+        /// The action that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,

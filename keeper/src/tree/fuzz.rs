@@ -47,8 +47,8 @@ pub(crate) fn encoded(tree: &Tree) -> Vec<u8> {
     bytes
 }
 
-/// What is taken for a tree is one, and there is one form of it. Only with the flavour of corpora, the first
-/// of 32, is the whole tree walked: that takes long.
+/// A decoded tree is valid, and there is one form of it. Only with the flavour of corpora, the first of 32,
+/// is the whole tree walked: that takes long.
 #[test]
 fn tree() {
     fuzz!(samples().iter().map(encoded).collect(), |case: &mut Case| {

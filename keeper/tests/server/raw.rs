@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Whatever a test waits for, it waits no longer than this.
+/// No wait of a test is longer than this.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A session over some stream.

@@ -165,7 +165,7 @@ fn role() -> impl Strategy<Value = Role> {
     ]
 }
 
-/// What a side says first.
+/// The first message of a connection.
 pub(crate) fn hello() -> impl Strategy<Value = Hello> {
     (any::<[u8; 4]>(), any::<(u16, u16)>(), option::of(cluster()), role(), bytes()).prop_map(
         |(magic, (lowest, highest), cluster, role, credentials)| Hello {
@@ -188,7 +188,7 @@ fn welcome() -> impl Strategy<Value = Welcome> {
     )
 }
 
-/// What is answered to a Hello.
+/// The answer to a Hello.
 pub(crate) fn hello_reply() -> impl Strategy<Value = HelloReply> {
     prop_oneof![
         welcome().prop_map(HelloReply::Welcome),

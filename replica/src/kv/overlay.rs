@@ -164,7 +164,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is accepted, applied and dropped: the overlay finds what a search of the log finds.
+        /// The overlay finds what a search of the log finds, whichever entries are accepted, applied and
+        /// dropped.
         #[test]
         fn it_finds_the_newest_entry_that_is_not_applied(
             steps in prop::collection::vec(

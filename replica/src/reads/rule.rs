@@ -7,7 +7,7 @@
 //! Let e be the highest accepted epoch among the answers. Within one epoch every log is a prefix of the
 //! leader's, so the answer from e with the highest last version knows the most: it decides, and the entry p
 //! that it names for the key is the read's *candidate*. Every write acknowledged before the read began is in
-//! its log. What remains is to make sure that p itself can never be lost:
+//! its log. The read still has to make sure that p itself can never be lost:
 //!
 //! - p is *known committed* if it lies at or below the committed version of some answer from e;
 //! - p is *chosen* if a quorum of answers are from e, settled, with logs that reach p: that is the commit

@@ -59,7 +59,7 @@ fn quorum_of(count: u64) -> usize {
     Configuration::first((0..count).map(member).collect()).quorum()
 }
 
-/// What the sound rule says about a sample: the entry and the rule by which it may be returned.
+/// Applies the sound rule to a sample: the entry and the rule by which it may be returned.
 fn read(quorum: usize, answers: &[Answer]) -> (Option<EntryId>, Option<Rule>) {
     let candidate = candidate(answers).expect("there are answers");
     (candidate.entry, verdict(quorum, &candidate, answers))
@@ -161,8 +161,7 @@ fn a_dead_leaders_entry_is_carried_on() -> [Answer; 3] {
     ]
 }
 
-/// What follows: A and C died. E is back and opened epoch 4 with promises from B and D: its (2,2) outdoes B's
-/// (1,2).
+/// Later, A and C died. E is back and opened epoch 4 with promises from B and D: its (2,2) outdoes B's (1,2).
 fn a_rival_replaced_it() -> [Answer; 3] {
     [B, D, E].map(|node| knowing(3, settled(node, id(4, 3), present(id(2, 2)))))
 }

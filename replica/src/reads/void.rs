@@ -1,7 +1,7 @@
 //! Samples that count for nothing, because they were taken in a configuration that no longer counts.
 //!
-//! A quorum of one configuration need not meet a quorum of the one after the next. What keeps reads right is
-//! that a sample meets the *next*: if that is committed, some member of the sample has it and says so (see
+//! A quorum of one configuration need not meet a quorum of the one after the next. Reads stay right because a
+//! sample meets the *next*: if that is committed, some member of the sample has it and says so (see
 //! [`rule::is_void`](super::rule::is_void)). The read then samples again: at once when this node's log brings
 //! another configuration, and else after a pause, because the newer one may be dropped again, or be known to
 //! a few only. A node that is so far behind that all its samples are void says so when the client's deadline

@@ -28,7 +28,7 @@ const CHUNK: usize = 3;
 /// How long clients wait.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a client asks.
+/// A client's request.
 pub(crate) enum Ask<'a> {
     Put(&'a str, &'a str),
     Delete(&'a str),
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// What happened since the last call.
+    /// The events since the last call.
     pub(crate) fn take_output(&mut self) -> Vec<String> {
         std::mem::take(&mut self.output)
     }

@@ -60,7 +60,7 @@ fn node(word: &str) -> NodeId {
     NodeId::new(number(word))
 }
 
-/// What a client wants of the members. A node that is to be added is started.
+/// Parses a client's change of the members. A node that is to be added is started.
 fn parse_change(cluster: &mut Cluster, change: &str, nodes: &[&str]) -> Change {
     match (change, nodes) {
         ("add", [new]) => Change::AddLearner(cluster.newcomer(node(new))),

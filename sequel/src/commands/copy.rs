@@ -46,7 +46,7 @@ impl Copy {
     /// Copies.
     ///
     /// # Errors
-    /// What has failed.
+    /// A step of the copy has failed.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let target = place(&self.database)?;
         let about = self.keep_requests(&target).await?;

@@ -32,8 +32,8 @@ pub struct Ballot {
     pub agreed: bool,
 }
 
-/// What is known of a server. It has to be read before the ballot, or a server that has agreed and gone on
-/// would seem to have succeeded.
+/// The published state of a server. It has to be read before the ballot, or a server that has agreed and gone
+/// on would seem to have succeeded.
 #[derive(Clone, Copy, Debug)]
 pub struct Voter<'a> {
     /// Its name.
@@ -48,7 +48,7 @@ pub struct Voter<'a> {
     pub is_sender: bool,
 }
 
-/// What a ballot says.
+/// The result of a ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Count<'a> {
     /// The error is the request's result.

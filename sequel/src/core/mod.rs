@@ -67,7 +67,7 @@ pub enum Input {
     Found {
         /// The znode's number.
         number: i32,
-        /// What it holds.
+        /// Its data.
         data: Vec<u8>,
     },
     /// Why there is no znode with this number although there is a later one.
@@ -143,7 +143,7 @@ pub struct Standing {
     pub senders: BTreeMap<u64, u64>,
 }
 
-/// What a client is told.
+/// The answer to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
     /// The request was executed, with this result.
@@ -161,7 +161,7 @@ pub enum Answer {
 pub struct Reply {
     /// Whether it is an error, so that the request has changed nothing.
     pub failed: bool,
-    /// What the client gets for each statement, in PostgreSQL's protocol.
+    /// The client's answer for each statement, in PostgreSQL's protocol.
     pub frames: Vec<Bytes>,
 }
 

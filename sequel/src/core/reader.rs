@@ -17,7 +17,7 @@ const MAX_WINDOW: u64 = 64;
 /// How long a znode may be missing before it is asked why, in microseconds.
 const DOUBT_AFTER: i64 = 1_000_000;
 
-/// What stands at a position.
+/// The content of one position of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) position: u64,
@@ -90,7 +90,7 @@ impl Reader {
         self.asked.remove(&position);
     }
 
-    /// What the znode with this number holds. The error is for people.
+    /// Takes in the data of the znode with this number. The error is for people.
     pub(super) fn found(&mut self, number: i32, data: &[u8]) -> Result<(), String> {
         let position = self.position(number);
         if self.asked.contains_key(&position) {

@@ -72,7 +72,7 @@ enum Place {
     At(u64),
 }
 
-/// What a server learns when a batch has its place.
+/// A server's knowledge of a batch that has its place.
 #[derive(Debug)]
 pub(super) enum Placed {
     /// This batch stands there, so it need not be read.

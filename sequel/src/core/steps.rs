@@ -53,7 +53,7 @@ pub enum Step {
     Execute {
         /// The request.
         request: Arc<Request>,
-        /// What it sees.
+        /// The moment that it sees.
         moment: Moment,
         /// Whether anybody wants its rows.
         wanted: bool,
@@ -92,7 +92,7 @@ pub struct Outcome {
 pub enum Done {
     /// A request was executed.
     Executed(Reply),
-    /// What is known of a named request.
+    /// The stored result of a named request, if any.
     Recalled(Option<Reply>),
 }
 
@@ -103,7 +103,7 @@ pub enum Failure {
     Error {
         /// PostgreSQL's code.
         code: String,
-        /// What it says, for people.
+        /// The message, for people.
         message: String,
         /// The same for the client.
         reply: Reply,

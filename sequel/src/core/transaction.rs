@@ -16,7 +16,7 @@ pub const ANYWHERE: u64 = u64::MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// What stands in the log, and whether it is executed.
+    /// The entries of the log, and whether each is executed.
     pub(super) entries: Vec<(Entry, bool)>,
     /// Where the database is after it, with the senders that have changed.
     pub(super) end: Standing,
@@ -72,7 +72,7 @@ impl Transaction {
         self.jobs.push(Job { request: Arc::clone(request), moment, wanted, reply: None });
     }
 
-    /// What the database has to do next: everything, unless names have to be looked up, or a result is needed
+    /// The database's next steps: all of them, unless names have to be looked up, or a result is needed
     /// first.
     pub(super) fn steps(&mut self, stored: u64, restore: bool) -> Vec<Step> {
         let mut steps = Vec::with_capacity(self.jobs.len() - self.done + 3);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What each table or sequence holds: a summary for people, a space, and a sum over everything in it.
+/// The content of each table or sequence: a summary for people, a space, and a sum over everything in it.
 pub type Tables = BTreeMap<String, String>;
 
 /// Whether a majority of the `known` servers agrees on other contents than this server has. `None` if no

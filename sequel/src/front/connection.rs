@@ -44,7 +44,7 @@ pub enum Backend {
     Sqlite(Sessions),
 }
 
-/// What all connections share.
+/// The parts that all connections share.
 #[derive(Debug)]
 pub struct Front {
     /// Where to read.

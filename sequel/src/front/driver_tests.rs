@@ -29,7 +29,7 @@ fn what_concerns_the_session_is_done_there_after_the_write() {
     assert_eq!(Body(sent.body()).text(), Ok("LISTEN a;SET TimeZone = 'UTC'"));
     talk.database("CC", Some(b'I'));
     assert_eq!(talk.client_got(), "CCCZ");
-    // What the database has undone is done again.
+    // A setting that the database has undone is made again.
     talk.query("SET TimeZone = 'UTC'; SELECT f()");
     talk.database("CT", None);
     talk.database_refuses("25006", b'I');

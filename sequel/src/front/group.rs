@@ -8,7 +8,7 @@ use super::statements::{Bound, Statements, Taught};
 use crate::sql::{Dialect, Kind};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
-/// What the client gets for a message.
+/// The client's answer to one message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Item {
     /// These frames.
@@ -28,11 +28,11 @@ pub(super) enum End {
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    /// What the database gets if it is asked.
+    /// The frames for the database, if it is asked.
     pub(super) frames: Vec<Frame>,
-    /// What the client gets for each message if the log is asked.
+    /// The client's answer to each message, if the log is asked.
     pub(super) items: Vec<Item>,
-    /// What is executed, in order.
+    /// The statements that are executed, in order.
     pub(super) executed: Vec<Bound>,
     pub(super) end: End,
     /// Whether it is a `Query`.
@@ -49,7 +49,7 @@ pub(super) struct Group {
     pub(super) notices: usize,
     /// The statement that names its request.
     pub(super) naming: Option<Bound>,
-    /// What the session's own database does when the log has done the rest.
+    /// The statements for the session's own database, after the log has done the rest.
     pub(super) after: Vec<Bound>,
 }
 
@@ -222,7 +222,7 @@ impl Group {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Copy))
     }
 
-    /// What is not possible at all.
+    /// The error for a group that cannot be executed at all.
     pub(super) fn refusal(&self) -> Option<&Message> {
         self.executed.iter().find_map(|bound| match &bound.statement.kind {
             Kind::Refused(message) => Some(message.as_ref()),
@@ -304,7 +304,7 @@ pub(super) fn query(sql: &str) -> Frame {
     Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"))
 }
 
-/// What a client gets for a statement without rows that nobody has executed yet.
+/// The client's answer to a statement without rows that nobody has executed yet.
 fn done(bound: &Bound, simple: bool) -> Bytes {
     let mut out = BytesMut::new();
     if bound.describe && !simple {

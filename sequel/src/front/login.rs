@@ -44,7 +44,7 @@ pub enum UsersError {
         path: String,
         /// The number of the line.
         line: usize,
-        /// What is wrong with it.
+        /// The reason why it is invalid.
         reason: &'static str,
     },
 }
@@ -128,7 +128,7 @@ pub(super) struct Login {
     /// `None` for somebody who is not known, which shows only at the end.
     verifier: Option<Verifier>,
     nonce: String,
-    /// What is signed.
+    /// The text that is signed.
     signed: String,
 }
 

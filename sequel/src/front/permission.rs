@@ -6,7 +6,7 @@ use crate::sql::{Kind, Words, name};
 
 const SETTINGS: &[&str] = &["transaction_read_only", "default_transaction_read_only"];
 
-/// What a client says of its transactions.
+/// A client's choice of the mode of its transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Wish {
     /// Whether it concerns all later transactions, and not only this one.
@@ -15,7 +15,7 @@ pub(super) struct Wish {
 }
 
 impl Wish {
-    /// What this statement says.
+    /// The choice that this statement makes, if any.
     pub(super) fn of(kind: &Kind, words: &Words<'_>) -> Option<Self> {
         if !matches!(kind, Kind::Begin | Kind::Setting) {
             return None;

@@ -25,7 +25,7 @@ pub(super) struct Relay {
     parsed: usize,
     /// Statements that are done.
     done: usize,
-    /// What the client has got of the next one.
+    /// The client has got the description of the next one.
     described: bool,
     rows: bool,
     notices: usize,
@@ -69,7 +69,7 @@ impl Relay {
         }
     }
 
-    /// What the client is told in place of PostgreSQL's error, if that says nothing of this program.
+    /// The message that replaces PostgreSQL's error, if that says nothing of this program.
     fn explain(&self, error: &Frame) -> Option<Message> {
         let field = |field| error_field(error.body(), field);
         match field(b'C')? {

@@ -117,7 +117,7 @@ impl Session {
         self.ended = true;
     }
 
-    /// What is to be ordered.
+    /// Takes the request that is to be ordered.
     pub(super) const fn take_order(&mut self) -> Option<Request> {
         self.order.take()
     }
@@ -127,7 +127,7 @@ impl Session {
         self.held.take().or_else(|| self.later_transactions.pop_front())
     }
 
-    /// What the client has set when it connected.
+    /// Takes in the settings with which the client connected.
     pub(super) fn begun(&mut self, settings: &[(String, String)]) {
         self.settings.begun(settings);
         self.statements.only_reads = self.settings.only_reads;

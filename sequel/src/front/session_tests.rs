@@ -192,7 +192,7 @@ fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
-    // What the database has in hand is ended first.
+    // The database's open work is ended first.
     assert_eq!((talk.database_got().as_str(), talk.ordered().len()), ("S", 0));
     talk.database("", Some(b'I'));
     assert_eq!(talk.ordered().len(), 1);

@@ -17,7 +17,7 @@ pub(super) enum Reads {
     Synced,
 }
 
-/// What the client has set.
+/// The client's settings.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     pub(super) reads: Reads,
@@ -35,7 +35,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// What a client has set when it connected: by name, or as `options=-c name=value`.
+    /// Takes in the settings with which a client connected: by name, or as `options=-c name=value`.
     pub(super) fn begun(&mut self, settings: &[(String, String)]) {
         for (name, value) in settings {
             self.set(name, value.clone());

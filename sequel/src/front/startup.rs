@@ -18,7 +18,7 @@ const GSS: i32 = 80_877_104;
 /// The longest first message.
 const MAX_STARTUP: usize = 10_000;
 
-/// What a client wants.
+/// The purpose of a client's connection.
 #[derive(Debug)]
 pub(super) enum Startup {
     /// A session with these settings.

@@ -31,9 +31,9 @@ pub(super) struct Prepared {
     pub(super) writes_anyway: bool,
     /// The name that it has given to a template, if it is a `PREPARE`.
     defines: Option<String>,
-    /// What the log gets in its place: an `EXECUTE` names what only this session knows.
+    /// The text that the log gets in its place: an `EXECUTE` names a statement that only this session knows.
     filled: Option<String>,
-    /// What the log has got for it, since a prepared statement comes again and again.
+    /// The text that the log has got for it, kept since a prepared statement comes again and again.
     written: Mutex<Option<Written>>,
     /// The message that prepares it in the database.
     parse: Frame,
@@ -119,7 +119,7 @@ impl Prepared {
         Words::of(&self.sql).is(1, "local")
     }
 
-    /// What it sets, if that is a setting of this program.
+    /// The setting of this program that it sets, if any.
     pub(super) fn own_setting(&self) -> Option<String> {
         let words = Words::of(&self.sql);
         let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -142,7 +142,7 @@ impl Prepared {
             || (name(words.text(at)).ends_with("_timeout") && words.text(at + 1) != ".")
     }
 
-    /// What PostgreSQL says when it is done, if it returns no rows.
+    /// PostgreSQL's command tag for it, if it returns no rows.
     pub(super) fn tag(&self) -> String {
         let words = Words::of(&self.sql);
         let first = words.text(0).to_ascii_uppercase();

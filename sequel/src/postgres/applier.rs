@@ -30,7 +30,7 @@ const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.a
 #[derive(Debug)]
 pub struct Applier {
     address: Address,
-    /// What PostgreSQL shows as the application.
+    /// The name that PostgreSQL shows as the application.
     name: String,
     link: Option<Link>,
     /// Whether the database has this program's schema.

@@ -37,7 +37,7 @@ pub struct Address {
 pub struct Connected {
     /// The connection.
     pub stream: Stream,
-    /// What the server has said after the login, up to `ReadyForQuery`.
+    /// The server's messages after the login, up to `ReadyForQuery`.
     pub greeting: Vec<Frame>,
 }
 
@@ -63,7 +63,7 @@ pub enum ConnectError {
     Refused {
         /// PostgreSQL's code.
         code: String,
-        /// What it says.
+        /// The message.
         message: String,
         /// The whole message.
         frame: Frame,
@@ -110,7 +110,7 @@ impl Address {
         }
     }
 
-    /// What tells PostgreSQL's own programs where this is.
+    /// The arguments that give this address to PostgreSQL's own programs.
     #[must_use]
     pub fn arguments(&self) -> [String; 4] {
         let host = match &self.host {

@@ -55,7 +55,7 @@ const QUESTIONS: &[(&str, &str)] = &[
 const DIFFERING_FUNCTIONS: &str = "Functions that ask their own server, which no write, default or trigger may call. One that asks only for the time or for \
      identifiers is mended by creating it again through sequeld:";
 
-/// What has to be the same on all servers.
+/// This query lists the versions that have to be the same on all servers.
 const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version') UNION ALL \
      SELECT 'collation ' || datcollate || coalesce(' ' || datcollversion, '') FROM pg_database WHERE datname = current_database() UNION ALL \
      SELECT 'extension ' || extname || ' ' || extversion FROM pg_extension";

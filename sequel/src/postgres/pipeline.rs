@@ -27,7 +27,7 @@ pub(super) struct Pipeline {
     kept: Vec<Kept>,
 }
 
-/// What is kept of an answer.
+/// The part of an answer that is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kept {
     /// Nothing.
@@ -38,12 +38,12 @@ pub(super) enum Kept {
     Rows,
 }
 
-/// What came back.
+/// The answers to a pipeline.
 #[derive(Debug)]
 pub(super) struct Answers {
     /// One for each statement that was executed.
     pub(super) done: Vec<Bytes>,
-    /// What the statement that failed has sent before, such as notices.
+    /// The messages that the failed statement sent before its error, such as notices.
     pub(super) begun: Bytes,
     /// Why the others were not.
     pub(super) failure: Option<PipelineError>,
@@ -230,7 +230,7 @@ impl Link {
         self.send(out, Vec::new()).await.failure
     }
 
-    /// Returns when the connection breaks. What PostgreSQL says meanwhile is kept.
+    /// Returns when the connection breaks. PostgreSQL's messages of that time are kept.
     pub(super) async fn broken(&mut self) -> String {
         loop {
             match self.stream.read.read_buf(&mut self.buffer).await {

@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::Status;
 
-/// What the answers are made of.
+/// The sources of the answers.
 #[derive(Clone, Debug)]
 pub(super) struct Admin {
     pub(super) status: watch::Receiver<Status>,

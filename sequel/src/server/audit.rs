@@ -28,10 +28,10 @@ const IDLE_RATIO: u32 = 50;
 /// The most differing tables that are named. `sequeld compare` names all.
 const MAX_SHOWN_TABLES: usize = 3;
 
-/// What comparisons have shown.
+/// The findings of the comparisons.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Finding {
-    /// What differs between the databases, for people.
+    /// The difference between the databases, for people.
     pub difference: Option<String>,
     /// Whether a majority has other contents than this server.
     pub outvoted: bool,

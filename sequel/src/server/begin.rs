@@ -19,7 +19,7 @@ const FORMAT: u32 = 1;
 /// How long to wait for a session with ZooKeeper at a time.
 const SESSION_WAIT: Duration = Duration::from_secs(10);
 
-/// What the znode `log` holds.
+/// The content of the znode `log`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct About {
     format: u32,
@@ -34,7 +34,7 @@ pub(super) struct About {
     kind: Option<String>,
 }
 
-/// What is to be done with a database that may take part.
+/// The way in which a database that may take part joins the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Admission {
     /// It takes part already.
@@ -56,8 +56,8 @@ pub(super) async fn connected(
     session.ok_or_else(|| DatabaseError::Unavailable("there is no connection to ZooKeeper".to_owned()))
 }
 
-/// Compares a database with the log, which begins with the first database that comes. What the log says of
-/// itself is `known` from then on.
+/// Compares a database with the log, which begins with the first database that comes. The log's description
+/// of itself is `known` from then on.
 pub(super) async fn admit(
     session: &Session,
     root: &str,

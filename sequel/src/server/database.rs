@@ -24,7 +24,7 @@ use crate::request::Work;
 /// Steps that take so long may wait, within a function, for a table that is being summed up.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(2);
 
-/// What a database task needs of the rest of the server.
+/// The parts of the server that a database task needs.
 pub(super) struct Surroundings {
     pub(super) runs: mpsc::Receiver<Run>,
     pub(super) interrupts: Arc<Notify>,
@@ -39,7 +39,7 @@ pub(super) struct Surroundings {
     pub(super) root: String,
     /// The name of this server.
     pub(super) name: String,
-    /// What the log says of itself.
+    /// The log's description of itself.
     pub(super) about: Arc<OnceLock<Vec<u8>>>,
 }
 

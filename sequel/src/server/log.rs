@@ -31,7 +31,7 @@ use crate::request::Batch;
 const REQUESTS: &str = "requests";
 const PREFIX: &str = "r-";
 
-/// What the log is asked to do.
+/// A command to the log.
 #[derive(Debug)]
 pub(super) enum Command {
     Append { batch: u64, data: Vec<u8> },
@@ -46,7 +46,7 @@ pub(super) struct Log {
     pub(super) events: mpsc::Sender<Event>,
     /// The session, for everybody else who needs one.
     pub(super) session: watch::Sender<Option<Session>>,
-    /// What the znode `log` holds, once the database takes part.
+    /// The content of the znode `log`, once the database takes part.
     pub(super) about: Arc<OnceLock<Vec<u8>>>,
     /// The last znode that this server has seen.
     pub(super) newest: Option<Seen>,

@@ -115,7 +115,7 @@ pub struct Status {
     pub admitted: bool,
     /// Whether the database has all that was ordered before it was opened.
     pub caught_up: bool,
-    /// What comparisons have shown.
+    /// The findings of the comparisons.
     pub finding: Finding,
     /// Whether clients are served.
     pub serving: bool,

@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// The most bytes of requests that ZooKeeper keeps in memory for us.
 const MAX_BYTES: usize = 256 << 20;
 
-/// What the database is asked to do.
+/// A command to the database.
 #[derive(Debug)]
 pub(super) enum Run {
     Open,

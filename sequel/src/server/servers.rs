@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::Hold;
 use crate::database::Installation;
 
-/// What a server says of itself.
+/// A server's description of itself.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct About {
@@ -22,7 +22,7 @@ pub struct About {
     pub serving: bool,
     /// Why it does not get on.
     pub trouble: Option<String>,
-    /// What has differed between the databases at the last comparison.
+    /// The difference between the databases at the last comparison.
     pub difference: Option<String>,
     /// Whether a majority has other contents, so that it takes no clients.
     pub outvoted: bool,

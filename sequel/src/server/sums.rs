@@ -18,7 +18,7 @@ const MAX_NAMED: usize = 4_000;
 /// How long a change of definitions waits for sums that are under way.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// What a server says of the last comparison.
+/// A server's part of the last comparison.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     pub(crate) position: u64,
@@ -39,7 +39,7 @@ pub(crate) fn path(root: &str, name: &str) -> String {
     format!("{root}/sums/{name}")
 }
 
-/// What a server has published.
+/// Reads the sums that a server has published.
 pub(crate) async fn read(session: &Session, root: &str, name: &str) -> Result<Option<Sums>, OperationError> {
     Ok(session.read(&path(root, name)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
 }

@@ -18,7 +18,7 @@ pub struct Catalog {
     functions: HashMap<String, Effects>,
 }
 
-/// What `postgres/catalog.sql` returns.
+/// The result of `postgres/catalog.sql`.
 #[derive(Deserialize, Debug)]
 pub struct Definitions {
     tables: Vec<Table>,
@@ -108,7 +108,7 @@ impl Catalog {
         self.functions.get(name)
     }
 
-    /// What the defaults do when a row is inserted with values for the `listed` columns.
+    /// The effects of the defaults when a row is inserted with values for the `listed` columns.
     pub(super) fn defaults<'a>(
         &'a self,
         table: &'a Table,

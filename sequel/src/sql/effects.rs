@@ -26,7 +26,7 @@ pub(super) struct Effects {
     /// Whether the order of several calls shows in the data: they draw numbers or random values, the first or
     /// the last one wins, or one sees what another has written.
     pub(super) has_order: bool,
-    /// What it uses that has another value on every server.
+    /// The thing that it uses and that has another value on every server, if any.
     pub(super) differs: Option<String>,
     /// The tables in which it sees what the statement that calls it has written so far.
     pub(super) reads: BTreeSet<String>,

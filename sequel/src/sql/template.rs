@@ -5,7 +5,7 @@ use squawk_lexer::TokenKind;
 
 use super::Words;
 
-/// What stands after `PREPARE name`.
+/// The text after `PREPARE name`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Template {
     /// The types of the parameters, as far as they are named.
@@ -64,7 +64,7 @@ pub fn name(word: &str) -> String {
     }
 }
 
-/// What stands in the parentheses that open at this word, between commas, and the index of the word after
+/// The items between the commas in the parentheses that open at this word, and the index of the word after
 /// them.
 fn list(sql: &str, words: &Words<'_>, first: usize) -> (Vec<String>, usize) {
     if words.kind(first) != TokenKind::OpenParen {

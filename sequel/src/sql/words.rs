@@ -39,7 +39,7 @@ impl<'a> Words<'a> {
         self.tokens.is_empty()
     }
 
-    /// What this one is; [`TokenKind::Eof`] after the last.
+    /// The kind of this word; [`TokenKind::Eof`] after the last.
     #[must_use]
     pub fn kind(&self, at: usize) -> TokenKind {
         self.tokens.get(at).map_or(TokenKind::Eof, |(kind, _)| *kind)

@@ -15,7 +15,7 @@ use crate::wire::Message;
 pub struct Write {
     /// The statement.
     pub sql: String,
-    /// What may differ all the same.
+    /// A warning of results that may differ all the same.
     pub warning: Option<String>,
 }
 
@@ -252,7 +252,7 @@ pub(super) fn is_time_keyword(words: &Words<'_>, at: usize) -> bool {
     time(words, at).is_some()
 }
 
-/// What takes the place of such a word. The digits after `CURRENT_TIMESTAMP(3)` stay, as those of the type.
+/// The text that replaces such a word. The digits after `CURRENT_TIMESTAMP(3)` stay, as those of the type.
 fn time(words: &Words<'_>, at: usize) -> Option<String> {
     // After `AS` or a dot, a keyword is a name.
     if words.kind(at) != TokenKind::Ident || words.follows(at, &["as"]) || words.qualified(at) < at {

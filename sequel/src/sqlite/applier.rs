@@ -137,7 +137,7 @@ fn explained<T>(path: &Path, result: Option<rusqlite::Result<T>>) -> Result<T, D
     result.ok_or_else(|| DatabaseError::Unavailable(LOST.to_owned()))?.map_err(|error| refusal(path, &error))
 }
 
-/// What is wrong with a file, and whether waiting helps.
+/// The error for a file that cannot be used, which says whether waiting helps.
 fn refusal(path: &Path, error: &rusqlite::Error) -> DatabaseError {
     let text = format!("{}: {error}", path.display());
     match super::errors::message(error).code.as_str() {

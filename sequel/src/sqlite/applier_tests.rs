@@ -119,7 +119,7 @@ async fn time_and_chance_come_from_the_request() {
                  timediff('now', '2023-11-14'), current_date, current_time, hex(randomblob(3)), random() = random(), date('2024-01-31', '+1 month')",
         ]) {
             answers.push(alone(&mut applier, position, sql).await);
-            // What one server has seen before makes no difference.
+            // The earlier work of one server makes no difference.
             if name == "a.db" {
                 applier.connect().await.expect("a database");
             }
@@ -351,7 +351,7 @@ async fn some(applier: &mut Applier, first: u64, count: u64, until: usize) -> bo
     until == usize::MAX
 }
 
-/// What a database holds, in its order.
+/// The content of a database, in its order.
 fn dump(path: &Path) -> String {
     let connection = rusqlite::Connection::open(path).expect("a database");
     let mut text = String::new();
@@ -393,7 +393,7 @@ async fn two_databases_are_equal_whatever_happens_to_one() {
             restless.connect().await.expect("a database");
             continue;
         }
-        // What a killed process leaves: the files as they are at this moment.
+        // A killed process leaves the files as they are at this moment.
         copies += 1;
         let next = file(&format!("{copies}.db"));
         for end in ["", "-wal"] {

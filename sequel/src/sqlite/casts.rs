@@ -18,7 +18,8 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
         return Cow::Borrowed(sql);
     }
     let words = Words::of(sql);
-    // What is put before a place, and how long a text it replaces. Casts of casts begin at the same place.
+    // Each edit is a place, the length that it replaces, and the text that is put there. Casts of casts begin
+    // at the same place.
     let mut edits: Vec<(usize, usize, String)> = Vec::new();
     let mut at = 1;
     while at + 2 < words.len() {
@@ -84,7 +85,7 @@ const fn name(kind: Kind) -> &'static str {
     }
 }
 
-/// What stands before an expression and after it. SQLite would make a number of a text that is cast to a type
+/// The texts before an expression and after it. SQLite would make a number of a text that is cast to a type
 /// that it does not know.
 const fn cast(kind: Kind) -> (&'static str, &'static str) {
     match kind {

@@ -46,7 +46,7 @@ impl Client {
         }
     }
 
-    /// What comes up to the next `ReadyForQuery`, in words.
+    /// The answers up to the next `ReadyForQuery`, in words.
     pub(super) fn answers(&mut self) -> Vec<String> {
         let mut answers = Vec::new();
         loop {

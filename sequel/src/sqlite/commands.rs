@@ -8,7 +8,7 @@ use super::casts;
 use super::tags::Tag;
 use crate::sql::Words;
 
-/// What a session does with a statement.
+/// A session's way to execute a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Command {
     /// SQLite executes this text. `SHOW` has a tag of its own.
@@ -51,7 +51,7 @@ pub(super) enum Command {
     },
     /// Ends such a query, or all.
     Close(Option<String>),
-    /// What PostgreSQL has, and this program has not.
+    /// A feature that PostgreSQL has, and this program has not.
     Refused(&'static str, &'static str),
     /// Sends a copy of the database.
     Backup,
@@ -64,7 +64,7 @@ const FUNCTIONS: &[&str] =
     &["current_user", "session_user", "current_role", "current_catalog", "current_schema", "user"];
 
 impl Command {
-    /// What a statement is.
+    /// Classifies a statement.
     pub(super) fn of(sql: &str) -> Self {
         let words = Words::of(sql);
         let first = words.text(0).to_ascii_lowercase();
@@ -189,7 +189,7 @@ fn set(words: &Words<'_>) -> Command {
     Command::Set { name, value, local }
 }
 
-/// What stands in quotes.
+/// The text between the quotes.
 fn literal(text: &str) -> String {
     let within = |quote| text.strip_prefix(quote).and_then(|text: &str| text.strip_suffix(quote));
     within('\'')

@@ -52,7 +52,8 @@ impl<'h> Brake<'h> {
     }
 }
 
-/// What a `COMMIT` with the lock held says of the constraints. The transaction is still open.
+/// Interprets the result of a `COMMIT` with the lock held as a verdict on the constraints. The transaction is
+/// still open.
 ///
 /// # Errors
 /// One is broken.

@@ -9,7 +9,7 @@ use rusqlite::ffi::{
 
 use crate::wire::Message;
 
-/// What SQLite says when it gives no code of its own, and PostgreSQL's codes for that.
+/// SQLite's messages that have no code of their own, and PostgreSQL's codes for them.
 const TEXTS: &[(&str, &str)] = &[
     ("syntax error", "42601"),
     ("incomplete input", "42601"),

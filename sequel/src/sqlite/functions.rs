@@ -12,7 +12,7 @@ use crate::core::Moment;
 /// The largest value that SQLite has.
 const MAX_VALUE_BYTES: i64 = 1_000_000_000;
 
-/// What functions know of the request that is being executed.
+/// The functions' view of the request that is being executed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Present(Arc<Mutex<State>>);
 

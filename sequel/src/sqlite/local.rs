@@ -18,7 +18,7 @@ use crate::wire::Message;
 /// SQLite's instructions between two looks at the effort that a trial may take.
 const INSTRUCTIONS: i32 = 1_000;
 
-/// What a session shares with its functions.
+/// The state that a session shares with its functions.
 #[derive(Clone, Debug)]
 pub(super) struct Shared {
     settings: Arc<Mutex<Settings>>,

@@ -75,7 +75,7 @@ impl<'c> Prepared<'c> {
         self.connection.prepare(sql).map(Some).map_err(|error| explain(shared, sql, &error))
     }
 
-    /// What SQLite executes.
+    /// The text that SQLite executes.
     fn sql(&self) -> Option<&str> {
         match &self.command {
             Command::Query { sql, .. } | Command::Declare { sql, .. } => Some(sql),

@@ -50,7 +50,7 @@ impl From<WireError> for Stop {
     }
 }
 
-/// What the client gets.
+/// The output to the client.
 #[derive(Debug)]
 pub(super) struct Output {
     stream: UnixStream,
@@ -266,7 +266,7 @@ impl<'c> Session<'c> {
             return Ok(());
         }
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
-        // What `DECLARE` has made is the query, and no longer the command.
+        // The portal that `DECLARE` has made holds the query, and no longer the command.
         if matches!(&portal.prepared.command, Command::Declare { name: declared, .. } if declared == name) {
             portal.describe(&self.shared, &mut self.out.buffer)?;
         } else {

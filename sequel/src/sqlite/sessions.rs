@@ -19,7 +19,7 @@ const STACK: usize = 1 << 20;
 /// Distinguishes the sessions of this process.
 static PROCESS: AtomicI32 = AtomicI32::new(1);
 
-/// What can be cancelled, by the two numbers that only the client of a session knows.
+/// The sessions that can be cancelled, by the two numbers that only the client of a session knows.
 type Running = Arc<Mutex<HashMap<(i32, i32), InterruptHandle>>>;
 
 /// Gives clients sessions with a SQLite database.

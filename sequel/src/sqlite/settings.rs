@@ -48,11 +48,11 @@ type Values = BTreeMap<String, Setting>;
 pub(super) struct Settings {
     usual: Values,
     values: Values,
-    /// What the values were when the transaction began, if there is one.
+    /// The values when the transaction began, if there is one.
     before: Option<Values>,
     /// Settings that last as long as the transaction.
     local: Vec<String>,
-    /// What the client knows.
+    /// The values that the client knows.
     known: Values,
 }
 
@@ -137,7 +137,7 @@ impl Settings {
         }
     }
 
-    /// What the client has to be told.
+    /// The changed values, which the client has to be told.
     pub(super) fn changes(&mut self) -> Vec<(String, String)> {
         if self.known == self.values {
             return Vec::new();

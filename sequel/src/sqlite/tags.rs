@@ -45,7 +45,7 @@ impl Tag {
         }
     }
 
-    /// What the statement does, for people.
+    /// The verb of the statement, for people.
     pub(super) fn verb(&self) -> &str {
         match self {
             Self::Rows => "SELECT",

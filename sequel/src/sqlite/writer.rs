@@ -28,7 +28,7 @@ const MAX_PREPARED: usize = 256;
 /// How long another program may hold the database before this counts as trouble.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a request's savepoint is called.
+/// This statement sets a request's savepoint.
 const SAVEPOINT: &str = "SAVEPOINT _sequel_request";
 const RELEASE: &str = "RELEASE _sequel_request";
 const UNDO: &str = "ROLLBACK TO _sequel_request";
@@ -47,7 +47,7 @@ pub(super) struct Writer<'c> {
     deferred: bool,
     /// Whether the transaction has changed what tables there are.
     redefined: bool,
-    /// What the transaction has done so far.
+    /// The requests that the transaction has executed so far.
     done: Vec<(Arc<Request>, Moment)>,
 }
 
@@ -299,7 +299,7 @@ impl<'c> Writer<'c> {
         }))
     }
 
-    /// Writes what comes before `CommandComplete`. Whatever is wrong with the rows, the statement is done.
+    /// Writes what comes before `CommandComplete`. The statement is done even if its rows cannot be written.
     fn answer(
         &self,
         out: &mut BytesMut,

@@ -37,7 +37,7 @@ const TABLE: [(Kind, &str); 2] = [
     ),
 ];
 
-/// What a client knows of a write.
+/// A client's knowledge of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
     Done,

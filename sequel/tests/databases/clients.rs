@@ -14,7 +14,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/databases");
 const JDBC: &str = "/usr/share/java/postgresql.jar";
 const NODE: &str = "/usr/share/nodejs";
 
-/// What node-postgres is made of, for a Node.js that is not Debian's: its packages cannot be installed beside
+/// The packages of node-postgres, for a Node.js that is not Debian's: Debian's cannot be installed beside
 /// that.
 const NODE_PACKAGES: &[&str] = &[
     "node-pg",

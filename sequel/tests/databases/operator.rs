@@ -24,7 +24,7 @@ pub(crate) fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// What `sequeld status` prints.
+/// The output of `sequeld status`.
 pub(crate) fn status(servers: &Servers) -> Result<String> {
     Ok(text(&sequeld(&["status", "--zookeeper", &servers.zookeeper])?))
 }

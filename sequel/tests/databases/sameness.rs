@@ -64,7 +64,7 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     Ok(())
 }
 
-/// What psql prints for these messages.
+/// The output of psql for these messages.
 fn psql(servers: &Servers, messages: &[&str]) -> Result<String> {
     let messages = messages.iter().flat_map(|message| ["-c", message]);
     Ok(text(&Command::new("psql").args(["-X", "-d", &servers.url(0)]).args(messages).output()?))
@@ -93,7 +93,7 @@ fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwis
     }
     assert_eq!(psql(&servers, &["CREATE TABLE other (n int)"])?, "CREATE TABLE\n", "a trigger is named once");
 
-    // What was defined past the log is found by a check, which says how to mend it.
+    // A check finds definitions that were made past the log, and says how to mend them.
     let old = "CREATE TABLE old (a timestamptz DEFAULT CURRENT_TIMESTAMP(3), b timestamp DEFAULT LOCALTIMESTAMP, c uuid DEFAULT gen_random_uuid())";
     directly(&servers, 0, old)?;
     directly(&servers, 0, "CREATE MATERIALIZED VIEW stale AS SELECT now()")?;

@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// Lines of each log that are shown when a test fails.
 const TAIL: usize = 30;
 
-/// What a server prints when clients can come.
+/// A server prints this when clients can come.
 const SERVES: &str = "listening on ";
 
 /// The databases behind the servers.
@@ -111,7 +111,7 @@ impl Servers {
         self.servers[at].port.port()
     }
 
-    /// What clients connect to.
+    /// The URL for clients.
     pub(crate) fn url(&self, at: usize) -> String {
         format!("postgres://postgres@127.0.0.1:{}/shop", self.port(at))
     }
@@ -174,7 +174,7 @@ impl Servers {
         Ok(())
     }
 
-    /// What a server has written since its last start.
+    /// A server's log since its last start.
     pub(crate) fn log(&self, at: usize) -> String {
         String::from_utf8_lossy(&fs::read(self.log_path(at)).unwrap_or_default()).into_owned()
     }

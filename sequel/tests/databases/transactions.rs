@@ -37,7 +37,7 @@ const SESSIONS: &[&[&str]] = &[
     &["SELECT n FROM t ORDER BY n"],
 ];
 
-/// What psql prints for some messages, without warnings and errors, and whether it has failed.
+/// The output of psql for some messages, without warnings and errors, and whether it has failed.
 fn psql(url: &str, messages: &[&str]) -> Result<(String, bool)> {
     let messages = messages.iter().flat_map(|message| ["-c", message]);
     let output = Command::new("psql").args(["-XAt", "-d", url]).args(messages).output()?;
@@ -115,7 +115,7 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     let limited = "SELECT set_config('statement_timeout', '50', true); DELETE FROM t WHERE n = (SELECT 7 FROM pg_sleep(0.2))";
     log.execute(&servers, 0, limited)?;
 
-    // Whatever stands in the log, the requests of the same transaction stay.
+    // The requests of the same transaction stay, whatever stands in the log.
     let request = |texts: &[&str]| {
         let statements = texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
         Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })

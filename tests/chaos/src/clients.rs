@@ -33,7 +33,7 @@ const MAX_PADDING: usize = 4096;
 /// machine.
 const REST_MS: u64 = 16;
 
-/// What the clients share.
+/// The state that the clients share.
 #[derive(Debug)]
 struct Shared {
     recorder: Arc<Recorder>,
@@ -52,7 +52,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts them. What they choose comes from `seed`, what they meet does not.
+    /// Starts them. Their choices come from `seed`; the answers that they get do not.
     ///
     /// # Errors
     /// A client cannot be made.
@@ -103,8 +103,8 @@ struct One {
 }
 
 impl One {
-    /// What is asked after an operation of unknown outcome is asked by somebody else: that operation may
-    /// still take effect.
+    /// A client takes a new identity after an operation of unknown outcome: that operation may still take
+    /// effect.
     fn renew(&mut self) {
         self.id = self.shared.ids.fetch_add(1, Ordering::Relaxed);
     }
@@ -113,7 +113,7 @@ impl One {
         while !self.shared.stop.load(Ordering::Relaxed) {
             let number = self.shared.begun.fetch_add(1, Ordering::Relaxed);
             let (era, key) = (number / OPERATIONS_PER_ERA, self.rng.u64(..HOT_KEYS));
-            // What was written long ago is to be there as well.
+            // Keys that were written long ago have to be there as well.
             let is_old = self.rng.u8(..20) == 0;
             let key = key_of(if is_old { self.rng.u64(..=era) } else { era }, key);
             let action = if is_old { Action::Get } else { self.choose(&key, number) };

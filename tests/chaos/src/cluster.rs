@@ -30,7 +30,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node may take to end in good order: it drains for 3 s, and connections get 2 s to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a node logs just before it listens to SIGTERM.
+/// A node logs this just before it listens to SIGTERM.
 const STARTS: &str = " starts node=";
 
 /// Whether a node is to run.
@@ -54,7 +54,7 @@ struct Slot {
     identity: Option<NodeId>,
     /// Whether it may be another from now on: its disk was wiped, or a byte of its log is not what it was.
     may_be_another: bool,
-    /// What was done to it; of that, what ends with a process only as long as that runs.
+    /// The faults that hit it; those that end with a process count only as long as that runs.
     done: Done,
     /// When it may be started again.
     start_at: Instant,
@@ -68,7 +68,7 @@ pub struct Cluster {
     slots: Mutex<Vec<Slot>>,
     /// How nodes have ended by themselves, and how often.
     ends: Mutex<BTreeMap<String, u64>>,
-    /// What is wrong with the nodes, and how often it was seen.
+    /// The problems of the nodes, and how often each was seen.
     problems: Mutex<BTreeMap<String, u64>>,
     /// Segments of which a byte is not what it was, and at which nodes.
     flipped: Mutex<Vec<(usize, String)>>,
@@ -192,8 +192,7 @@ impl Cluster {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What is wrong with the nodes: ends and changes of identity that nothing explains which was done to
-    /// them.
+    /// The problems of the nodes: ends and changes of identity that no fault explains.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         let problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
@@ -219,8 +218,7 @@ impl Cluster {
         flipped.push((number, segment.to_owned()));
     }
 
-    /// What was damaged at a node is gone, and the node is who it was: there is no reason any more to be
-    /// another.
+    /// Notes that the damage at a node is gone: the node has no reason any more to change its identity.
     pub fn is_whole(&self, number: usize) {
         self.slots()[number].may_be_another = false;
     }
@@ -287,7 +285,7 @@ impl Cluster {
         *self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(how).or_default() += 1;
     }
 
-    /// What a node has said last, since it was started.
+    /// The last lines that a node has logged since it was started.
     fn last_words(&self, number: usize) -> String {
         let log = self.node(number).logged_since_start();
         let line = log.lines().rev().find(|line| line.starts_with("kvd: ")).unwrap_or("nothing was said");
@@ -446,7 +444,7 @@ impl Drop for Claim {
     }
 }
 
-/// What a node says, without what differs between nodes and times.
+/// A node's message, without the parts that differ between nodes and times.
 pub(crate) fn without_names(text: &str) -> String {
     let has_digits = |word: &str| word.bytes().any(|byte| byte.is_ascii_digit());
     let is_name = |word: &&str| word.contains('/') || (word.len() > 4 && has_digits(word));

@@ -4,16 +4,16 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
-/// What a node ends with that cannot trust its disk any more, or cannot start.
+/// The exit code of a node that cannot trust its disk any more, or cannot start.
 const FAILED: i32 = 1;
 
-/// What a node ends with that was removed.
+/// The exit code of a node that was removed.
 const REMOVED: i32 = 3;
 
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
-/// What was done to a node until its process ended.
+/// The faults that hit a node until its process ended.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Done {
     /// It was sent SIGKILL.

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Parser, ValueEnum};
 use quorumkv_chaos::run::{Options, run};
 
-/// What this ends with when something is wrong with the cluster.
+/// The exit code when something is wrong with the cluster.
 const VIOLATION: u8 = 10;
 
 /// The same when it was ended before its time (Ctrl-C, SIGTERM), and nothing was wrong until then.

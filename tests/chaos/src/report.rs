@@ -20,7 +20,7 @@ pub(crate) type Skipped = BTreeMap<(Kind, &'static str), u64>;
 /// The report of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// What decided which faults happened when.
+    /// The seed that decided which faults happened when.
     pub seed: u64,
     /// How many nodes the cluster began with.
     pub nodes: usize,
@@ -40,15 +40,15 @@ pub struct Report {
     pub ends: BTreeMap<String, u64>,
     /// Why nodes found a part of what they had lost, and began anew under another identity, and how often.
     pub losses: BTreeMap<String, u64>,
-    /// What the check of the history says.
+    /// The result of checking the history.
     pub checked: Option<Checked>,
-    /// What contradicts what.
+    /// The contradiction in the history, if any.
     pub violation: Option<String>,
-    /// What else is wrong.
+    /// The other problems.
     pub problems: Vec<String>,
 }
 
-/// What is told of one kind of faults.
+/// The figures of one kind of faults.
 #[derive(Clone, Default, Debug, Serialize)]
 pub struct OfKind {
     /// How many there were.
@@ -64,7 +64,7 @@ pub struct OfKind {
     pub longest_without_write_ms: u64,
 }
 
-/// What is told of the times of calm.
+/// The figures of the times of calm.
 #[derive(Clone, Copy, Default, Debug, Serialize)]
 pub struct Calms {
     /// How many there were.

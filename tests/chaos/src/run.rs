@@ -43,7 +43,7 @@ const SERVING: Duration = Duration::from_secs(60);
 /// How long one answer may take there until it is asked for again.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// What a run is to do.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many nodes form the cluster.
@@ -63,7 +63,7 @@ pub struct Options {
 /// Runs, and looks at what came of it.
 ///
 /// # Errors
-/// The test bed does not do as told. What is wrong with the cluster is in the report.
+/// The test bed does not do as told. The problems of the cluster are in the report.
 pub async fn run(options: &Options) -> Result<Report> {
     let size = options.nodes;
     eprintln!("seed {}: {size} nodes and {SPARES} to spare, three ZooKeepers", options.seed);
@@ -260,7 +260,7 @@ impl Storm {
         Ok(())
     }
 
-    /// What the faults say that are not over.
+    /// Describes the faults that are not over.
     fn unfinished(&self) -> String {
         let open = self.log.all().into_iter().filter(|record| record.to_ms == record.from_ms);
         open.map(|record| format!("{} ({})", record.kind, record.what)).collect::<Vec<_>>().join(", ")

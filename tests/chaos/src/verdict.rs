@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long nodes may take until all have applied the same.
 const IDENTICAL: Duration = Duration::from_secs(60);
 
-/// What names of the log's segments end with.
+/// The suffix of the log's segments.
 const SEGMENT: &str = ".wal";
 
 /// Clients of the last reads: the history knows none with such numbers.
@@ -82,7 +82,7 @@ async fn identical(cluster: &Arc<Cluster>) -> Result<()> {
     Ok(wait_until(IDENTICAL, "all nodes have applied the same", same).await?)
 }
 
-/// What a node has applied: keys with their versions and values.
+/// The applied state of a node: keys with their versions and values.
 async fn contents(cluster: &Cluster, number: usize) -> Result<BTreeMap<String, (u64, Vec<u8>)>> {
     let client = client_of(cluster, number)?;
     let mut pages =
@@ -122,7 +122,7 @@ pub(crate) struct Losses {
     pub(crate) problems: Vec<String>,
 }
 
-/// What nodes have logged of losses. A wiped disk loses nothing that a node could know of, so all is from
+/// The losses that nodes have logged. A wiped disk loses nothing that a node could know of, so all is from
 /// flipped bytes.
 pub(crate) fn losses(cluster: &Cluster) -> Losses {
     let mut losses = Losses::default();
@@ -140,7 +140,7 @@ pub(crate) fn losses(cluster: &Cluster) -> Losses {
     losses
 }
 
-/// What a log says of lost parts.
+/// The lines of a log about lost parts.
 fn lost(log: &str) -> impl Iterator<Item = &str> {
     const WORDS: &str = "a part of this node's data is lost: ";
     log.lines().filter_map(|line| {

@@ -43,7 +43,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// What `work` returns, and the most bytes that this thread held meanwhile beyond what it held before.
+/// The result of `work`, and the most bytes that this thread held meanwhile beyond those it held before.
 ///
 /// # Panics
 /// If [`Counting`] is not the global allocator.

@@ -18,7 +18,7 @@ pub(crate) const EXPORT: &str = "QUORUMKV_FUZZ_EXPORT";
 /// process.
 pub(crate) const TRACE: &str = "QUORUMKV_FUZZ_TRACE";
 
-/// What a target says at its end begins with this.
+/// A target's last line begins with this.
 pub(crate) const RESULT: &str = "fuzz-result";
 
 /// If a new input fails, the line that has it begins with this.
@@ -33,7 +33,7 @@ pub const LONGEST: usize = 64;
 /// Bits of an input's first byte that say how many edits follow; none: what follows is the case itself.
 const EDITS: u8 = 7;
 
-/// What a check is to look at.
+/// The input of a check.
 #[derive(Debug)]
 pub struct Case {
     /// To be decoded. The check may change them.
@@ -134,7 +134,7 @@ impl<F: FnMut(&mut Case)> Target<F> {
 }
 
 impl<F> Target<F> {
-    /// What became of the target. If a new input failed, this says how to keep it.
+    /// Describes the outcome of the target. If a new input failed, this says how to keep it.
     fn report(&mut self) -> String {
         let (name, executions, seconds) = (&self.name, self.executions, self.started.elapsed().as_secs_f64());
         let result = format!("{RESULT} {name} executions={executions} seconds={seconds:.2}");

@@ -1,8 +1,8 @@
 //! A server has the requests of one client carried out by leaders that come and go
 //! (`docs/design.md#keepers`): each once, in their order.
 //!
-//! The log is that of the newest leader. What a deposed one appends after its successor has taken over is
-//! lost, as is what was on its way to it. The server learns of both only from the log.
+//! The log is that of the newest leader. Entries that a deposed one appends after its successor has taken
+//! over are lost, as are the requests on their way to it. The server learns of both only from the log.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -28,7 +28,7 @@ pub enum Wrong {
     NeverAsksAgain,
 }
 
-/// What does not hold.
+/// The property that does not hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Broken {
     /// A request is committed twice.
@@ -50,7 +50,7 @@ struct State {
     epoch: u8,
     log: Vec<Entry>,
     committed: usize,
-    /// What the server has applied of the log, and the last opening entry in it.
+    /// The part of the log that the server has applied, and the last opening entry in it.
     applied: usize,
     opened: u8,
     /// The leader that was asked last, whether the way to it is open, and what it was asked without an
@@ -90,7 +90,7 @@ impl State {
             Entry::Open(epoch) => {
                 self.opened = epoch;
                 if self.asks < epoch {
-                    // What is not applied by now never will be.
+                    // A request that is not applied by now never will be.
                     self.asked.clear();
                     self.is_open = false;
                 }
@@ -170,7 +170,7 @@ impl State {
 /// Explores all states. Returns how many there are.
 ///
 /// # Errors
-/// What does not hold, with the fewest steps that lead there.
+/// A property does not hold. The error has the fewest steps that lead there.
 pub fn explore(bounds: Bounds, wrong: Option<Wrong>) -> Result<usize, (Broken, Vec<String>)> {
     let first = State {
         epoch: 1,

@@ -13,7 +13,7 @@ use crate::properties::{self, Violation};
 use crate::state::State;
 use crate::steps::{Action, Model};
 
-/// What came of an exploration.
+/// The result of an exploration.
 #[derive(Debug)]
 pub struct Outcome {
     /// The model.
@@ -24,15 +24,15 @@ pub struct Outcome {
     pub steps: u64,
     /// Most steps that it takes to reach a state.
     pub depth: usize,
-    /// What happened.
+    /// The events that happened.
     pub events: Events,
     /// How long it took.
     pub took: Duration,
-    /// What was found.
+    /// The verdict.
     pub verdict: Verdict,
 }
 
-/// What was found.
+/// The verdict of an exploration.
 #[derive(Debug)]
 pub enum Verdict {
     /// All properties hold in all states.
@@ -46,7 +46,7 @@ pub enum Verdict {
 /// The fewest steps after which a property does not hold.
 #[derive(Debug)]
 pub struct Counterexample {
-    /// What does not hold.
+    /// The property that does not hold.
     pub violation: Violation,
     /// Each step, with the state after it. The last has none if the step itself breaks a property.
     pub steps: Vec<(Action, Option<State>)>,

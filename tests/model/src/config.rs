@@ -78,7 +78,7 @@ pub enum Bug {
     BestLogLongest,
     /// A new leader goes on from its own log.
     BestLogOwn,
-    /// What was promised to a later epoch is forgotten when the leader of an earlier one sends entries.
+    /// A promise to a later epoch is forgotten when the leader of an earlier one sends entries.
     AcceptBelowPromise,
     /// Entries that differ from the leader's stay where they are.
     NoTruncation,

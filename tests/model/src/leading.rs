@@ -7,7 +7,7 @@ use crate::properties::{self, Violation};
 use crate::state::State;
 use crate::steps::Action;
 
-/// What a leader can do.
+/// Adds the possible actions of a leader.
 pub(crate) fn actions(config: &Config, state: &State, node: usize, actions: &mut Vec<Action>) {
     let replica = &state.replicas[node];
     let is_established = replica.log.epoch_at(replica.committed) == replica.promise;

@@ -8,7 +8,7 @@ use quorumkv_model::checker::{Verdict, explore};
 use quorumkv_model::config::{Bug, Config, Reads, Start};
 use quorumkv_model::report::grouped;
 
-/// What this ends with when a property does not hold.
+/// The exit code when a property does not hold.
 const VIOLATION: u8 = 10;
 
 /// The same if there are more states than it was to explore.

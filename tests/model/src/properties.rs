@@ -15,11 +15,11 @@ pub enum Violation {
     AcknowledgedLost,
     /// A read returned something older than what was acknowledged, or read, before it began.
     StaleRead,
-    /// What a read returned is not in the committed log.
+    /// The result of a read is not in the committed log.
     ReadLost,
     /// Two nodes opened one epoch.
     TwoLeaders,
-    /// What is acknowledged, or was read, is not durable on a quorum.
+    /// An entry that is acknowledged, or was read, is not durable on a quorum.
     NotDurable,
     /// Two logs have one entry, but differ before it.
     LogsDiffer,
@@ -101,7 +101,7 @@ pub(crate) fn returned(state: &mut State, prefix: Log) -> Result<(), Violation> 
 /// Whether everything that must hold in a state does.
 ///
 /// # Errors
-/// What does not. If a rule is wrong, only what clients can see.
+/// A property does not hold. If a rule is wrong, only those count that clients can see.
 pub fn check(config: &Config, state: &State) -> Result<(), Violation> {
     let replicas = &state.replicas[..config.nodes];
     if replicas.iter().any(|peer| !state.acknowledged.holds(peer.log.upto(peer.committed))) {

@@ -35,7 +35,8 @@ pub(crate) fn is_fresh(config: &Config, state: &State, node: usize) -> bool {
     config.reads == Reads::Sampled && replica.answer.is_some_and(|answer| answer == told(config, replica))
 }
 
-/// What a replica tells: of what is durable, here or, because it is committed, on a quorum.
+/// A replica's answer to a read: the entries that are durable, here or, because they are committed, on a
+/// quorum.
 fn told(config: &Config, replica: &Replica) -> Answer {
     let durable = replica.durable.common(replica.log).max(replica.committed);
     let log = if config.has(Bug::ReadShowsUnsynced) { replica.log } else { replica.log.upto(durable) };

@@ -14,7 +14,7 @@ pub const MAX_NODES: usize = 4;
 /// Most epochs.
 pub const MAX_EPOCHS: usize = 4;
 
-/// What a replica does about the epoch that it promised.
+/// A replica's role in the epoch that it promised.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Role {
     /// It follows whoever opened that epoch.
@@ -26,7 +26,7 @@ pub enum Role {
     Leader,
 }
 
-/// What a replica told a read.
+/// A replica's answer to a read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Answer {
     /// The durable part of its log.
@@ -42,21 +42,21 @@ pub struct Answer {
 pub struct Replica {
     /// Its log, as it knows it.
     pub log: Log,
-    /// What a crash leaves of the log.
+    /// The log that survives a crash.
     pub durable: Log,
     /// The epoch that it promised.
     pub promise: Epoch,
-    /// What a crash leaves of the promise.
+    /// The promise that survives a crash.
     pub durable_promise: Epoch,
     /// Up to where it knows its log to be committed.
     pub committed: Version,
-    /// What it does about the epoch in `promise`.
+    /// Its role in the epoch in `promise`.
     pub role: Role,
     /// How far it has voted for the log of each epoch.
     pub votes: [Version; MAX_EPOCHS],
     /// A bit for each epoch that is being gathered for: whether its promise has reached the contender.
     pub granted: u8,
-    /// What it told the read under way.
+    /// Its answer to the read under way.
     pub answer: Option<Answer>,
 }
 
@@ -104,7 +104,8 @@ pub struct State {
     pub epochs: [Opened; MAX_EPOCHS],
     /// Everything that was ever committed and so acknowledged.
     pub acknowledged: Log,
-    /// What reads have returned and nobody has called committed yet, with all before it; else empty.
+    /// The entries that reads have returned and nobody has called committed yet, with all before them; else
+    /// empty.
     pub seen: Log,
     /// The candidate of a read that has met a conflict.
     pub candidate: Option<Candidate>,

@@ -108,7 +108,7 @@ impl Model {
         actions.extend((0..self.config.nodes).filter(may_answer).map(|node| Action::Answer { node }));
     }
 
-    /// What a replica can do, but for answering.
+    /// Adds the possible actions of a replica, but for answering.
     fn actions_of(&self, state: &State, node: usize, actions: &mut Vec<Action>) {
         let replica = &state.replicas[node];
         match replica.role {
@@ -128,10 +128,10 @@ impl Model {
         }
     }
 
-    /// What becomes of `state` if that happens.
+    /// The state that follows from `state` by this action.
     ///
     /// # Errors
-    /// What does not hold after it.
+    /// A property does not hold after it.
     pub fn step(&self, state: &State, action: Action, events: &mut Events) -> Result<State, Violation> {
         let mut next = *state;
         match action {
@@ -298,8 +298,7 @@ fn crashes(state: &State, node: usize, actions: &mut Vec<Action>) {
     }
 }
 
-/// What is left of the durable log if the next that is written is that entries were dropped, and it is all
-/// that is written.
+/// The end of the durable log if the next record drops entries, and no other record is written.
 fn torn(state: &State, replica: &Replica) -> Version {
     if replica.role == Role::Contender {
         replica.durable.common(state.epoch(replica.promise).log)
@@ -317,8 +316,8 @@ fn crash(state: &mut State, node: usize, is_torn: bool, events: &mut Events) {
     if is_torn {
         replica.durable = replica.durable.upto(left);
     }
-    // What is lost of the committed part is committed elsewhere. If the state has kept it, that is as if the
-    // log had been synced up to there.
+    // The lost entries of the committed part are committed elsewhere. If the state has kept them, that is as
+    // if the log had been synced up to there.
     replica.committed = replica.committed.min(replica.durable.common(replica.log));
     replica.log = replica.durable;
     replica.promise = replica.durable_promise.max(replica.log.last_epoch());

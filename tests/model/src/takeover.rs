@@ -7,7 +7,7 @@ use crate::properties::Violation;
 use crate::state::{Opened, Phase, Role, State};
 use crate::steps::Action;
 
-/// What a contender can do.
+/// Adds the possible actions of a contender.
 pub(crate) fn actions(config: &Config, state: &State, node: usize, actions: &mut Vec<Action>) {
     let replica = &state.replicas[node];
     if promises(config, state, replica.promise) < config.write_quorum {

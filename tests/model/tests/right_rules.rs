@@ -9,8 +9,8 @@ use quorumkv_model::events::Event;
 /// More states than any of these models has.
 const MAX_STATES: usize = 20_000_000;
 
-/// Explores the whole model; prints what that came to, also where the output of tests is captured. What can
-/// happen at all must have happened.
+/// Explores the whole model; prints the result, also where the output of tests is captured. Every event that
+/// can happen at all must have happened.
 fn holds(config: Config) {
     let outcome = explore(config, MAX_STATES, |_| ()).expect("a model of this size");
     let line = format!("{outcome}\n");

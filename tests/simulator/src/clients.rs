@@ -40,9 +40,9 @@ struct Client {
     since: Version,
     /// A version that it saw a key at, to compare with.
     seen: Version,
-    /// What it waits for.
+    /// The token of the request that it waits for.
     current: Option<Token>,
-    /// What that is, and how often it was sent.
+    /// That request, and how often it was sent.
     request: Option<(What, u32)>,
 }
 
@@ -86,7 +86,7 @@ impl Clients {
         }
     }
 
-    /// Whatever was in a node that died is never answered.
+    /// Gives up the requests in a node that died: they are never answered.
     pub(crate) fn node_died(&mut self, node: NodeId) {
         self.tokens.retain(|_, sent| !(sent.arrived && sent.node == node));
     }

@@ -9,7 +9,7 @@ const RIGHT: u64 = 1000;
 /// The clock of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What it showed, in microseconds, when it was last changed, and when that was.
+    /// Its time, in microseconds, when it was last changed, and when that was.
     shown: u64,
     since: u64,
     /// How fast it runs, in thousandths.
@@ -21,7 +21,7 @@ impl Clock {
         Self { shown: 0, since: 0, rate: RIGHT }
     }
 
-    /// What it shows.
+    /// Its time.
     pub(crate) const fn read(&self, now: u64) -> Timestamp {
         Timestamp::from_micros(self.shown + (now - self.since) * self.rate / RIGHT)
     }

@@ -22,9 +22,9 @@ pub(crate) struct SimDisk(Arc<Mutex<Directory>>);
 
 #[derive(Debug, Default)]
 struct Directory {
-    /// What a process sees.
+    /// The names that a process sees.
     names: BTreeMap<String, SimFile>,
-    /// What is left of that after a crash for certain.
+    /// The names that are sure to survive a crash.
     durable_names: BTreeMap<String, SimFile>,
     /// Shared with the files.
     syncs: Arc<Syncs>,
@@ -58,11 +58,11 @@ impl Syncs {
 
 #[derive(Debug, Default)]
 struct Content {
-    /// What a process sees.
+    /// The bytes that a process sees.
     seen: Vec<u8>,
-    /// What the medium has for certain.
+    /// The bytes that the medium has for certain.
     durable: Vec<u8>,
-    /// What was written since the last sync: from where, and how long.
+    /// The writes since the last sync: from where, and how long.
     unsynced: Vec<(usize, usize)>,
 }
 
@@ -160,7 +160,7 @@ impl Content {
         self.durable.resize(length, 0);
     }
 
-    /// What was written from `start` to `end` reaches the medium.
+    /// Makes the bytes from `start` to `end` reach the medium.
     fn keep(&mut self, start: usize, end: usize) {
         if self.durable.len() < end {
             self.durable.resize(end, 0);

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use quorumkv_simulator::{Failure, brokers, databases, keepers};
 
-/// What is simulated.
+/// The system that is simulated.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Keepers,

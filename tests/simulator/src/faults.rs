@@ -36,8 +36,8 @@ pub(crate) enum Fault {
     Save,
 }
 
-/// One of the faults of a run. What it is like depends on the seed, its kind and its number, and on nothing
-/// that happened before, so that it stays what it is when others are left out.
+/// One of the faults of a run. Its details depend on the seed, its kind and its number, and on nothing that
+/// happened before, so that it stays the same when others are left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Occurrence {
     fault: Fault,

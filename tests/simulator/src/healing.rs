@@ -54,7 +54,7 @@ impl World {
         let times = if self.clients_rest { 1 } else { 2 };
         let end = self.now + RECOVER_WITHIN + self.invariants.committed_entries() * self.plan.entry() * times;
         for step in 1.. {
-            // What was begun before shows its effect before anybody looks.
+            // Work that was begun before shows its effect before anybody looks.
             self.run_until(self.now + STEP);
             match self.leader() {
                 Some(leader) if is_recovered(self, leader) => return leader,

@@ -186,7 +186,7 @@ impl Total {
     }
 }
 
-/// What can be left out of a run that fails, so that it still does.
+/// Finds the parts that can be left out of a run that fails, so that it still does.
 pub(crate) fn smaller(seed: u64) -> Reduction {
     let shrunk = quorumkv_simulator::shrink(seed);
     eprintln!(

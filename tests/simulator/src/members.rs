@@ -36,7 +36,7 @@ pub(crate) struct Members {
     logged: BTreeMap<EntryId, Configuration>,
     asked: u64,
     sequence: u64,
-    /// What is asked under each token that is not answered yet.
+    /// The unanswered requests, by their tokens.
     open: BTreeMap<Token, (NodeId, ChangeRequest)>,
 }
 
@@ -52,7 +52,7 @@ impl Members {
         self.logged.insert(configuration.id, configuration.clone());
     }
 
-    /// Whatever was in a node that died is never answered.
+    /// Gives up the requests in a node that died: they are never answered.
     pub(crate) fn node_died(&mut self, node: NodeId) {
         self.open.retain(|_, (asked, _)| *asked != node);
     }
@@ -306,7 +306,7 @@ impl World {
     }
 
     /// Whether every configuration that may yet count keeps a quorum with disks when this node loses its own.
-    /// What is asked for and not logged yet could be another.
+    /// A change that is asked for and not logged yet could bring another.
     fn can_do_without(&self, id: NodeId) -> bool {
         let keeps = |voter: NodeId| voter != id && !self.nodes[&voter].gone;
         self.members.open.is_empty()

@@ -45,7 +45,7 @@ fn named(name: &str) -> Result<Mutant, String> {
     Mutant::named(name).ok_or_else(|| "`sim mutants --list` names them all".to_owned())
 }
 
-/// What became of a mutant.
+/// The result of the search for one mutant.
 struct Hunted {
     mutant: Mutant,
     /// How many seeds were tried.

@@ -45,7 +45,7 @@ pub(crate) struct Network {
     made: u64,
 }
 
-/// What becomes of a message that is sent.
+/// The fate of a message that is sent.
 pub(crate) enum Fate {
     /// It arrives then.
     Arrives(u64),

@@ -25,9 +25,9 @@ use crate::world::{Event, World};
 
 /// One node: what survives its crashes, and its process while it runs.
 pub(crate) struct Node {
-    /// What its log must hold.
+    /// The model of the content that its log must have.
     pub(crate) disk: Disk,
-    /// What it does hold.
+    /// The real log.
     pub(crate) journal: Journal,
     /// The state as it was last saved.
     pub(crate) saved: Store,
@@ -49,7 +49,7 @@ pub(crate) struct Process {
     pub(crate) replica: Replica<Keyed<Shared>>,
     pub(crate) store: Rc<RefCell<Store>>,
     inbox: Vec<Input>,
-    /// What came from its log on disk when it started, and is in memory until it is applied.
+    /// The bytes that came from its log on disk when it started, and are in memory until they are applied.
     pub(crate) recovered_bytes: usize,
     /// Whether it knew that its state is damaged when it was last woken.
     knew_damage: bool,
@@ -62,7 +62,7 @@ pub(crate) struct Process {
     pub(crate) jobs: VecDeque<Job>,
     /// When the replica hears of the last job that is done: it hears of the next no earlier.
     pub(crate) reported: u64,
-    /// What is to be digested when the state is there.
+    /// The digest to make when the state is there.
     pub(crate) digest: Option<DigestTask>,
     pub(crate) staged: Option<Staged>,
     pub(crate) serving: BTreeMap<EntryId, Snapshot>,
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// Kills a node. What it had not synced is lost, but for what the disk happened to write.
+    /// Kills a node. Its unsynced writes are lost, but for those that the disk happened to make.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let mut rng = self.rng.fork();
         let node = self.node(id);

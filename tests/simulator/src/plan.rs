@@ -7,7 +7,7 @@ use quorumkv_replica::Settings;
 
 use crate::shrink::Reduction;
 
-/// What an entry takes in memory, mostly.
+/// The usual size of an entry in memory.
 const ENTRY: usize = 250;
 
 /// Mean times between events of one kind, in microseconds; `None`: it does not happen in this run.
@@ -79,8 +79,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// What a run is like: mostly anything, now and then a storm, logs that nobody can keep up with, members
-    /// that come and go all the time, or states that decay.
+    /// Draws the kind of a run: mostly anything, now and then a storm, logs that nobody can keep up with,
+    /// members that come and go all the time, or states that decay.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         let mut plan = Self::draw_anything(rng);
         if rng.u8(0..4) == 0 {
@@ -136,7 +136,7 @@ impl Plan {
         self.results = rng.usize(2..10);
         self.chunk = *rng.choice(&[2, 100, 100]).expect("there are choices");
         (self.elections, self.rivals) = (self.elections.min(rng.u64(20_000..500_000)), rng.u64(20..60));
-        // What they come to shows when all heals, so that the sooner the better.
+        // Their effects show when all heals, so the sooner the better.
         self.chaos = self.chaos.min(8_000_000);
         self.delayed = 50;
         self.crashes = Some(rng.u64(100_000..600_000));

@@ -26,7 +26,7 @@ pub struct Failure {
     pub at: u64,
     /// Where in the source it was noticed: the same bug is noticed in the same place, mostly.
     pub place: String,
-    /// What is wrong.
+    /// A description of the failure.
     pub message: String,
 }
 
@@ -68,7 +68,7 @@ fn message(panic: &(dyn Any + Send)) -> String {
 /// Runs a seed to its end.
 ///
 /// # Errors
-/// What was seen that must never be.
+/// The run has broken an invariant.
 pub fn run(seed: u64, reduction: &Reduction, trace: Trace) -> Result<Summary, Failure> {
     world(seed, reduction, trace).map(|(summary, _)| summary)
 }

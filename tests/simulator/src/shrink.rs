@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::faults::Occurrence;
 use crate::run::{self, Failure};
 
-/// What is left out of a run.
+/// The parts that are left out of a run.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Reduction {
     /// Faults that do not happen.
@@ -24,9 +24,9 @@ pub struct Reduction {
 /// A failing run, made smaller.
 #[derive(Debug)]
 pub struct Shrunk {
-    /// What is left out.
+    /// The parts that are left out.
     pub reduction: Reduction,
-    /// What goes wrong without it.
+    /// The failure that happens without them.
     pub failure: Failure,
     /// Runs that it took to find.
     pub runs: u32,

@@ -25,7 +25,7 @@ use crate::summary::Summary;
 /// In one of so many runs nobody names leaders: the voters elect them.
 const OWN_ELECTIONS: u64 = 4;
 
-/// What is kept of what happens in a run.
+/// The way in which the events of a run are recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trace {
     /// Nothing.
@@ -36,8 +36,8 @@ pub enum Trace {
     Print,
 }
 
-/// Something that will happen. What a node had begun before it crashed carries the node's incarnation, and
-/// comes to nothing.
+/// Something that will happen. Work that a node had begun before it crashed carries the node's incarnation,
+/// and comes to nothing.
 #[derive(Debug)]
 pub(crate) enum Event {
     Tick(NodeId, u64),
@@ -99,7 +99,7 @@ pub(crate) struct World {
     trace: Trace,
     hash: u64,
     pub(crate) seed: u64,
-    /// What is left out of this run.
+    /// The parts that are left out of this run.
     pub(crate) reduction: Reduction,
     /// How many faults of each kind have come up.
     pub(crate) occurred: BTreeMap<Fault, u32>,
@@ -234,7 +234,7 @@ impl World {
         matches!(self.plan.settings.election, Election::Own)
     }
 
-    /// What the clock of a node shows.
+    /// The time on the clock of a node.
     pub(crate) fn time_at(&self, node: NodeId) -> Timestamp {
         self.nodes[&node].clock.read(self.now)
     }

@@ -12,7 +12,7 @@ use super::ClusterError;
 /// How long an answer may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node answers over HTTP.
+/// A node's answer over HTTP.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HttpAnswer {
     /// The status code, such as 200 or 503.

@@ -134,8 +134,8 @@ fn build_with(names: &[&str], options: &[&str]) -> Result<PathBuf, ClusterError>
     Ok(place.folder)
 }
 
-/// What the place of an executable of cargo's says: `<target>/<folder of the profile>/deps/<test>-<hash>` is
-/// that of a test, and programs stand in the folder of the profile itself.
+/// The parts of the path of an executable of cargo's: `<target>/<folder of the profile>/deps/<test>-<hash>`
+/// is that of a test, and programs stand in the folder of the profile itself.
 #[derive(PartialEq, Eq, Debug)]
 struct Place {
     target: PathBuf,

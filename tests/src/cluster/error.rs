@@ -18,9 +18,9 @@ pub enum ClusterError {
     /// Something with files, processes or sockets.
     #[error("cannot {action}: {source}")]
     Io {
-        /// What was tried.
+        /// The action that failed.
         action: String,
-        /// What the system said.
+        /// The error of the system.
         source: io::Error,
     },
 
@@ -31,7 +31,7 @@ pub enum ClusterError {
         command: String,
         /// How it ended.
         status: ExitStatus,
-        /// What it printed.
+        /// Its output on stderr.
         stderr: String,
     },
 
@@ -42,11 +42,11 @@ pub enum ClusterError {
     /// Something did not come true in time.
     #[error("after {waited:?} it is not true that {what}: {last}")]
     TimedOut {
-        /// What was awaited.
+        /// The awaited condition.
         what: String,
         /// For how long.
         waited: Duration,
-        /// What was seen last.
+        /// The last observation.
         last: String,
     },
 

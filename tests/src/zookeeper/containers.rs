@@ -122,7 +122,7 @@ impl Containers {
         Ok(())
     }
 
-    /// What a server says it is: `leader`, `follower` or `standalone`; nothing while it does not serve.
+    /// The mode that a server reports: `leader`, `follower` or `standalone`; nothing while it does not serve.
     fn mode(&self, i: usize) -> Option<String> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports[i].port()));
         let mut stream = TcpStream::connect_timeout(&address, ASK_TIMEOUT).ok()?;

@@ -9,7 +9,7 @@ use super::servers::Servers;
 use crate::cluster::ClusterError;
 use crate::keeperd::Keeperd;
 
-/// What the servers are told besides what every test's are: the same as those in containers.
+/// The servers' settings besides those of every test: the same as those in containers.
 const SETTINGS: [&str; 3] = ["--tick-time=200ms", "--min-session-timeout=200ms", "--max-session-timeout=60s"];
 
 /// Keepers, counted from 0.

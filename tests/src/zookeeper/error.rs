@@ -23,7 +23,7 @@ pub enum ZooKeeperError {
          root with `dockerd &`, and make sure that this user may use it; docker said: {stderr}"
     )]
     DaemonDown {
-        /// What the `docker` command printed.
+        /// The output of the `docker` command.
         stderr: String,
     },
 
@@ -34,7 +34,7 @@ pub enum ZooKeeperError {
         command: String,
         /// How it ended.
         status: ExitStatus,
-        /// What it printed.
+        /// Its output on stderr.
         stderr: String,
     },
 
@@ -61,7 +61,7 @@ pub enum ZooKeeperError {
         "this test needs to {action}, which it can only do with its own: set KV_TEST_ZOOKEEPER to `docker` or `embedded`"
     )]
     NeedsOwnServers {
-        /// What the test wanted to do.
+        /// The action that the test wanted.
         action: &'static str,
     },
 
@@ -91,7 +91,7 @@ pub enum ZooKeeperError {
     /// The ZooKeeper of `KV_TEST_ZOOKEEPER` did not do as asked.
     #[error("{action} at the ZooKeeper {address} of KV_TEST_ZOOKEEPER")]
     Existing {
-        /// What was tried.
+        /// The action that failed.
         action: &'static str,
         /// Its addresses.
         address: String,

@@ -98,7 +98,7 @@ async fn a_torn_end_is_no_damage_and_nothing_acknowledged_is_lost() -> Result<()
     let zookeeper = ZooKeeper::start(1)?;
     let (cluster, log) = killed(&zookeeper).await?;
     let (end, place) = (log.end(), log.find(&value(KEYS - 1))?);
-    // What the crash of a whole machine leaves: the beginning of a record that was never acknowledged.
+    // The crash of a whole machine leaves the beginning of a record that was never acknowledged.
     for torn in [8, 48, end - place] {
         let mut bytes = log.bytes.clone();
         bytes.copy_within(end - torn.next_multiple_of(8)..end, end);

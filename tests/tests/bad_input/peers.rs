@@ -156,7 +156,7 @@ fn lives(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
     }
 }
 
-/// What nobody who leads would tell a follower.
+/// Messages that no leader would send to a follower.
 fn absurd_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static str, PeerMessage)> {
     let (epoch, me) = (leader.epoch, leader.node);
     let huge = Epoch::new(u64::MAX, me);
@@ -210,7 +210,7 @@ fn absurd_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static st
     ]
 }
 
-/// What nobody who follows would tell its leader.
+/// Messages that no follower would send to its leader.
 fn absurd_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, PeerMessage)> {
     let huge = Epoch::new(u64::MAX, me);
     let heartbeat =

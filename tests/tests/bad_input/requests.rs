@@ -83,7 +83,7 @@ fn epoch() -> Epoch {
     Epoch::new(7, NodeId::new(0x0123_4567_89ab_cdef))
 }
 
-/// What came before the malformed frame is answered, each request once, although all came at once.
+/// The requests before the malformed frame are answered, each once, although all came at once.
 fn answered_before(address: &str, key: &str) -> Result<()> {
     const REQUESTS: u64 = 100;
     let request = |correlation| {

@@ -166,7 +166,7 @@ impl Dev {
         self.child.id()
     }
 
-    /// What it has said on stderr; it has ended.
+    /// Its output on stderr; it has ended.
     pub(crate) fn complaint(&mut self) -> Result<String> {
         let mut text = String::new();
         self.child.stderr.take().context("stderr is a pipe")?.read_to_string(&mut text)?;

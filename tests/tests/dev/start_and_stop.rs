@@ -102,7 +102,7 @@ async fn a_frozen_node_is_told_and_does_not_hold_up_the_end() -> Result<()> {
     Ok(())
 }
 
-/// What a node says about its health.
+/// A node's report of its health.
 fn health(port: u16) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;

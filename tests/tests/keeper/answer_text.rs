@@ -9,7 +9,7 @@ use quorumkv_keeper::jute::Decoder;
 
 use crate::raw::{Packet, op};
 
-/// What is only true of one server, and what it is called in both.
+/// The values that are only true of one server, and their names in both.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     /// The znode below which everything happens, and which is shown as `/r`.

@@ -17,7 +17,7 @@ use quorumkv_keeper::jute::{Decoder, Encoder};
 /// How long anything may take that a server owes.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a client says first.
+/// A client's first message.
 #[derive(Clone, Debug)]
 pub(crate) struct Hello {
     /// The last transaction that the client claims to have seen.
@@ -38,7 +38,7 @@ impl Default for Hello {
     }
 }
 
-/// What the server says first.
+/// The server's first message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Welcome {
     /// The negotiated timeout; 0: there is no such session.
@@ -90,7 +90,7 @@ impl Packet {
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: TcpStream,
-    /// What has come in and not been taken yet.
+    /// The bytes that have come in and are not taken yet.
     incoming: BytesMut,
 }
 
@@ -236,7 +236,7 @@ impl Session {
         Ok(())
     }
 
-    /// What goes on with this session.
+    /// The first message that resumes this session.
     pub(crate) fn resumption(&self) -> Hello {
         Hello {
             last_zxid: self.last_zxid,
@@ -250,7 +250,7 @@ impl Session {
     /// Sends a request and returns its xid.
     pub(crate) fn send(&mut self, op: i32, body: &[u8]) -> io::Result<i32> {
         let xid = match op {
-            // What every client sends with a fixed number.
+            // Every client sends these with a fixed number.
             op::PING => -2,
             op::AUTH => -4,
             op::SET_WATCHES | op::SET_WATCHES2 => -8,
@@ -343,7 +343,7 @@ pub(crate) fn encode_hello(hello: &Hello) -> Vec<u8> {
     })
 }
 
-/// What `write` writes.
+/// The bytes that `write` writes.
 pub(crate) fn encoded(write: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
     let mut out = BytesMut::new();
     write(&mut Encoder::new(&mut out));

@@ -70,7 +70,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
     Ok(())
 }
 
-/// What all workers share.
+/// The state that all workers share.
 #[derive(Debug)]
 struct World {
     address: String,

@@ -33,14 +33,14 @@ const MAX_KILLS: u32 = 5;
 pub(crate) struct Server {
     /// `host:port`.
     pub(crate) address: String,
-    /// What it is, for messages and for what is known to differ.
+    /// Its kind, for messages and for the known differences.
     pub(crate) kind: Kind,
     _apache: Option<ZooKeeper>,
     _keeper: Option<Keeperd>,
     killer: Option<Killer>,
 }
 
-/// What a server is.
+/// The kind of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     /// Apache ZooKeeper 3.8 or older.

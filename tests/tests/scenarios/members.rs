@@ -10,10 +10,10 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use crate::compare_states::{LOCAL, wait_identical};
 use crate::writers::Load;
 
-/// What a node ends with that was removed.
+/// The exit code of a node that was removed.
 const REMOVED: i32 = 3;
 
-/// What a node ends with whose data directory is a copy of a running one's.
+/// The exit code of a node whose data directory is a copy of a running one's.
 const DUPLICATE: i32 = 4;
 
 /// Runs `kvctl member …`, which has to succeed.

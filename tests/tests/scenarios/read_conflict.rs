@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::compare_states::{LOCAL, check, wait_identical};
 
-/// What a node counts when a round of a read has met a conflict.
+/// The metric that counts the rounds of reads that have met a conflict.
 const CONFLICTS: &str = "kvd_read_conflicts_total";
 
 const EVIDENCE: GetOptions = GetOptions { consistency: quorumkv_client::Consistency::Quorum, evidence: true };

@@ -31,7 +31,7 @@ async fn a_cluster_of_which_one_old_node_is_left_goes_on_from_what_that_has() ->
     ensure!(text(&report, "may_be_lost_after")? == kept_to.to_string(), "{report}");
     let contents = grow(&new).await?;
     let (kept, missing) = record.kept_to(Version::new(kept_to), &contents);
-    // What was on its way when the node was killed may be on either side.
+    // Writes that were on their way when the node was killed may be on either side.
     ensure!(kept >= 250 && missing >= 250, "{kept} writes are kept, {missing} are lost: {report}");
     check_serving(&new, &[0, 1, 2]).await?;
     Ok(new.end().await?)

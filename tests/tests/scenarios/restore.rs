@@ -17,7 +17,7 @@ const BEFORE: u64 = 2_000;
 /// Writers at once.
 const WRITERS: usize = 32;
 
-/// What a node counts when it has installed a snapshot.
+/// The metric that counts installed snapshots.
 const SNAPSHOTS: &str = "kvd_snapshots_received_total";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,8 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use crate::compare_states::wait_identical;
 use crate::writers::Load;
 
-/// What is written while the replica stands still: far more than a leader may keep in memory for it.
+/// The size of the values that are written while the replica stands still: together far more than a leader
+/// may keep in memory for it.
 const VALUE_BYTES: usize = 16 << 10;
 const WRITES: u64 = 10_000;
 

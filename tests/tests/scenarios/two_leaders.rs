@@ -29,7 +29,7 @@ async fn a_leader_that_wakes_up_after_another_was_elected_is_fenced() -> Result<
         let version = client.put("key", value.clone()).await?.version;
         load.progress(50).await?;
 
-        // What the first leader answers first, while it may still believe that it leads.
+        // This is the first leader's first answer, while it may still believe that it leads.
         let awake = cluster.client_of(&[first]);
         let late = tokio::spawn({
             let client = awake.clone();

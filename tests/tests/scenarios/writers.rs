@@ -26,7 +26,7 @@ struct Shared {
     acknowledged: AtomicU64,
 }
 
-/// What became of the writes of a [`Load`].
+/// The outcomes of the writes of a [`Load`].
 #[derive(Default)]
 pub(crate) struct Record {
     /// Keys with the values and versions that were acknowledged.

@@ -14,7 +14,7 @@ use crate::record::Record;
 use disk::{Disk, open};
 use image::{Image, SEGMENT};
 
-/// What disks write as a whole.
+/// The unit that disks write as a whole.
 const SECTOR: usize = 512;
 
 /// Takes numbers from the front of a script; zeros when it has ended.
@@ -79,8 +79,8 @@ fn damage(script: &mut Script<'_>, image: &Image, other: &Image, segments: &mut 
     }
 }
 
-/// What was recovered is what was written, from the first segment that is there up to the end of some record.
-/// Returns how many records that is, counted from the first of the image.
+/// The recovered records are the written ones, from the first segment that is there up to the end of some
+/// record. Returns how many records that is, counted from the first of the image.
 fn check_written(image: &Image, segments: &[(u64, Vec<u8>)], opened: &Opened) -> usize {
     let end = opened.end.position;
     let first = usize::try_from(segments[0].0).expect("small") - 1;
@@ -117,7 +117,7 @@ fn check_nothing_lost(image: &Image, segments: &[(u64, Vec<u8>)], end: u64) {
     }
 }
 
-/// What is behind the end is zero now, and nothing else has changed: opened again, the log is the same.
+/// The bytes behind the end are zero now, and nothing else has changed: opened again, the log is the same.
 fn check_cleared(disk: &Disk, segments: &[(u64, Vec<u8>)], opened: &Opened) {
     let (sequence, before) = segments.last().expect("there is one");
     let mut expected = before.clone();
@@ -151,8 +151,8 @@ fn check_readers(image: &Image, upto: usize, opened: Opened) {
     }
 }
 
-/// Returns how many records of the image were recovered. What is nothing but another log, as a whole, is
-/// recovered as that.
+/// Returns how many records of the image were recovered. A copy that is nothing but another log, as a whole,
+/// is recovered as that.
 fn check(images: [&Image; 2], segments: &[(u64, Vec<u8>)], with_readers: bool) -> Result<usize, OpenError> {
     let disk = Disk::holding(segments);
     let opened = open(&disk)?;

@@ -22,7 +22,7 @@ const MAX_METADATA: usize = 64 << 10;
 /// The first version whose clients come twice: first for an identity.
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 
-/// What the group is doing.
+/// The phase of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum State {
     /// It has no members.

@@ -16,7 +16,7 @@ pub(crate) const RESTORE_EXAMPLES: &str = "Examples:\n  kvctl restore monday.jso
     Reads the whole file first, and writes nothing if it is damaged. After an interruption the same command goes on where it\n\
     stopped.";
 
-/// What to back up to, or what to check
+/// The file to back up to, or to check
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BackupArguments {
     /// The file; one that ends with .gz is compressed; - for stdout
@@ -26,7 +26,7 @@ pub(crate) struct BackupArguments {
     pub(crate) check: bool,
 }
 
-/// What to restore
+/// The backup to restore
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RestoreArguments {
     /// The backup

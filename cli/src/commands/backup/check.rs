@@ -33,7 +33,7 @@ pub(super) fn check(input: &Input) -> Result<Mark, Failure> {
     })
 }
 
-/// What is wrong with a file, and what to do.
+/// A defect of a file, with advice.
 #[derive(PartialEq, Eq, Debug)]
 struct Problem {
     what: String,

@@ -75,7 +75,7 @@ fn incomplete(failure: Failure) -> Failure {
     }
 }
 
-/// What a backup holds.
+/// The summary of a backup, for programs.
 #[derive(Serialize)]
 struct BackupJson<'a> {
     file: &'a str,

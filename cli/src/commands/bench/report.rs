@@ -46,7 +46,7 @@ struct Compared {
     endpoints: Vec<String>,
     /// How many times as many operations per second kvd does; null for kvd.
     kvd_ratio: Option<f64>,
-    /// What the operation does not guarantee.
+    /// The guarantee that the operation lacks.
     caveat: Option<&'static str>,
     durability: Map<String, Value>,
     #[serde(skip)]

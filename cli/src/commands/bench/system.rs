@@ -72,7 +72,7 @@ pub(super) trait System {
     /// The meaning of an operation in this system.
     fn operation(&self, op: Op) -> String;
 
-    /// What the operation does not guarantee although that of kvd does.
+    /// The guarantee of kvd's operation that this system's lacks.
     fn caveat(&self, op: Op) -> Option<&'static str>;
 
     /// Records the state with which [`System::facts`] compares. Called before the first write.

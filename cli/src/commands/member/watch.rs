@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this long without an answer, the state is unknown.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What to wait for.
+/// The event that ends the wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Goal {
     /// This learner holds enough to vote.

@@ -18,7 +18,7 @@ pub(crate) struct Absent {
     pub(super) member: Member,
     /// The error.
     pub(super) error: String,
-    /// What the leader reports about it, if it could be asked.
+    /// The leader's report about it, if the leader could be asked.
     pub(super) seen: Option<Seen>,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Absent {
 pub(super) struct Seen {
     /// Whether it answers the leader.
     pub(super) live: bool,
-    /// What it is to the cluster.
+    /// Its role in the cluster.
     pub(super) role: &'static str,
 }
 

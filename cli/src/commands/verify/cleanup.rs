@@ -19,7 +19,7 @@ const RECHECK_PAUSE: Duration = Duration::from_secs(1);
 /// The most concurrent deletes.
 const MAX_CONCURRENT_DELETES: usize = 32;
 
-/// What remains of a run's keys.
+/// The keys of a run that remain after the cleanup.
 pub(super) enum Left {
     Nothing,
     /// Keys with this prefix may remain, for this reason.

@@ -10,7 +10,7 @@ use crate::sql::catalog::Catalog;
 use crate::sql::effects::{Effects, Verb};
 use crate::sql::{Words, name};
 
-/// What a text is.
+/// The kind of a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::sql) enum Text {
     Statement,
@@ -65,7 +65,7 @@ impl<'a> Context<'a> {
         !called.reads.is_disjoint(written)
     }
 
-    /// What the function at this word does, unless it is only named there.
+    /// The effects of the function at this word, unless it is only named there.
     pub(super) fn called(&self, at: usize) -> Option<&'a Effects> {
         let words = self.words;
         let is_named = words

@@ -43,7 +43,7 @@ const MAX_DEPTH: usize = 10_000;
 const TIME_WARNING: &str =
     "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
 
-/// What a client is warned of in the values of parameters. One whose type is not named may become a time.
+/// The warning for the values of parameters. One whose type is not named may become a time.
 #[must_use]
 pub fn warning_of_parameters(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
     let may_be_time = |at: usize| types.get(at).is_none_or(|kind| *kind == 0 || TIMES.contains(kind));
@@ -75,7 +75,7 @@ fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
     MOMENTS.iter().any(is_moment).then_some(TIME_WARNING)
 }
 
-/// What a client is warned of in a statement, or in the body of a function.
+/// The warning for a statement, or for the body of a function.
 pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Option<String> {
     let context = Context::new(words, catalog, text);
     let (mut outer, mut level) = (Vec::new(), Level::default());
@@ -120,7 +120,7 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Optio
     None
 }
 
-/// What a word is warned of wherever it stands.
+/// The warning that a word gets wherever it stands.
 fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
     let (words, word) = (context.words, context.words.text(at));
     if words.kind(at + 1) == TokenKind::OpenParen

@@ -42,9 +42,9 @@ const AFTER_TABLE: &[&str] = &[
 pub(super) struct Source {
     /// Empty for a subquery.
     table: String,
-    /// What qualifies its columns.
+    /// The name that qualifies its columns.
     alias: String,
-    /// What a subquery is grouped by, which is a key of its rows.
+    /// The columns by which a subquery is grouped, which are a key of its rows.
     grouped: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Column {
     name: String,
 }
 
-/// What the clauses of one query say of its rows.
+/// The facts that the clauses of one query give about its rows.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     /// The table that is updated or deleted from comes first.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Files are kept in pages of this size. Those that were never written take no memory.
 pub(super) const PAGE: usize = 4096;
 
-/// What a disk writes as one.
+/// The unit that a disk writes as one.
 const SECTOR: usize = 512;
 
 type Page = Arc<[u8; PAGE]>;
@@ -119,7 +119,7 @@ impl Content {
             self.now.size = u64::MAX;
             self.resize(size);
         }
-        // What the disk holds after a loss of power is all there is.
+        // Only the content of the disk is left after a loss of power.
         self.sync();
         self.durable = self.now.clone();
     }

@@ -21,10 +21,10 @@ use tree::Tree;
 
 pub use tree::Loss;
 
-/// What is free on a disk that has nothing wrong with it.
+/// The free bytes of a healthy disk.
 const FREE: u64 = 16 << 30;
 
-/// What a sync does that does not succeed.
+/// The effect of a sync that fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailedSync {
     /// It says so, and what it was to write is still there to be read.
@@ -33,7 +33,7 @@ pub enum FailedSync {
     Drops,
 }
 
-/// What is wrong with a disk.
+/// The faults of a disk.
 #[derive(Debug)]
 struct Switches {
     delay: Duration,
@@ -100,7 +100,7 @@ impl State {
     }
 }
 
-/// What the kernel's requests and those who switch faults on share.
+/// The state that the kernel's requests share with the code that switches faults on.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,

@@ -24,10 +24,10 @@ const OPEN: FopenFlags = FopenFlags::FOPEN_DIRECT_IO;
 /// One entry of a directory that is being read.
 type Entry = (u64, FileType, OsString);
 
-/// What answers the kernel.
+/// The file system that answers the kernel.
 pub(super) struct Mounted {
     shared: Arc<Shared>,
-    /// What open directories held when they were opened.
+    /// The entries of open directories, as they were when these were opened.
     listings: Mutex<HashMap<u64, Vec<Entry>>>,
 }
 

@@ -26,20 +26,20 @@ struct Node {
     body: Body,
     /// Names, also those that an undone change would bring back.
     references: u32,
-    /// What the kernel knows of it: it may be open although no name is left.
+    /// The kernel's references to it: it may be open although no name is left.
     lookups: u64,
 }
 
 /// A change of names that is not durable yet.
 #[derive(Debug)]
 struct Step {
-    /// What these names stood for before, in the order of the changes.
+    /// The earlier targets of these names, in the order of the changes.
     before: Vec<(u64, OsString, Option<u64>)>,
-    /// What has to be synced to make it durable.
+    /// The nodes that have to be synced to make it durable.
     concerns: Vec<u64>,
 }
 
-/// What a loss of power leaves of that which was not synced.
+/// The share of unsynced changes that a loss of power destroys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
     /// Nothing.

@@ -68,7 +68,7 @@ impl Log {
     }
 }
 
-/// What faults share.
+/// The state that faults share.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// Whom to harm.

@@ -34,7 +34,8 @@ async fn add(context: &Context, client: &Client) -> Result<Done> {
     };
     let _ongoing = context.begins(format!("+n{number}"));
     let new = newcomer(context, number).await;
-    // What became of a change is seen by looking: it may have been made although nobody says so.
+    // Only a look at the members shows the outcome of a change: it may have been made although nobody says
+    // so.
     loop {
         if let Ok(members) = context.cluster.ask_members().await {
             let change = match members.members.iter().find(|known| known.member.node == new.node) {

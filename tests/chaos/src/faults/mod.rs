@@ -15,7 +15,7 @@ use anyhow::Result;
 pub use context::{Calm, Context, Log, Record};
 pub use schedule::{Plan, Schedule};
 
-/// What became of a fault.
+/// The outcome of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Done {
     /// It was there, and is over.

@@ -40,7 +40,7 @@ pub(super) async fn one_way(context: &Context) -> Result<Done> {
     match context.rng().u8(..3) {
         0 => {}
         1 => (from, to) = (from[..1].to_vec(), to[..to.len().min(1)].to_vec()),
-        // What the leader says arrives nowhere, or nothing arrives at the leader.
+        // The leader's packets arrive nowhere, or nothing arrives at the leader.
         _ => {
             from = context.leader().await;
             to = context.cluster.members();

@@ -15,7 +15,7 @@ const LENGTH_MS: std::ops::Range<u64> = 500..6_000;
 pub struct Plan {
     /// Which one, from 1 on; those that are skipped are counted as well.
     pub number: u64,
-    /// What happens.
+    /// The kind of fault.
     pub kind: Kind,
     /// How long after the one before.
     pub gap: Duration,

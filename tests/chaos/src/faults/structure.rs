@@ -16,7 +16,7 @@ const LOG: &str = "data/log";
 /// How often a fault looks whether all is in order before it is skipped.
 const MAX_HEALTH_CHECKS: u32 = 20;
 
-/// What stands at the beginning of each.
+/// The size of the header at the beginning of each.
 const HEADER: u64 = 4096;
 
 /// Of the newest segment so much has to be used: only where much was written and synced later, damage is no

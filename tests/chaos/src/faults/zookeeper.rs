@@ -6,7 +6,7 @@ use super::Done;
 use super::context::Context;
 use crate::testbed::{Harm, SERVERS, between};
 
-/// What `docker` is asked to do.
+/// The arguments of a `docker` command.
 type Command = &'static [&'static str];
 
 const KILL: Command = &["kill"];

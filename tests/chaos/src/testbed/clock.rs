@@ -14,7 +14,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// The variable that tells a process where its clock is.
 const VARIABLE: &str = "QUORUMKV_CHAOS_CLOCK";
 
-/// What is preloaded into processes.
+/// The source of the library that is preloaded into processes.
 const SOURCE: &str = include_str!("clock.c");
 
 /// The compiled library that gives a process its clock.
@@ -114,7 +114,7 @@ impl Setting {
 mod tests {
     use super::*;
 
-    /// What a process says that has this clock: its time of day, and how long it took it to wait.
+    /// Asks a process with this clock for its time of day, and how long it took it to wait.
     fn ask(clock: &Clock) -> (i64, f64) {
         let script = "import time; a = time.monotonic(); time.sleep(0.5); print(int(time.time()), time.monotonic() - a)";
         let mut python = Command::new("python3");

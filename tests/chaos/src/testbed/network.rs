@@ -18,7 +18,7 @@ use super::owner::Owner;
 /// Nobody routes these: they are set aside for tests of devices (RFC 2544).
 const NETWORK: [u8; 2] = [198, 18];
 
-/// What the host has in its network.
+/// The host's number in its network.
 const HOST: u8 = 254;
 
 /// Of a hundred packets so many are lost where packets are lost.
@@ -28,7 +28,7 @@ const LOST_PERCENT: u32 = 30;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Place(u8);
 
-/// What happens to packets from one place to another.
+/// The harm to packets from one place to another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Harm {
     /// None arrives.

@@ -19,7 +19,7 @@ use crate::disk::Disk;
 /// The port for clients and nodes.
 const PORT: u16 = 5000;
 
-/// What one node is started with, besides who it is.
+/// The program and the arguments of a node, besides those that identify it.
 #[derive(Clone, Debug)]
 pub(super) struct Program {
     pub(super) binary: PathBuf,
@@ -223,7 +223,7 @@ impl Node {
         self.logged_after(0)
     }
 
-    /// What it has logged since it was last started.
+    /// Its log since it was last started.
     #[must_use]
     pub fn logged_since_start(&self) -> String {
         self.logged_after(self.log_before.load(Ordering::Relaxed))

@@ -15,7 +15,7 @@ const ANSWER_TIMEOUT: u64 = 1_500_000;
 /// After faults have ended, a client has to be served within this time.
 const SERVED_WITHIN: u64 = 4_000_000;
 
-/// What a client does.
+/// The role of a client.
 pub(super) enum Role {
     Producer(Producer),
     Consumer(Consumer),
@@ -30,7 +30,7 @@ pub(super) struct Line {
     arrival: u64,
 }
 
-/// What a request was about.
+/// The subject of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum About {
     /// The topic is to be made.
@@ -52,7 +52,7 @@ pub(super) struct Client {
     pub(super) name: usize,
     pub(super) role: Role,
     pub(super) line: Option<Line>,
-    /// What is not answered yet, and since when.
+    /// The unanswered requests, and since when they wait.
     pub(super) asked: BTreeMap<u64, (About, u64)>,
     served: u64,
 }
@@ -66,7 +66,7 @@ impl Client {
         assert!(self.served + SERVED_WITHIN > now, "client {} is not served, though all is well", self.name);
     }
 
-    /// Gives up the connection. What is not answered is not known.
+    /// Gives up the connection. The outcome of unanswered requests is unknown.
     pub(super) fn leave(&mut self) {
         self.line = None;
         self.asked.clear();
@@ -129,8 +129,8 @@ impl World {
         self.schedule(delay, Event::ToBroker(broker, incarnation, call, version, Box::new(request)));
     }
 
-    /// Whether a broker still gets what a client has sent. What a producer has sent before it left may come
-    /// late.
+    /// Whether a broker still gets what a client has sent. A producer's last requests may arrive after it has
+    /// left.
     pub(super) fn arrives(&self, call: Call) -> bool {
         let client = &self.clients[call.client];
         let is_there = client.line.as_ref().is_some_and(|line| line.name == call.line);

@@ -23,7 +23,7 @@ const LIST_OFFSETS: i16 = 5;
 /// The time that stands for the end of a partition.
 const END: i64 = -1;
 
-/// What a consumer wants to know or to say.
+/// A consumer's request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Query {
     /// The records from an offset on.
@@ -39,9 +39,9 @@ pub(super) enum Query {
 pub(super) struct Consumer {
     partition: i32,
     offset: i64,
-    /// What it has committed for certain.
+    /// The offset that it has committed for certain.
     committed: i64,
-    /// What it may have committed after that.
+    /// The offsets that it may have committed after that.
     perhaps: Vec<i64>,
 }
 
@@ -157,7 +157,7 @@ impl World {
                     found == *committed || perhaps.contains(&found),
                     "client {name} has committed {committed}, perhaps {perhaps:?}, and goes on at {found}"
                 );
-                // What it had committed before that cannot come back.
+                // Its earlier commits cannot come back.
                 let known = consumer.perhaps.iter().position(|&offset| offset == found);
                 consumer.perhaps.drain(..known.map_or(0, |at| at + 1));
                 (consumer.committed, consumer.offset) = (found, found.max(0));

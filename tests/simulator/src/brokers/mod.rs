@@ -1,10 +1,10 @@
 //! Whole clusters of brokers under random faults, with producers and consumers that watch what they are told.
 //!
 //! Each broker is a replica and a broker's core, with the same glue between them as in the real server. Some
-//! lose their disks, and new ones come. What clients are promised is checked all the while: a record that was
-//! acknowledged stands where its producer was told, once if the producer numbers its records, and in their
-//! order; consumers are shown these records at every broker and no others, and are never sent back; and what
-//! a group has committed is where it goes on.
+//! lose their disks, and new ones come. The guarantees to clients are checked all the while: a record that
+//! was acknowledged stands where its producer was told, once if the producer numbers its records, and in
+//! their order; consumers are shown these records at every broker and no others, and are never sent back; and
+//! what a group has committed is where it goes on.
 
 mod clients;
 mod consumers;
@@ -38,7 +38,7 @@ pub struct Summary {
     pub snapshots: u64,
     /// Disks that were lost.
     pub disks_lost: u64,
-    /// What the source of chance says at the end: it is the same if everything before was.
+    /// The last number of the random source: it is the same if everything before was.
     pub fingerprint: u64,
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for Summary {
 /// Runs a seed to its end. With `tell`, every step is printed.
 ///
 /// # Errors
-/// What was seen that must never be.
+/// The run has broken an invariant.
 pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
     let mut world = World::new(seed, tell);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })

@@ -30,7 +30,7 @@ use crate::wires::{Wire, Wires};
 /// The token of changes of the members, as in the real server.
 pub(super) const CHANGE: Token = Token(u64::MAX);
 
-/// What the replica sees of a broker.
+/// The replica's view of a broker.
 pub(super) struct Decided(Arc<Mutex<Configuration>>);
 
 impl Machine for Decided {
@@ -75,7 +75,7 @@ pub(super) struct Process {
     /// Those of clients.
     calls: BTreeMap<RequestId, Call>,
     asked: u64,
-    /// What it was told of other brokers last.
+    /// The brokers and their leader, as it was last told.
     told: (Vec<Broker>, Option<i32>),
 }
 

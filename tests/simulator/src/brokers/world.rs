@@ -46,7 +46,7 @@ const MAX_BROKERS: u8 = 5;
 /// The random part of an identity stands below the broker's number.
 const NUMBER_SHIFT: u32 = 56;
 
-/// Something that will happen. What a broker had begun before it was killed carries its incarnation, and
+/// Something that will happen. Work that a broker had begun before it was killed carries its incarnation, and
 /// comes to nothing.
 pub(super) enum Event {
     Tick(NodeId, u64),

@@ -14,7 +14,7 @@ const ANSWER_TIMEOUT: u64 = 1_500_000;
 /// After faults have ended, a client has to be served within this time.
 const SERVED_WITHIN: u64 = 1_000_000;
 
-/// What a client wants.
+/// A client's request.
 #[derive(Clone, Debug)]
 pub(super) enum Wish {
     /// A request with this number. With a name, it is sent until there is a result.
@@ -35,9 +35,9 @@ pub(super) struct Call {
 
 pub(super) struct Client {
     server: usize,
-    /// What is not answered yet, and since when.
+    /// The unanswered requests, and since when they wait.
     asked: BTreeMap<u64, (Call, u64)>,
-    /// What has to be sent again.
+    /// The requests that have to be sent again.
     again: Vec<Wish>,
     served: u64,
 }

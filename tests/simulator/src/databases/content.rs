@@ -18,7 +18,7 @@ pub(super) struct Ran {
     pub(super) failed: bool,
 }
 
-/// What a transaction changes.
+/// The changes of a transaction.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Changes {
     pub(super) ran: Vec<Ran>,
@@ -26,7 +26,7 @@ pub(super) struct Changes {
     pub(super) noted: Option<Noted>,
 }
 
-/// What is noted at the end of a transaction.
+/// The notes at the end of a transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Noted {
     pub(super) standing: Standing,
@@ -35,7 +35,7 @@ pub(super) struct Noted {
     pub(super) named: Vec<Named>,
 }
 
-/// What is the same in all databases that are at the same position.
+/// The content that is the same in all databases at the same position.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Content {
     pub(super) standing: Standing,
@@ -50,7 +50,7 @@ pub(super) struct Content {
     digest: (u64, u64),
 }
 
-/// What is compared at every position.
+/// The part of the content that is compared at every position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Print {
     standing: Standing,

@@ -12,7 +12,7 @@ use super::content::{Changes, Content, Noted, Ran};
 /// How far a sequence may jump ahead in a crash, as PostgreSQL's do.
 const JUMP: i64 = 32;
 
-/// What befalls some steps.
+/// A fault that hits some steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mishap {
     /// This step fails, on this database only.
@@ -27,7 +27,7 @@ pub(super) enum Mishap {
 
 pub(super) struct Database {
     pub(super) content: Content,
-    /// What is on disk, and the commits after it.
+    /// The content on disk, and the commits after it.
     synced: Content,
     unsynced: VecDeque<Changes>,
     /// Where the sequence is, whatever was committed.
@@ -68,7 +68,7 @@ impl Database {
         }
     }
 
-    /// What is sure to survive a crash.
+    /// The position that is sure to survive a crash.
     pub(super) const fn durable(&self) -> u64 {
         self.synced.standing.position
     }
@@ -253,7 +253,7 @@ fn execute(
         value += *sequence;
     }
     if verb == "fail" {
-        // What it has done before is undone, but for the sequence.
+        // Its earlier changes are undone, but for the sequence.
         transaction.changes.added.push((0, 1));
         (transaction.failed, failed) = (true, true);
     }

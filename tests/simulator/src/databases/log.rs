@@ -12,7 +12,7 @@ pub(super) struct Session {
     pub(super) number: u64,
 }
 
-/// What stands at a position.
+/// The content of one position.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     /// A znode whose name is a request's. Somebody else may have made it all the same.

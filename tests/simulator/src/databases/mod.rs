@@ -3,7 +3,7 @@
 //!
 //! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break
 //! while requests are being ordered, databases lose what they had not on disk, and servers are killed in the
-//! middle of a transaction. What clients are promised is checked all the while: all databases are equal at
+//! middle of a transaction. The guarantees to clients are checked all the while: all databases are equal at
 //! equal positions, what was acknowledged is in them once, what was refused is in none, a server never shows
 //! less than it has shown, and a read that waits for the order sees all that anybody has seen before.
 
@@ -45,7 +45,7 @@ pub struct Summary {
     pub deleted: u64,
     /// Batches that an operator has taken out.
     pub taken_out: u64,
-    /// What the source of chance says at the end: it is the same if everything before was.
+    /// The last number of the random source: it is the same if everything before was.
     pub fingerprint: u64,
 }
 
@@ -88,7 +88,7 @@ impl fmt::Display for Summary {
 /// Runs a seed to its end. With `tell`, every step is printed.
 ///
 /// # Errors
-/// What was seen that must never be.
+/// The run has broken an invariant.
 pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
     let mut world = World::new(seed, tell);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })

@@ -21,7 +21,7 @@ pub(super) struct Server {
     pub(super) ahead: i64,
     /// Until when its disk is full.
     pub(super) full_until: u64,
-    /// What it has published: up to where its database has everything on disk.
+    /// The position that it has published: its database has everything up to there on disk.
     pub(super) durable: u64,
     /// The highest position that it has published.
     pub(super) reached: u64,
@@ -228,7 +228,7 @@ impl World {
         let process = self.servers[id].process.as_mut().expect("it runs");
         match output {
             Output::Append { batch, data } => {
-                // What is asked of a connection that is gone is asked again.
+                // A request to a connection that is gone is made again.
                 let Some(session) = process.session else { return };
                 process.last_create = process.last_create.max(now + delay);
                 let delay = process.last_create - now;
@@ -375,7 +375,7 @@ impl World {
     }
 }
 
-/// What happens, without the bytes.
+/// Describes an event, without the bytes.
 fn short(thing: &impl std::fmt::Debug) -> String {
     let text = format!("{thing:?}");
     match text.split_once("data: [") {

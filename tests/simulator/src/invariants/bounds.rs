@@ -20,8 +20,9 @@ pub(super) fn check(id: NodeId, process: &Process, log: &Image, settings: &Setti
     assert!(load.queued <= settings.reads, "{id} has queued too many writes: {load:?}");
     assert!(load.parked <= PARKED, "{id} has parked too many samples: {load:?}");
     assert!(load.in_flight <= settings.pipeline, "{id} has sent too much without an answer: {load:?}");
-    // What other leaders took in before, and what is taken over with a log, comes on top of what this one
-    // takes; and what was there when the node started, however seldom its state was saved before.
+    // The entries of earlier leaders, and those that are taken over with a log, come on top of those that
+    // this leader takes in. So do the entries that the node found when it started, however seldom its state
+    // was saved before.
     let taken = 4 * (settings.backlog_bytes + settings.cache_bytes + settings.append_bytes) + 64 * ENTRY;
     let most = taken + process.recovered_bytes;
     if load.log_bytes > most {

@@ -109,7 +109,7 @@ impl Commits {
         *store == self.state_at(store)
     }
 
-    /// What the committed entries come to, as far as this state has them.
+    /// The state that the committed entries lead to, as far as this state has them.
     pub(super) fn state_at(&self, store: &Store) -> Store {
         let applied = usize::try_from(store.applied.version.get()).expect("runs are short");
         let from = applied / CHECKPOINT;

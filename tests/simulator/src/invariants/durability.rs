@@ -37,8 +37,8 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         PeerMessage::VoteReply(VoteReply::Write(AppendReply::Accepted { epoch, durable }))
         | PeerMessage::PropagateReply(PropagateReply::Entries(AppendReply::Accepted { epoch, durable })) => {
             let reaches = |version: Version| version <= log.last().version.max(sender.saved.applied.version);
-            // What a later leader has replaced since, in the same batch even, is in none of its quorum's
-            // logs: the vote that was given before comes too late to count.
+            // An entry that a later leader has replaced since, in the same batch even, is in none of its
+            // quorum's logs: the vote that was given before comes too late to count.
             let is_replaced = log.promise > *epoch;
             assert!(
                 reaches(*durable) || is_replaced,

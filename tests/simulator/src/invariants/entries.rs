@@ -52,13 +52,13 @@ impl Entries {
         let (known, after) = self.0.entry(entry.id).or_insert_with(|| (Arc::clone(entry), previous));
         let is_same = Arc::ptr_eq(known, entry) || known == entry;
         assert!(is_same, "{id} logs another entry as {} than was logged before", entry.id);
-        // What a snapshot covers is not known one by one.
+        // The entries that a snapshot covers are not known one by one.
         let fits = *after == previous || *after == EntryId::ZERO || previous == EntryId::ZERO;
         assert!(fits, "{id} logs {} after {previous}, and another node after {after}", entry.id);
     }
 }
 
-/// What the log holds from this version on gives way to another entry, or to a snapshot: none of it may be
+/// The entries from this version on give way to another entry, or to a snapshot: none of them may be
 /// committed, in an epoch that this node has promised or an earlier one. A later one may have committed what
 /// an earlier leader was to replace: a node that voted for that hears that leader no more, and the copies of
 /// others were not counted.

@@ -29,7 +29,7 @@ enum Event {
     Asks(RequestId),
 }
 
-/// What a client learned.
+/// An answer that a client got.
 #[derive(Debug)]
 pub(crate) enum Seen {
     Written { request: RequestId, outcome: Outcome, version: Version },

@@ -9,7 +9,7 @@ use quorumkv_replica::Timestamp;
 
 use crate::node::{Node, Process};
 
-/// What the clocks of all nodes showed when an epoch was established.
+/// The times on the clocks of all nodes when an epoch was established.
 #[derive(Default)]
 pub(super) struct Leases(BTreeMap<Epoch, BTreeMap<NodeId, Timestamp>>);
 

@@ -7,7 +7,7 @@ use quorumkv_protocol::peer::{PeerMessage, Vote, VoteReply};
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::Outgoing;
 
-/// What the nodes have promised each other.
+/// The promises of the nodes to each other.
 #[derive(Default)]
 pub(crate) struct Promises {
     /// The highest epoch that each node has told others it would follow, or asked others to follow.

@@ -20,7 +20,7 @@ const SEQUENTIAL: i32 = 2;
 /// A client without answers for so long after the last fault has been forgotten.
 const SERVED_WITHIN: u64 = 3_000_000;
 
-/// What a client knows of its lock.
+/// A client's knowledge of its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Lock {
     Free,
@@ -31,7 +31,7 @@ enum Lock {
     Unknown,
 }
 
-/// What a client is there for.
+/// The role of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     /// Writes and reads. It may accept to read from a server without a leader, which may have old data.
@@ -133,7 +133,7 @@ impl Client {
         self.asked.iter().any(|(_, asked)| *asked == Asked::End)
     }
 
-    /// What it has asked is not answered any more.
+    /// Forgets the client's requests, which are not answered any more.
     fn forget(&mut self) {
         self.line = None;
         self.is_welcome = false;

@@ -23,7 +23,7 @@ pub(super) struct Lane {
     broken: Option<u64>,
 }
 
-/// What comes over a lane.
+/// A message over a lane.
 pub(super) enum Said {
     /// The maker wants to open it.
     Open,
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// Breaks a lane. What its maker has sent may still arrive for a while.
+    /// Breaks a lane. Messages that its maker has sent may still arrive for a while.
     pub(super) fn break_lane(&mut self, name: u64) {
         let linger = if self.rng.bool() { self.rng.u64(0..1_000_000) } else { 0 };
         let noticed = self.rng.u64(100..50_000);

@@ -2,10 +2,10 @@
 //!
 //! Each server is a replica and a keeper's core, with the same glue between them as in the real server. They
 //! begin without knowing each other, lose their disks, and an operator adds and removes some. Clients write,
-//! read, hold locks and move from server to server. What they are promised is checked all the while: every
-//! request is carried out once if it was acknowledged, and never twice; each client's requests in their
-//! order; a client never sees an older state than before; after a `sync` it sees everything that was
-//! acknowledged before; and no two clients ever believe that they hold one lock.
+//! read, hold locks and move from server to server. Their guarantees are checked all the while: every request
+//! is carried out once if it was acknowledged, and never twice; each client's requests in their order; a
+//! client never sees an older state than before; after a `sync` it sees everything that was acknowledged
+//! before; and no two clients ever believe that they hold one lock.
 
 mod clients;
 mod history;
@@ -46,7 +46,7 @@ pub struct Summary {
     pub reconfigurations: u64,
     /// Reads that were answered without a leader.
     pub old_reads: u64,
-    /// What the source of chance says at the end: it is the same if everything before was.
+    /// The last number of the random source: it is the same if everything before was.
     pub fingerprint: u64,
 }
 
@@ -91,7 +91,7 @@ impl fmt::Display for Summary {
 /// Runs a seed to its end. With `tell`, every step is printed.
 ///
 /// # Errors
-/// What was seen that must never be.
+/// The run has broken an invariant.
 pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
     let mut world = World::new(seed, tell);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })

@@ -33,7 +33,7 @@ const DATES_APART_MS: i64 = 5 * 60 * 60 * 1000;
 /// The unit of session timeouts, in milliseconds.
 pub(super) const TICK_MS: u32 = 400;
 
-/// What the replica sees of a keeper.
+/// The replica's view of a keeper.
 pub(super) struct Decided(Arc<Mutex<Configuration>>);
 
 impl Machine for Decided {
@@ -51,12 +51,12 @@ impl Machine for Decided {
 
 /// One server.
 pub(super) struct Server {
-    /// What the operator calls it.
+    /// Its number in the operator's list.
     pub(super) number: u8,
     pub(super) identity: Identity,
     /// The servers of its ensemble, as the operator has listed them. Without a list it is alone.
     pub(super) list: Option<Servers>,
-    /// What it hears of others before it takes part in an ensemble.
+    /// Its knowledge of the others before it takes part in an ensemble.
     pub(super) forming: Option<Formation>,
     pub(super) disk: Disk<Logged>,
     /// The snapshots that it has, older first.

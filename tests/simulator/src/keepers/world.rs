@@ -44,7 +44,7 @@ const HEARTBEAT: u64 = 10_000;
 /// Between two ticks of a server's keeper.
 const TICK: u64 = 100_000;
 
-/// Something that will happen. What a server had begun before it was killed carries its incarnation, and
+/// Something that will happen. Work that a server had begun before it was killed carries its incarnation, and
 /// comes to nothing.
 pub(super) enum Event {
     Heartbeat(NodeId, u64),

@@ -7,7 +7,7 @@ use quorumkv_protocol::entry::{Entry, EvaluatedWrite, Payload};
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered};
 
-/// What a log's records come to when they are read from the beginning.
+/// The result of reading a log's records from the beginning.
 #[derive(Clone, Debug)]
 pub(crate) struct Image<P = EvaluatedWrite> {
     pub(crate) promise: Epoch,
@@ -27,9 +27,9 @@ struct Batch<P> {
 /// The log of one node.
 #[derive(Debug)]
 pub(crate) struct Disk<P = EvaluatedWrite> {
-    /// What survives a crash.
+    /// The log that survives a crash.
     pub(crate) synced: Image<P>,
-    /// What a reader of the log sees.
+    /// The log that a reader sees.
     pub(crate) written: Image<P>,
     pending: VecDeque<Batch<P>>,
 }
@@ -151,7 +151,7 @@ impl<P: Payload> Disk<P> {
         self.pending.iter().map(|batch| batch.records.len()).sum()
     }
 
-    /// What a log may hold after a crash: what was synced, and the beginning of what was not. Takes on what
+    /// After a crash, a log may hold the synced records, and the beginning of the others. Takes on what
     /// `found` says if that is possible; entries of both that lie after `after` are compared. False if it is
     /// not possible.
     pub(crate) fn crash_to(&mut self, found: &Image<P>) -> bool {
@@ -198,7 +198,7 @@ impl<P: Payload> Disk<P> {
         holds
     }
 
-    /// What a node finds when it starts with a state that has applied everything up to `applied`.
+    /// The log as a node finds it when it starts with a state that has applied everything up to `applied`.
     ///
     /// The state may have outrun the log: a snapshot was installed, or an entry was committed by others
     /// before this log had synced it. Then the state is all that counts, and the log goes on from there.

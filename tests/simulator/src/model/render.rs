@@ -358,7 +358,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
     }
 }
 
-/// What a replica is told.
+/// Renders an input of a replica.
 pub(crate) fn input(input: &Input) -> String {
     match input {
         Input::Tick => "tick".to_owned(),

@@ -29,7 +29,7 @@ pub(crate) struct Store {
     sum: u64,
 }
 
-/// What a key and its record add to the sum.
+/// The share of a key and its record in the sum.
 fn weight(key: &Bytes, record: &Record) -> u64 {
     let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let id = [record.id.version.get(), record.id.epoch.counter(), record.id.epoch.node().get()];
@@ -38,7 +38,7 @@ fn weight(key: &Bytes, record: &Record) -> u64 {
     id.iter().fold(hash, |hash, part| (hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23))
 }
 
-/// What a damaged value begins with.
+/// The prefix of a damaged value.
 pub(crate) const DAMAGED: &[u8] = b"damaged";
 
 /// A part of a snapshot.
@@ -144,7 +144,7 @@ impl Store {
         Some((Digest(hash.into()), chunk.next))
     }
 
-    /// What the digest that is asked for comes to, if the state is where it has to be.
+    /// The requested digest, if the state is where it has to be.
     pub(crate) fn digested(&self, asked: &mut Option<DigestTask>) -> Option<Input> {
         let DigestTask { epoch, compare } =
             asked.take_if(|task| task.compare.version == self.applied.version)?;

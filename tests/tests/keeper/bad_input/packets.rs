@@ -65,7 +65,7 @@ fn what_is_no_hello_ends_the_connection_without_a_word() -> Result<()> {
     check(&mut keeperd)
 }
 
-/// What comes of a request.
+/// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
     /// An error, and the connection goes on.
@@ -80,7 +80,7 @@ struct Bad {
     op: i32,
     body: Vec<u8>,
     fate: Fate,
-    /// What Apache ZooKeeper does, if that is another; nothing if it must not be asked.
+    /// The outcome at Apache ZooKeeper, if that is another; nothing if it must not be asked.
     apache: Option<Fate>,
 }
 

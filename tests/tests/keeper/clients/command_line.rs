@@ -55,7 +55,7 @@ fn compare(expected: &[String], found: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// What has been printed. Watch events come when they come, and so are kept apart.
+/// The output of the command line. Watch events come when they come, and so are kept apart.
 #[derive(Debug)]
 struct Printed {
     replies: Vec<String>,

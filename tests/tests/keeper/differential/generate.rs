@@ -11,7 +11,7 @@ const USERS: [(&str, &str); 2] =
     [("ann:one", "ann:grDcJ7OS1jCu/cG2TyJHw/I9L8o="), ("bob:two", "bob:yqVrLFrvoaI9z9fohteaNPJvRu8=")];
 /// Longer than any run, in milliseconds.
 const HOUR: i64 = 3_600_000;
-/// What no path may be.
+/// Paths that are invalid.
 const MALFORMED: [&str; 12] = [
     "",
     "r",
@@ -26,7 +26,7 @@ const MALFORMED: [&str; 12] = [
     "/r/a\u{0}b",
     "/r/\u{f8ff}",
 ];
-/// What looks malformed and is not.
+/// Paths that look malformed and are not.
 const ODD: [&str; 5] = ["/r/.a", "/r/a..b", "/r/ä ö", "/r/...", "/r/~"];
 
 /// The sequence of a seed.

@@ -2,7 +2,7 @@
 
 use crate::raw::{Entry, body, op};
 
-/// What one step of a sequence is.
+/// One step of a sequence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     /// Requests of one session, sent at once; then all replies are read.
@@ -35,13 +35,13 @@ pub(crate) enum Request {
     Set { path: String, data: Option<Vec<u8>>, version: i32 },
     /// `setACL`.
     SetAcl { path: String, acl: Vec<Entry>, version: i32 },
-    /// What takes a path and a flag that asks for a watch.
+    /// An operation that takes a path and a flag that asks for a watch.
     Watched { op: i32, path: String, watch: bool },
-    /// What takes a path and a number: a version, a mode or a kind.
+    /// An operation that takes a path and a number: a version, a mode or a kind.
     Numbered { op: i32, path: String, number: i32 },
-    /// What takes a path.
+    /// An operation that takes a path.
     Path { op: i32, path: String },
-    /// What takes nothing.
+    /// An operation that takes nothing.
     Nothing { op: i32 },
     /// `auth`.
     Auth { scheme: String, auth: Vec<u8> },

@@ -12,7 +12,7 @@ use super::ops::{Request, Step};
 use crate::answer_text::{self, Names};
 use crate::raw::{Answer, Hello, Session, body, op};
 
-/// What a server has answered: one line for each request, reply and event.
+/// A server's answers: one line for each request, reply and event.
 pub(crate) type Transcript = Vec<String>;
 
 /// Runs a sequence below a znode of its own.
@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
         let zxids = self.zxids.clone();
         // Steps may have been removed since the number was chosen.
         let zxid = |step: usize| zxids.iter().rev().find(|(at, _)| *at <= step).map_or(0, |&(_, zxid)| zxid);
-        // What `setWatches` tells depends on who may read what just then.
+        // The events of `setWatches` depend on who may read what just then.
         let brings_watches = |(_, request): &(usize, Request)| matches!(request, Request::SetWatches { .. });
         let at_once = if requests.iter().any(brings_watches) { 1 } else { requests.len().max(1) };
         for requests in requests.chunks(at_once) {

@@ -1,4 +1,4 @@
-//! The files of a log, in memory. Whatever is written is on the disk at once.
+//! The files of a log, in memory. Every write is on the disk at once.
 
 use std::io;
 use std::path::Path;
@@ -31,7 +31,7 @@ impl Disk {
         Disk(segments.iter().map(file).collect())
     }
 
-    /// What is in the last segment.
+    /// The bytes of the last segment.
     pub(super) fn last(&self) -> Vec<u8> {
         let (_, content) = self.0.last().expect("there is one");
         content.0.lock().expect("nobody fails").clone()

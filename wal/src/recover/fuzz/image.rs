@@ -17,7 +17,7 @@ pub(super) struct Written {
     /// All below was durable when it was written.
     pub(super) synced: u64,
     pub(super) record: Record,
-    /// What the log comes to after it, if it begins with this segment or an earlier one: one for each.
+    /// The tail of the log after it, if the log begins with this segment or an earlier one: one for each.
     pub(super) tails: Vec<Tail>,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Image {
     pub(super) log: LogId,
     pub(super) segments: Vec<Vec<u8>>,
     pub(super) records: Vec<Written>,
-    /// What the log comes to at the start of each segment, for each segment that it may begin with.
+    /// The tail of the log at the start of each segment, for each segment that it may begin with.
     pub(super) starts: Vec<Vec<Tail>>,
 }
 
@@ -71,7 +71,7 @@ impl Image {
         &self.segments[segment][from..to]
     }
 
-    /// What stands in a damaged copy where a record was written; `None` if the segment is gone or too short.
+    /// The bytes of a damaged copy where a record was written; `None` if the segment is gone or too short.
     pub(super) fn same_place<'a>(written: &Written, damaged: &'a [(u64, Vec<u8>)]) -> Option<&'a [u8]> {
         let (segment, from, to) = place(written);
         let (_, bytes) = damaged.iter().find(|(sequence, _)| *sequence == segment as u64 + 1)?;

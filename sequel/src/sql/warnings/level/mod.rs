@@ -48,7 +48,7 @@ const SERIES: &[&str] = &[
     "unnest",
 ];
 
-/// What a pair of parentheses belongs to.
+/// The construct to which a pair of parentheses belongs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Owner {
     #[default]
