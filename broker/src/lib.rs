@@ -7,6 +7,8 @@ pub mod config;
 pub mod core;
 pub mod demo;
 pub mod dev;
+#[cfg(test)]
+mod fuzz;
 pub mod home;
 pub mod log;
 pub mod page;

@@ -60,7 +60,10 @@ pub fn read(batch: &Bytes, mut each: impl FnMut(Record) -> bool) -> Result<(), U
         let length = usize::try_from(number(&mut bytes)?).map_err(|_| Unreadable::Malformed)?;
         let mut record = take(&mut bytes, length)?;
         take(&mut record, 1)?;
-        let (time, offset) = (number(&mut record)?, number(&mut record)?);
+        let (time, delta) = (number(&mut record)?, number(&mut record)?);
+        // The producer chose the delta, and nobody has checked it on the way.
+        let is_within = (0..=i64::from(header.last_delta)).contains(&delta);
+        let offset = header.base.checked_add(delta).filter(|_| is_within).ok_or(Unreadable::Malformed)?;
         let (key, value) = (text(&mut record)?, text(&mut record)?);
         let count = number(&mut record)?;
         let mut headers = Vec::new();
@@ -68,7 +71,7 @@ pub fn read(batch: &Bytes, mut each: impl FnMut(Record) -> bool) -> Result<(), U
             headers.push((text(&mut record)?.unwrap_or_default(), text(&mut record)?));
         }
         let time_ms = if header.has_append_time() { header.newest_ms } else { first_ms.saturating_add(time) };
-        if !each(Record { offset: header.base + offset, time_ms, key, value, headers }) {
+        if !each(Record { offset, time_ms, key, value, headers }) {
             break;
         }
     }

@@ -126,22 +126,27 @@ impl Segment {
         let mut buffer = Vec::new();
         let mut begin = at;
         while at < end {
-            let within = usize::try_from(at - begin).unwrap_or(usize::MAX);
+            let mut within = usize::try_from(at - begin).unwrap_or(usize::MAX);
             if buffer.len() < within.saturating_add(HEADER_BYTES) {
-                (begin, buffer) =
-                    (at, vec![0; usize::try_from(SCAN_BYTES.min(end - at)).unwrap_or_default()]);
+                (begin, within) = (at, 0);
+                buffer = vec![0; usize::try_from(SCAN_BYTES.min(end - at)).unwrap_or_default()];
                 self.file.read_exact_at(&mut buffer, at)?;
-                continue;
             }
-            let batch = Batch::read(&buffer[within..]).map_err(|bad| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("{} at {at}: {bad}", self.path.display()))
-            })?;
+            let batch = Batch::read(&buffer[within..])
+                .ok()
+                .filter(|batch| batch.bytes as u64 <= end - at)
+                .ok_or_else(|| self.damaged(at))?;
             if !each(&batch, at) {
                 return Ok(());
             }
             at += batch.bytes as u64;
         }
         Ok(())
+    }
+
+    fn damaged(&self, at: u64) -> io::Error {
+        let problem = format!("{} is damaged: no whole batch begins at byte {at}", self.path.display());
+        io::Error::new(io::ErrorKind::InvalidData, problem)
     }
 
     /// A place at or before the batch with this offset.

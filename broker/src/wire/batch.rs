@@ -127,7 +127,7 @@ impl Batch {
     /// The offset after its last record.
     #[must_use]
     pub fn end(&self) -> i64 {
-        self.base + i64::from(self.last_delta) + 1
+        self.base.saturating_add(i64::from(self.last_delta) + 1)
     }
 
     /// The producer's number for the last record. After the highest comes 0.

@@ -148,7 +148,7 @@ macro_rules! requests {
         #[cfg(test)]
         impl Key {
             /// A request and an answer of this kind with random fields.
-            fn random(self, rng: &mut fastrand::Rng, version: i16) -> (Request, Response) {
+            pub(crate) fn random(self, rng: &mut fastrand::Rng, version: i16) -> (Request, Response) {
                 use self::random::Random;
                 match self {
                     $(Self::$name => (

@@ -1,0 +1,167 @@
+//! Arbitrary bytes where clients, other brokers and the disk can put them.
+
+use std::fmt::Debug;
+use std::fs;
+use std::io::Write;
+
+use bytes::{Bytes, BytesMut};
+use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
+use quorumkv_protocol::frame;
+use quorumkv_protocol::membership::Configuration;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::checkpoint::Checkpoint;
+use crate::client::single;
+use crate::log::{Change, Committed, Part, PartitionId};
+use crate::records;
+use crate::state::State;
+use crate::store::{Kept, Store, file_name};
+use crate::wire::batch::{Batch, HEADER_BYTES, placed};
+use crate::wire::codec::Uuid;
+use crate::wire::{Key, Request};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+const ID: PartitionId = PartitionId { topic: Uuid(1), index: 0 };
+
+/// The offset at which the broker has placed a batch.
+const BASE: i64 = 1 << 40;
+
+/// Decoding takes no more memory than a multiple of the frame, and a decoded request survives being sent again.
+#[test]
+fn request() {
+    fuzz!(requests(), |case: &mut Case| {
+        let frame = Bytes::copy_from_slice(&case.bytes);
+        let (decoded, taken) = peak_of(|| Request::decode(frame));
+        assert!(taken <= 18 * case.bytes.len() + (65 << 10), "{} bytes took {taken}", case.bytes.len());
+        let Ok((header, Some(request))) = decoded else { return };
+        let again = Bytes::from(request.encode(header.version, header.correlation, "").concat());
+        assert_eq!(Request::decode(again.slice(4..)).map(|(_, again)| again), Ok(Some(request)));
+    });
+}
+
+/// Every record has an offset within its batch. A producer chooses all bytes of the records, and the broker
+/// stores them unread.
+#[test]
+fn records_of_a_batch() {
+    fuzz!(compressed_batches(), |case: &mut Case| {
+        if case.bytes.len() < HEADER_BYTES {
+            return;
+        }
+        let batch = placed(&Bytes::copy_from_slice(&case.bytes), BASE, 1);
+        let _ = records::read(&batch, |record| {
+            let end = Batch::read(&batch).expect("the batch has records").end();
+            assert!((BASE..end).contains(&record.offset), "{} is not in {BASE}..{end}", record.offset);
+            true
+        });
+    });
+}
+
+/// Every search in a damaged file of batches ends, and returns only bytes of that file.
+#[test]
+fn file_of_batches() {
+    let batches: Vec<Bytes> = (0..3).map(|at| placed(&single(b"k", b"v", at), at, 1)).collect();
+    let root = tempfile::tempdir().expect("a directory");
+    let mut state = State::first(Configuration::UNKNOWN);
+    state.apply(&topic());
+    fuzz!(vec![batches.concat()], |case: &mut Case| {
+        let kept = Kept { base: 0, bytes: case.bytes.len() as u64, newest_ms: 2 };
+        let path = root.path().join(file_name(ID, &kept));
+        fs::create_dir_all(path.parent().expect("a folder")).expect("it is made");
+        fs::write(path, &case.bytes).expect("it is written");
+        let store = Store::open(root.path(), &state, vec![(ID, vec![kept])]).expect("it opens");
+        let wanted = i64::from(case.flavour % 4);
+        if let Ok(found) = store.read(ID, wanted, 100) {
+            assert!(found.is_empty() || case.bytes.windows(found.len()).any(|part| part == found));
+        }
+        for time_ms in [Some(wanted), None] {
+            let _ = store.offset_at(ID, time_ms, 0);
+        }
+    });
+}
+
+/// A decoded entry of the log survives being written again.
+#[test]
+fn change() {
+    fuzz!(changes().iter().map(encoded).collect(), |case: &mut Case| round_trip::<Change>(&case.bytes));
+}
+
+/// A decoded checkpoint survives being written again.
+#[test]
+fn checkpoint() {
+    let mut state = State::first(Configuration::UNKNOWN);
+    for change in &changes() {
+        state.apply(change);
+    }
+    let files = vec![(ID, vec![Kept { base: 0, bytes: 70, newest_ms: 1 }])];
+    fuzz!(vec![encoded(&Checkpoint { state, files })], |case: &mut Case| round_trip::<Checkpoint>(
+        &case.bytes
+    ));
+}
+
+fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
+    if let Ok(value) = frame::decode::<T>(bytes) {
+        assert_eq!(frame::decode::<T>(&encoded(&value)).expect("it was decoded before"), value);
+    }
+}
+
+fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
+    postcard::to_allocvec(value).expect("it is encoded")
+}
+
+/// The shortest of some random requests, for the oldest and the newest version of each kind.
+fn requests() -> Vec<Vec<u8>> {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut frames = Vec::new();
+    for &key in Key::ALL {
+        for version in [*key.versions().start(), *key.versions().end()] {
+            let some = (0..4).map(|_| key.random(&mut rng, version).0.encode(version, 7, "me").concat());
+            frames.extend(some.min_by_key(Vec::len).map(|frame| frame[4..].to_vec()));
+        }
+    }
+    frames
+}
+
+/// One batch in each compression, in the order of Kafka's numbers for them.
+fn compressed_batches() -> Vec<Vec<u8>> {
+    let batch = single(b"key", b"a value, a value, a value", 5);
+    let (header, plain) = batch.split_at(HEADER_BYTES);
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(plain).expect("it is packed");
+    let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
+    lz4.write_all(plain).expect("it is packed");
+    let packed = [
+        plain.to_vec(),
+        gzip.finish().expect("it is packed"),
+        snap::raw::Encoder::new().compress_vec(plain).expect("it is packed"),
+        lz4.finish().expect("it is packed"),
+        ruzstd::encoding::compress_to_vec(plain, ruzstd::encoding::CompressionLevel::Fastest),
+    ];
+    let with_header = |(compression, packed): (u8, Vec<u8>)| {
+        let mut batch = BytesMut::from(header);
+        batch.extend_from_slice(&packed);
+        let length = u32::try_from(batch.len() - 12).expect("it is short");
+        batch[8..12].copy_from_slice(&length.to_be_bytes());
+        batch[22] = compression;
+        assert_eq!(records::last(&batch.clone().freeze(), 9).len(), 1, "compression {compression}");
+        batch.to_vec()
+    };
+    (0..).zip(packed).map(with_header).collect()
+}
+
+fn topic() -> Change {
+    let settings = vec![("retention.ms".to_owned(), "1000".to_owned())];
+    Change::CreateTopic { name: "t".to_owned(), id: ID.topic, partitions: 1, settings }
+}
+
+fn changes() -> Vec<Change> {
+    let committed = Committed { partition: ID, offset: 1, leader_epoch: 1, metadata: "m".to_owned() };
+    vec![
+        topic(),
+        Change::Append(vec![Part { partition: ID, batch: single(b"k", b"v", 1) }]),
+        Change::Commit { group: "g".to_owned(), offsets: vec![committed], at_ms: 2 },
+        Change::Trim(vec![(ID, 1)]),
+    ]
+}
