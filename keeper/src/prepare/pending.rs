@@ -1,6 +1,6 @@
 //! The effects of transactions that are logged but not applied yet.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::tree::{Node, Tree};
@@ -10,8 +10,9 @@ use crate::wire::Acl;
 /// The effects of transactions that are logged but not applied yet.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Pending {
-    /// Znodes as they will be after the last of these transactions.
-    records: BTreeMap<Arc<str>, Record>,
+    /// Znodes as they will be after the last of these transactions. The map is never walked, so its random order
+    /// decides nothing.
+    records: HashMap<Arc<str>, Record>,
     /// The transaction that wrote each record, in order.
     queue: VecDeque<(i64, Arc<str>)>,
     /// The owner and the path of each ephemeral znode in `records`.
