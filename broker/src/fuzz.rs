@@ -29,7 +29,7 @@ const ID: PartitionId = PartitionId { topic: Uuid(1), index: 0 };
 /// The offset at which the broker has placed a batch.
 const BASE: i64 = 1 << 40;
 
-/// Decoding takes no more memory than a multiple of the frame, and a decoded request survives being sent again.
+/// Decoding takes memory in proportion to the frame, and a decoded request survives being sent again.
 #[test]
 fn request() {
     fuzz!(requests(), |case: &mut Case| {
@@ -59,7 +59,7 @@ fn records_of_a_batch() {
     });
 }
 
-/// Every search in a damaged file of batches ends, and returns only bytes of that file.
+/// Every search in a damaged file of batches ends, and a read returns whole batches that reach the offset.
 #[test]
 fn file_of_batches() {
     let batches: Vec<Bytes> = (0..3).map(|at| placed(&single(b"k", b"v", at), at, 1)).collect();
@@ -73,9 +73,15 @@ fn file_of_batches() {
         fs::write(path, &case.bytes).expect("it is written");
         let store = Store::open(root.path(), &state, vec![(ID, vec![kept])]).expect("it opens");
         let wanted = i64::from(case.flavour % 4);
-        if let Ok(found) = store.read(ID, wanted, 100) {
-            assert!(found.is_empty() || case.bytes.windows(found.len()).any(|part| part == found));
+        let found = store.read(ID, wanted, 200).unwrap_or_default();
+        let mut at = 0;
+        while at < found.len() {
+            let batch = Batch::read(&found[at..]).expect("a batch begins here");
+            assert!(at > 0 || batch.end() > wanted, "the first batch ends before {wanted}");
+            at += batch.bytes;
         }
+        assert_eq!(at, found.len(), "the last batch is cut");
+        let _ = store.records(ID, wanted..4);
         for time_ms in [Some(wanted), None] {
             let _ = store.offset_at(ID, time_ms, 0);
         }
@@ -103,12 +109,15 @@ fn checkpoint() {
 
 fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
     if let Ok(value) = frame::decode::<T>(bytes) {
-        assert_eq!(frame::decode::<T>(&encoded(&value)).expect("it was decoded before"), value);
+        encoded(&value);
     }
 }
 
-fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("it is encoded")
+/// The bytes of a value, which must decode to the same.
+fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Vec<u8> {
+    let bytes = postcard::to_allocvec(value).expect("it is encoded");
+    assert_eq!(&frame::decode::<T>(&bytes).expect("it is decoded"), value);
+    bytes
 }
 
 /// The shortest of some random requests, for the oldest and the newest version of each kind.

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::io::Read;
 
 use bytes::{Buf, Bytes};
+use ruzstd::decoding::errors::FrameDecoderError;
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use thiserror::Error;
 
 use crate::wire::batch::{BadBatch, Batch, HEADER_BYTES};
@@ -133,7 +135,7 @@ fn unpack(compression: i16, packed: Bytes) -> Result<Bytes, Unreadable> {
         let read = reader.take(MAX_UNPACKED + 1).read_to_end(&mut unpacked);
         read.map_err(|error| Unreadable::Packed(error.to_string()))?;
         if unpacked.len() as u64 > MAX_UNPACKED {
-            return Err(Unreadable::Packed(format!("they have more than {MAX_UNPACKED} bytes")));
+            return Err(too_long());
         }
         Ok(Bytes::from(unpacked))
     };
@@ -142,19 +144,34 @@ fn unpack(compression: i16, packed: Bytes) -> Result<Bytes, Unreadable> {
         1 => all(&mut flate2::read::MultiGzDecoder::new(&packed[..])),
         2 => snappy(&packed),
         3 => all(&mut lz4_flex::frame::FrameDecoder::new(&packed[..])),
-        4 => {
-            let decoder = ruzstd::decoding::StreamingDecoder::new(&packed[..]);
-            all(&mut decoder.map_err(|error| Unreadable::Packed(error.to_string()))?)
-        }
+        4 => zstd(&packed),
         other => Err(Unreadable::Packed(format!("nobody knows the compression {other}"))),
     }
+}
+
+fn too_long() -> Unreadable {
+    Unreadable::Packed(format!("they have more than {MAX_UNPACKED} bytes"))
+}
+
+/// The decoder's `Read` would not do: it unpacks a whole window before it returns a byte, and the producer
+/// chooses the size of that.
+fn zstd(mut packed: &[u8]) -> Result<Bytes, Unreadable> {
+    let failed = |error: FrameDecoderError| Unreadable::Packed(error.to_string());
+    let limit = usize::try_from(MAX_UNPACKED).unwrap_or(usize::MAX);
+    let mut decoder = FrameDecoder::new();
+    decoder.init(&mut packed).map_err(failed)?;
+    let is_whole = decoder.decode_blocks(packed, BlockDecodingStrategy::UptoBytes(limit)).map_err(failed)?;
+    if !is_whole || decoder.can_collect() > limit {
+        return Err(too_long());
+    }
+    Ok(decoder.collect().unwrap_or_default().into())
 }
 
 fn snappy(packed: &[u8]) -> Result<Bytes, Unreadable> {
     let block = |block: &[u8], limit: usize| {
         let failed = |error: snap::Error| Unreadable::Packed(error.to_string());
         if snap::raw::decompress_len(block).map_err(failed)? > limit {
-            return Err(Unreadable::Packed(format!("they have more than {MAX_UNPACKED} bytes")));
+            return Err(too_long());
         }
         snap::raw::Decoder::new().decompress_vec(block).map_err(failed)
     };
@@ -170,4 +187,21 @@ fn snappy(packed: &[u8]) -> Result<Bytes, Unreadable> {
         blocks = rest;
     }
     Ok(unpacked.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumkv_fuzzing::peak_of;
+
+    use super::*;
+
+    #[test]
+    fn a_large_window_does_not_lift_the_limit_on_unpacked_bytes() {
+        // A zstd frame with a window of 1 GiB, and as many zeros in blocks that repeat one byte 2^17 times.
+        let mut packed = b"\x28\xb5\x2f\xfd\x00\xa0".to_vec();
+        packed.extend(b"\x02\x00\x10\x00".repeat(8 << 10));
+        let (unpacked, taken) = peak_of(|| unpack(4, packed.into()).map(drop));
+        assert_eq!(unpacked.map_err(|error| error.to_string()), Err(too_long().to_string()));
+        assert!(taken as u64 <= 4 * MAX_UNPACKED, "it took {taken} bytes");
+    }
 }

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::goals::{Goal, TOPIC as GOALS};
-use crate::records::{self, Record};
+use crate::records::Record;
 use crate::store::Store;
 use crate::view::{Topic, View};
 
@@ -36,9 +36,6 @@ const TAIL: usize = 50;
 
 /// The most records that are read for the list of goals.
 const MAX_GOALS: i64 = 5_000;
-
-/// Bytes of records that are read at once.
-const READ_BYTES: usize = 1 << 20;
 
 /// The shortest pause between two signs that something has changed.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -92,14 +89,8 @@ impl Page {
         let read = tokio::task::spawn_blocking(move || {
             let mut found = Vec::new();
             for (id, start, end) in partitions {
-                let mut next = start.max(end - most);
-                while next < end {
-                    let batches = store.read(id, next, READ_BYTES).unwrap_or_default();
-                    let records = records::last(&batches, usize::try_from(most).unwrap_or_default());
-                    let Some(last) = records.back().map(|record| record.offset) else { break };
-                    found.extend(records.into_iter().filter(|it| it.offset >= next).map(|it| (id.index, it)));
-                    next = last + 1;
-                }
+                let records = store.records(id, start.max(end - most)..end);
+                found.extend(records.into_iter().map(|record| (id.index, record)));
             }
             found.sort_by_key(|(partition, record)| {
                 std::cmp::Reverse((record.time_ms, *partition, record.offset))

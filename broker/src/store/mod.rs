@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -21,9 +22,13 @@ pub use self::partition::Partition;
 pub use self::segment::Kept;
 use self::segment::Segment;
 use crate::log::{Change, PartitionId};
+use crate::records::{self, Record};
 use crate::settings;
 use crate::state::State;
 use crate::wire::batch::Batch;
+
+/// The bytes of batches that are read at once to be opened.
+const READ_BYTES: usize = 1 << 20;
 
 /// The files of all partitions.
 pub type Files = Vec<(PartitionId, Vec<Kept>)>;
@@ -231,7 +236,7 @@ impl Store {
         let Some(partition) = self.partition(id) else { return Ok(None) };
         let Some(batch) = partition.batch_at(time_ms, start)? else { return Ok(None) };
         let mut found: Option<(i64, i64)> = None;
-        let read = crate::records::read(&batch, |record| {
+        let read = records::read(&batch, |record| {
             let is_it = match time_ms {
                 Some(time_ms) => record.time_ms >= time_ms,
                 None => found.is_none_or(|(_, newest_ms)| record.time_ms > newest_ms),
@@ -243,6 +248,23 @@ impl Store {
         });
         read.map_err(io::Error::other)?;
         Ok(found)
+    }
+
+    /// The records with these offsets, which are the last few of a partition. Unreadable ones are left out.
+    #[must_use]
+    pub fn records(&self, id: PartitionId, offsets: Range<i64>) -> Vec<Record> {
+        let most = usize::try_from(offsets.end - offsets.start).unwrap_or_default();
+        let (mut found, mut next) = (Vec::new(), offsets.start);
+        while next < offsets.end {
+            let batches = self.read(id, next, READ_BYTES).unwrap_or_default();
+            let Ok(first) = Batch::read(&batches) else { break };
+            let records = records::last(&batches, most);
+            let after = records.back().map_or(next, |record| record.offset.saturating_add(1));
+            found.extend(records.into_iter().filter(|record| record.offset >= next));
+            // The records of a malformed batch need not reach its end.
+            next = after.max(first.end());
+        }
+        found
     }
 
     /// Records from an offset on: whole batches of about so many bytes, and at least one if there is any.

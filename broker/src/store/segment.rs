@@ -132,10 +132,7 @@ impl Segment {
                 buffer = vec![0; usize::try_from(SCAN_BYTES.min(end - at)).unwrap_or_default()];
                 self.file.read_exact_at(&mut buffer, at)?;
             }
-            let batch = Batch::read(&buffer[within..])
-                .ok()
-                .filter(|batch| batch.bytes as u64 <= end - at)
-                .ok_or_else(|| self.damaged(at))?;
+            let batch = Batch::read(&buffer[within..]).map_err(|_| self.damaged(at))?;
             if !each(&batch, at) {
                 return Ok(());
             }
@@ -194,6 +191,9 @@ impl Segment {
             time_ms.is_none() || found.is_none()
         })?;
         let Some((at, length, _)) = found else { return Ok(None) };
+        if length as u64 > self.bytes() - at {
+            return Err(self.damaged(at));
+        }
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, at)?;
         Ok(Some(bytes.into()))

@@ -43,7 +43,7 @@ impl Data {
     }
 
     /// Records of 100 KiB, with their numbers as times.
-    fn append(&mut self, numbers: std::ops::Range<i64>) {
+    fn append(&mut self, numbers: Range<i64>) {
         for number in numbers {
             let batch = placed(&single(b"", &vec![b'x'; 100 << 10], number), number, 1);
             self.apply(&Change::Append(vec![Part { partition: ID, batch }]));
@@ -131,4 +131,30 @@ fn another_broker_gets_all_files_piece_by_piece_even_if_that_is_interrupted() {
         assert_eq!(store.read(ID, offset, 10).ok(), data.store.read(ID, offset, 10).ok());
     }
     assert!(snapshot.version > Version::ZERO);
+}
+
+#[test]
+fn a_batch_with_fewer_records_than_it_says_hides_no_others() {
+    let mut data = Data::new();
+    let mut lying = single(b"", b"v", 0).to_vec();
+    // The number of the last record.
+    lying[26] = 1;
+    for batch in [placed(&lying.into(), 0, 1), placed(&single(b"", b"v", 0), 2, 1)] {
+        data.apply(&Change::Append(vec![Part { partition: ID, batch }]));
+    }
+    let offsets: Vec<i64> = data.store.records(ID, 0..3).iter().map(|record| record.offset).collect();
+    assert_eq!(offsets, [0, 2]);
+}
+
+#[test]
+fn a_damaged_length_leaves_the_batches_before_it_readable() {
+    let mut data = Data::new();
+    data.append(0..1);
+    let mut damaged = placed(&single(b"", b"v", 1), 1, 1).to_vec();
+    // The highest byte of the length.
+    damaged[8] = 0x7f;
+    data.apply(&Change::Append(vec![Part { partition: ID, batch: damaged.into() }]));
+    assert_eq!(data.first(0), Some(0));
+    let error = data.store.offset_at(ID, Some(1), 0).expect_err("the batch is longer than its file");
+    assert!(error.to_string().contains("is damaged: no whole batch begins at byte"), "{error}");
 }
