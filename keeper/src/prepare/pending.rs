@@ -10,8 +10,8 @@ use crate::wire::Acl;
 /// The effects of transactions that are logged but not applied yet.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Pending {
-    /// Znodes as they will be after the last of these transactions. The map is never walked, so its random order
-    /// decides nothing.
+    /// Znodes as they will be after the last of these transactions. Nothing walks the map, so its random
+    /// order decides nothing.
     records: HashMap<Arc<str>, Record>,
     /// The transaction that wrote each record, in order.
     queue: VecDeque<(i64, Arc<str>)>,

@@ -161,7 +161,7 @@ pub enum Answer {
 pub struct Reply {
     /// Whether it is an error, so that the request has changed nothing.
     pub failed: bool,
-    /// The client's answer for each statement, in PostgreSQL's protocol.
+    /// The answer that the client gets for each statement, in PostgreSQL's protocol.
     pub frames: Vec<Bytes>,
 }
 

@@ -8,7 +8,7 @@ use super::statements::{Bound, Statements, Taught};
 use crate::sql::{Dialect, Kind};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
-/// The client's answer to one message.
+/// The answer that the client gets for one message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Item {
     /// These frames.
@@ -30,7 +30,7 @@ pub(super) enum End {
 pub(super) struct Group {
     /// The frames for the database, if it is asked.
     pub(super) frames: Vec<Frame>,
-    /// The client's answer to each message, if the log is asked.
+    /// The answer that the client gets for each message, if the log is asked.
     pub(super) items: Vec<Item>,
     /// The statements that are executed, in order.
     pub(super) executed: Vec<Bound>,
@@ -304,7 +304,7 @@ pub(super) fn query(sql: &str) -> Frame {
     Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"))
 }
 
-/// The client's answer to a statement without rows that nobody has executed yet.
+/// The answer that the client gets for a statement without rows that nobody has executed yet.
 fn done(bound: &Bound, simple: bool) -> Bytes {
     let mut out = BytesMut::new();
     if bound.describe && !simple {

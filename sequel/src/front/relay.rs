@@ -25,7 +25,7 @@ pub(super) struct Relay {
     parsed: usize,
     /// Statements that are done.
     done: usize,
-    /// The client has got the description of the next one.
+    /// The parts of the next one's answer that the client has got: description, rows, and how many notices.
     described: bool,
     rows: bool,
     notices: usize,

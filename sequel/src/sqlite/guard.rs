@@ -30,7 +30,7 @@ const SCHEMA: &[&str] = &[
 /// Numbers that are part of the data, and may be written.
 const NUMBERS: &[&str] = &["user_version", "application_id"];
 
-/// The pragmas that a session may use in its own database.
+/// The further pragmas that a session may read, but not set, in its own database.
 const LOCAL: &[&str] = &[
     "integrity_check",
     "database_list",

@@ -285,7 +285,7 @@ impl Cluster {
         *self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(how).or_default() += 1;
     }
 
-    /// The last lines that a node has logged since it was started.
+    /// The last message of a node since it was started, without names.
     fn last_words(&self, number: usize) -> String {
         let log = self.node(number).logged_since_start();
         let line = log.lines().rev().find(|line| line.starts_with("kvd: ")).unwrap_or("nothing was said");

@@ -18,7 +18,7 @@ pub(crate) const EXPORT: &str = "QUORUMKV_FUZZ_EXPORT";
 /// process.
 pub(crate) const TRACE: &str = "QUORUMKV_FUZZ_TRACE";
 
-/// A target's last line begins with this.
+/// A target's final report begins with this.
 pub(crate) const RESULT: &str = "fuzz-result";
 
 /// If a new input fails, the line that has it begins with this.

@@ -35,16 +35,16 @@ struct Node {
 struct Step {
     /// The earlier targets of these names, in the order of the changes.
     before: Vec<(u64, OsString, Option<u64>)>,
-    /// The nodes that have to be synced to make it durable.
+    /// A sync of any one of these nodes makes it durable.
     concerns: Vec<u64>,
 }
 
 /// The share of unsynced changes that a loss of power destroys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// Nothing.
+    /// All of them.
     All,
-    /// Any of it.
+    /// Any of them.
     Some(u64),
 }
 
