@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::entry::Body;
-use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{EntryId, NodeId};
 
 use super::*;
@@ -443,4 +443,20 @@ fn while_the_disk_is_nearly_full_only_what_makes_the_data_smaller_is_done() {
     bench.create(me, 5, "/b", 0);
     bench.durable();
     assert_eq!((bench.packets(you), bench.packets(me)), (vec![ok(1)], vec![ok(5)]));
+}
+
+#[test]
+fn a_leader_whose_lease_is_old_holds_its_answers_back() {
+    let member = |node| Member { node: NodeId::new(node), address: format!("h{node}:1") };
+    let mut bench = Bench::with(State::first(Configuration::first(vec![member(1), member(2)])));
+    bench.input(Input::Lease(0));
+    let (client, _) = bench.client(1);
+    bench.pass(u64::from(TIMEOUT_MS.unsigned_abs() / 3));
+    bench.bare(client, -2, op::PING);
+    assert_eq!(bench.packets(client), [ok(-2)]);
+    bench.pass(1);
+    bench.bare(client, -2, op::PING);
+    assert_eq!(bench.packets(client), [], "another leader may end the session before the client doubts it");
+    bench.input(Input::Lease(0));
+    assert_eq!(bench.packets(client), [ok(-2)]);
 }
