@@ -7,14 +7,14 @@ use clap::Args;
 /// Examples of a backup.
 pub(crate) const BACKUP_EXAMPLES: &str = "Examples:\n  kvctl backup monday.jsonl.gz\n  \
     kvctl backup --check monday.jsonl.gz\n  kvctl backup - | ssh backup@host 'cat >monday.jsonl'\n\n\
-    Holds everything that was committed when it began, and nothing later, while the cluster goes on to serve. The file appears\n\
-    when it is complete. After an interruption, the same command begins anew.";
+    Holds everything that was committed when it began, and nothing later. The cluster goes on serving.\n\
+    The file appears when it is complete. After an interruption, the same command begins anew.";
 
 /// Examples of a restore.
 pub(crate) const RESTORE_EXAMPLES: &str = "Examples:\n  kvctl restore monday.jsonl.gz\n  \
     kvctl restore --merge monday.jsonl.gz\n\n\
-    Reads the whole file first, and writes nothing if it is damaged. After an interruption the same command goes on where it\n\
-    stopped.";
+    Reads the whole file first, and writes nothing if it is damaged.\n\
+    After an interruption the same command goes on where it stopped.";
 
 /// The file to back up to, or to check
 #[derive(Args, Clone, Debug)]
