@@ -1,5 +1,5 @@
-//! Clients that write, delete, compare, read and scan, retry elsewhere what was not answered, and note all of
-//! it.
+//! Simulated clients: they write, delete, compare-and-set, read and scan, retry unanswered requests on
+//! another node, and record the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{Certainty, ClientId, ErrorCode, NodeId, RequestId, Version};
 use quorumkv_replica::{Input, Reply, Token};
 
-use crate::invariants::history::{History, Seen};
+use crate::invariants::history::{History, Response};
 use crate::model::render;
 use crate::model::store::DAMAGED;
 use crate::node::Process;
 use crate::operations::Operations;
 use crate::world::{Event, World};
 
-/// Sends of one request before a client gives it up.
+/// Maximum number of attempts per request.
 const MAX_SENDS: u32 = 8;
 
-/// All clients, and everything that they have asked and heard.
+/// All clients, with the history of their requests and responses.
 pub(crate) struct Clients {
     clients: Vec<Client>,
     tokens: BTreeMap<Token, Sent>,
@@ -32,34 +32,34 @@ pub(crate) struct Clients {
 }
 
 struct Client {
-    /// How many things it has thought of.
+    /// Number of requests generated.
     asked: u64,
     sequence: u64,
     floor: u64,
     /// The highest version that it knows to be committed.
     since: Version,
-    /// A version that it saw a key at, to compare with.
+    /// The version of its last read: the expected version of its next compare-and-set.
     seen: Version,
-    /// The token of the request that it waits for.
+    /// The token of its outstanding request.
     current: Option<Token>,
-    /// That request, and how often it was sent.
-    request: Option<(What, u32)>,
+    /// The outstanding request and its number of attempts.
+    request: Option<(Request, u32)>,
 }
 
-/// Something that was sent to a node.
+/// One attempt of a request.
 struct Sent {
     client: u64,
     node: NodeId,
-    what: What,
+    kind: Request,
     tries: u32,
     deadline: u64,
     arrived: bool,
-    /// Which operation of its client it belongs to, unless that is a scan.
+    /// Its index in `operations`; scans have none.
     operation: Option<usize>,
 }
 
 #[derive(Clone)]
-enum What {
+enum Request {
     Write(WriteRequest),
     Read(Bytes),
     Scan,
@@ -86,12 +86,12 @@ impl Clients {
         }
     }
 
-    /// Gives up the requests in a node that died: they are never answered.
+    /// Drops the requests pending in a crashed node.
     pub(crate) fn node_died(&mut self, node: NodeId) {
         self.tokens.retain(|_, sent| !(sent.arrived && sent.node == node));
     }
 
-    /// Requests that a node has and has not answered.
+    /// Number of requests delivered to a node and not yet answered.
     pub(crate) fn unanswered(&self) -> usize {
         self.tokens.values().filter(|sent| sent.arrived).count()
     }
@@ -102,47 +102,47 @@ impl Clients {
 }
 
 impl World {
-    /// The client thinks of something new to ask.
+    /// The client issues a new request.
     pub(crate) fn client_step(&mut self, client: u64) {
-        if self.clients_rest
+        if self.clients_stopped
             || self.reduction.requests.is_some_and(|most| self.clients.client(client).asked >= most)
         {
             return;
         }
         self.clients.client(client).asked += 1;
         let key = Bytes::from(format!("k{}", self.rng.u64(0..self.plan.keys)));
-        let what = if !self.chance(self.plan.reads, 100) {
+        let kind = if !self.chance(self.plan.reads, 100) {
             self.compose_write(client, key)
         } else if self.chance(1, 8) {
-            What::Scan
+            Request::Scan
         } else {
-            What::Read(key)
+            Request::Read(key)
         };
-        self.send_request(client, what, 1);
+        self.send_request(client, kind, 1);
     }
 
-    fn compose_write(&mut self, client: u64, key: Bytes) -> What {
+    fn compose_write(&mut self, client: u64, key: Bytes) -> Request {
         let kind = self.rng.u8(0..6);
         let keeps_floor = self.rng.bool();
         self.clients.values += 1;
         let value = Bytes::from(self.clients.values.to_string());
-        let asker = self.clients.client(client);
-        asker.sequence += 1;
+        let state = self.clients.client(client);
+        state.sequence += 1;
         if !keeps_floor {
-            asker.floor = asker.sequence;
+            state.floor = state.sequence;
         }
         let write = match kind {
             0 => Write::Delete { key },
-            1 | 2 => Write::CompareAndSet { key, expected: asker.seen, value },
+            1 | 2 => Write::CompareAndSet { key, expected: state.seen, value },
             _ => Write::Put { key, value },
         };
-        let request = RequestId { client: ClientId::new(client), sequence: asker.sequence };
-        let what = WriteRequest { request, floor: asker.floor, since: asker.since, write };
-        self.clients.history.asks(request, what.write.clone());
-        What::Write(what)
+        let request = RequestId { client: ClientId::new(client), sequence: state.sequence };
+        let kind = WriteRequest { request, floor: state.floor, since: state.since, write };
+        self.clients.history.asks(request, kind.write.clone());
+        Request::Write(kind)
     }
 
-    fn send_request(&mut self, client: u64, what: What, tries: u32) {
+    fn send_request(&mut self, client: u64, kind: Request, tries: u32) {
         let nodes = self.all();
         let leader = self.nodes.iter().find(|(_, node)| {
             node.process.as_ref().is_some_and(|process| {
@@ -150,44 +150,44 @@ impl World {
             })
         });
         let leader = leader.map(|(&id, _)| id);
-        // Mostly a client knows who leads, or thinks so; a read goes anywhere.
-        let knows = matches!(what, What::Write(_)) && self.chance(3, 4);
+        // Writes usually go to a node that considers itself leader; reads go to any node.
+        let knows = matches!(kind, Request::Write(_)) && self.chance(3, 4);
         let Some(node) = leader.filter(|_| knows).or_else(|| self.pick(&nodes)) else { return };
         let timeout = self.rng.u64(50_000..1_500_000);
         let transit = if self.chance(1, 30) { self.rng.u64(0..1_000_000) } else { self.rng.u64(100..3_000) };
-        let token = self.issue(client, node, what.clone(), tries, timeout);
-        let asker = self.clients.client(client);
-        (asker.current, asker.request) = (Some(token), Some((what, tries)));
+        let token = self.issue(client, node, kind.clone(), tries, timeout);
+        let state = self.clients.client(client);
+        (state.current, state.request) = (Some(token), Some((kind, tries)));
         self.schedule(transit, Event::ClientArrives(token));
         self.schedule(timeout + 60_000, Event::ClientTimeout(token));
     }
 
-    fn issue(&mut self, client: u64, node: NodeId, what: What, tries: u32, timeout: u64) -> Token {
+    fn issue(&mut self, client: u64, node: NodeId, kind: Request, tries: u32, timeout: u64) -> Token {
         self.clients.issued += 1;
         let token = Token(self.clients.issued);
-        if let What::Write(write) = &what {
+        if let Request::Write(write) = &kind {
             self.clients.history.sends(write.request);
         }
         self.clients.history.begins(token);
         let deadline = self.now + timeout;
         let operations = &mut self.clients.operations;
-        let operation = match &what {
-            What::Write(write) => Some(operations.writes(self.now, write.request, &write.write)),
-            What::Read(key) => Some(operations.reads(self.now, client, key)),
-            What::Scan => None,
+        let operation = match &kind {
+            Request::Write(write) => Some(operations.writes(self.now, write.request, &write.write)),
+            Request::Read(key) => Some(operations.reads(self.now, client, key)),
+            Request::Scan => None,
         };
-        let sent = Sent { client, node, what, tries, deadline, arrived: false, operation };
+        let sent = Sent { client, node, kind, tries, deadline, arrived: false, operation };
         self.clients.tokens.insert(token, sent);
         token
     }
 
-    /// Asks a node to write, or else to read, and lets nobody retry it: it must be answered.
+    /// Sends a write or a read that is not retried and must succeed.
     pub(crate) fn demand(&mut self, node: NodeId, write: bool) -> Token {
         let key = Bytes::from_static(b"k0");
         let committed = self.invariants.committed_entries();
         self.clients.client(0).since = Version::new(committed);
-        let what = if write { self.compose_write(0, key) } else { What::Read(key) };
-        let token = self.issue(0, node, what, 1, 2_000_000);
+        let kind = if write { self.compose_write(0, key) } else { Request::Read(key) };
+        let token = self.issue(0, node, kind, 1, 2_000_000);
         self.schedule(0, Event::ClientArrives(token));
         token
     }
@@ -195,37 +195,37 @@ impl World {
     pub(crate) fn client_arrives(&mut self, token: Token) {
         let Some(sent) = self.clients.tokens.get_mut(&token) else { return };
         if self.nodes[&sent.node].process.is_none() {
-            // The connection is refused. To the client it could also have been lost later.
+            // Connection refused. The client cannot distinguish this from a later loss.
             self.clients.tokens.remove(&token);
             return;
         }
         sent.arrived = true;
         let left = sent.deadline.saturating_sub(self.now).max(20_000);
-        let (node, what) = (sent.node, sent.what.clone());
+        let (node, kind) = (sent.node, sent.kind.clone());
         let deadline = self.time_at(node) + Duration::from_micros(left);
-        let input = match what {
-            What::Write(request) => Input::Write { token, request, deadline },
-            What::Read(key) => Input::Read { token, key, evidence: token.0.is_multiple_of(2), deadline },
-            What::Scan => Input::Barrier { token, deadline },
+        let input = match kind {
+            Request::Write(request) => Input::Write { token, request, deadline },
+            Request::Read(key) => Input::Read { token, key, evidence: token.0.is_multiple_of(2), deadline },
+            Request::Scan => Input::Barrier { token, deadline },
         };
         self.input(node, input);
     }
 
-    /// The client has waited long enough: it asks elsewhere or gives up.
+    /// The request timed out: the client retries on another node or gives up.
     pub(crate) fn client_timeout(&mut self, token: Token) {
         let waiting =
             (0..self.plan.clients).find(|&client| self.clients.client(client).current == Some(token));
         if let Some(client) = waiting {
             let retry = self.clients.client(client).request.take();
-            self.go_on(client, retry);
+            self.retry_or_continue(client, retry);
         }
     }
 
-    fn go_on(&mut self, client: u64, retry: Option<(What, u32)>) {
+    fn retry_or_continue(&mut self, client: u64, retry: Option<(Request, u32)>) {
         self.clients.client(client).current = None;
-        let again = self.chance(self.plan.retries, 100) && !self.clients_rest;
+        let again = self.chance(self.plan.retries, 100) && !self.clients_stopped;
         match retry {
-            Some((what, tries)) if again && tries < MAX_SENDS => self.send_request(client, what, tries + 1),
+            Some((kind, tries)) if again && tries < MAX_SENDS => self.send_request(client, kind, tries + 1),
             Some(_) | None => {
                 let pause = self.rng.u64(0..self.plan.pause);
                 self.schedule(pause, Event::ClientStep(client));
@@ -239,24 +239,24 @@ impl World {
             return;
         }
         let sent = self.clients.tokens.remove(&token).expect("a request is answered once");
-        // Of what is demanded in the end, nothing is lost.
-        if !self.clients_rest && self.chance(1, 20) {
+        // Responses to the final liveness checks are never lost.
+        if !self.clients_stopped && self.chance(1, 20) {
             return self.note(|_| format!("the answer to t{} is lost: {}", token.0, render::reply(&reply)));
         }
         self.note(|_| format!("client {} hears of t{}: {}", sent.client, token.0, render::reply(&reply)));
         let waits = self.clients.client(sent.client).current == Some(token);
-        let answered = self.hear(token, &sent, reply);
+        let answered = self.record_reply(token, &sent, reply);
         if waits {
-            let retry = (!answered).then_some((sent.what, sent.tries));
-            self.go_on(sent.client, retry);
+            let retry = (!answered).then_some((sent.kind, sent.tries));
+            self.retry_or_continue(sent.client, retry);
         }
     }
 
-    /// Notes the answer. True if it settles the request.
-    fn hear(&mut self, token: Token, sent: &Sent, reply: Reply) -> bool {
+    /// Records the response. Returns whether it completes the request.
+    fn record_reply(&mut self, token: Token, sent: &Sent, reply: Reply) -> bool {
         let history = &mut self.clients.history;
-        let known = match (&sent.what, reply) {
-            (What::Write(write), Reply::Written { outcome, version }) => {
+        let known = match (&sent.kind, reply) {
+            (Request::Write(write), Reply::Written { outcome, version }) => {
                 self.summary.writes += 1;
                 self.summary.retries += u64::from(sent.tries > 1);
                 let committed = self.invariants.committed_entries();
@@ -267,17 +267,17 @@ impl World {
                 );
                 self.summary.mismatches +=
                     u64::from(matches!(outcome, quorumkv_protocol::entry::Outcome::Mismatch { .. }));
-                history.ends(token, Seen::Written { request: write.request, outcome, version });
+                history.ends(token, Response::Written { request: write.request, outcome, version });
                 if let Some(at) = sent.operation {
                     self.clients.operations.written(at, self.now, outcome, version.get());
                 }
                 version
             }
-            (What::Write(write), Reply::NotLeader { .. }) => {
+            (Request::Write(write), Reply::NotLeader { .. }) => {
                 history.not_applied(write.request);
                 return false;
             }
-            (What::Write(write), Reply::Failed { code, .. }) => {
+            (Request::Write(write), Reply::Failed { code, .. }) => {
                 self.summary.superseded += u64::from(code == ErrorCode::Superseded);
                 self.summary.expired += u64::from(code == ErrorCode::RequestExpired);
                 if code.certainty() == Certainty::NotApplied {
@@ -285,11 +285,13 @@ impl World {
                 }
                 return code == ErrorCode::RequestExpired;
             }
-            // Nobody knows yet that the value was changed on the disk of the node whose answer decided.
-            (What::Read(_), Reply::Read { value: Some(value), .. }) if value.value.starts_with(DAMAGED) => {
+            // The deciding node's value is corrupt, and the corruption has not been detected yet.
+            (Request::Read(_), Reply::Read { value: Some(value), .. })
+                if value.value.starts_with(DAMAGED) =>
+            {
                 return false;
             }
-            (What::Read(key), Reply::Read { value, evidence }) => {
+            (Request::Read(key), Reply::Read { value, evidence }) => {
                 if let Some(evidence) = &evidence {
                     let process = self.nodes[&sent.node].process.as_ref().expect("it just answered");
                     check_evidence(evidence, process);
@@ -297,22 +299,22 @@ impl World {
                 }
                 self.summary.reads += 1;
                 let version = value.as_ref().map_or(Version::ZERO, |value| value.version);
-                let asker = self.clients.client(sent.client);
-                asker.seen = version;
+                let state = self.clients.client(sent.client);
+                state.seen = version;
                 if let Some(at) = sent.operation {
                     self.clients.operations.read(at, self.now, value.as_ref());
                 }
-                self.clients.history.ends(token, Seen::Read { key: key.clone(), value });
+                self.clients.history.ends(token, Response::Read { key: key.clone(), value });
                 version
             }
-            (What::Scan, Reply::Ready) => {
+            (Request::Scan, Reply::Ready) => {
                 self.summary.scans += 1;
                 let process = self.nodes[&sent.node].process.as_ref().expect("it just answered");
                 let at = process.store.borrow().applied;
-                history.ends(token, Seen::Scanned { at: at.version });
+                history.ends(token, Response::Scanned { at: at.version });
                 at.version
             }
-            (What::Read(_) | What::Scan, Reply::Failed { .. }) => return false,
+            (Request::Read(_) | Request::Scan, Reply::Failed { .. }) => return false,
             (_, reply) => panic!("{token:?} was answered with something else than it asked: {reply:?}"),
         };
         let client = self.clients.client(sent.client);
@@ -321,8 +323,7 @@ impl World {
     }
 }
 
-/// A read is decided by what voters said, at least a quorum of them, all of a configuration that counted just
-/// now.
+/// The witnesses of a read must be a quorum of voters of one currently active configuration.
 fn check_evidence(evidence: &Evidence, process: &Process) {
     let fits = |configuration: &Configuration| {
         evidence.witnesses.iter().all(|witness| configuration.is_voter(witness.node))

@@ -1,5 +1,5 @@
-//! A disk made up in memory, for the real write-ahead log: what is not synced may be lost, sector by sector,
-//! and syncs can fail. It can also change what it was given to keep.
+//! An in-memory disk for the real write-ahead log. Unsynced sectors may be lost, syncs may fail, and durable
+//! data may be corrupted.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fastrand::Rng;
 use quorumkv_wal::{Files, LogFile};
 
-/// A disk writes this many bytes, or none of them.
+/// The atomic write unit of a disk.
 const SECTOR: usize = 512;
 
-/// And persistent memory this many.
+/// The atomic write unit of persistent memory.
 const LINE: usize = 64;
 
 /// A directory on the disk.
@@ -22,16 +22,16 @@ pub(crate) struct SimDisk(Arc<Mutex<Directory>>);
 
 #[derive(Debug, Default)]
 struct Directory {
-    /// The names that a process sees.
+    /// The entries visible to a process.
     names: BTreeMap<String, SimFile>,
-    /// The names that are sure to survive a crash.
+    /// The entries guaranteed to survive a crash.
     durable_names: BTreeMap<String, SimFile>,
     /// Shared with the files.
     syncs: Arc<Syncs>,
     made: u64,
 }
 
-/// A file, under whatever name.
+/// A file, independent of its name (an inode).
 #[derive(Clone, Debug)]
 struct SimFile {
     content: Arc<Mutex<Content>>,
@@ -58,11 +58,11 @@ impl Syncs {
 
 #[derive(Debug, Default)]
 struct Content {
-    /// The bytes that a process sees.
+    /// The bytes visible to a process.
     seen: Vec<u8>,
-    /// The bytes that the medium has for certain.
+    /// The bytes guaranteed to be on the medium.
     durable: Vec<u8>,
-    /// The writes since the last sync: from where, and how long.
+    /// Offset and length of each write since the last sync.
     unsynced: Vec<(usize, usize)>,
 }
 
@@ -83,21 +83,21 @@ impl SimDisk {
         lock(&self.0)
     }
 
-    /// No sync succeeds after `more` of them, until the next crash or until the disk is mended.
+    /// Fails all syncs after the next `more`, until a crash or `heal_syncs`.
     pub(crate) fn fail_syncs_after(&self, more: u32) {
         self.lock().syncs.0.store(more, Relaxed);
     }
 
     /// Syncs succeed again.
-    pub(crate) fn mend_syncs(&self) {
+    pub(crate) fn heal_syncs(&self) {
         self.fail_syncs_after(u32::MAX);
     }
 
-    /// The process and the machine stop: of what was not synced, some is on the medium and some is not.
+    /// Simulates a power loss: only some unsynced data reaches the medium.
     pub(crate) fn crash(&self, rng: &mut Rng) {
-        self.mend_syncs();
+        self.heal_syncs();
         let mut directory = self.lock();
-        // Names that were changed and not synced: all of the changes, or none.
+        // Unsynced directory changes survive entirely or not at all.
         if rng.bool() {
             directory.names = directory.durable_names.clone();
         } else {
@@ -108,9 +108,8 @@ impl SimDisk {
         }
     }
 
-    /// Changes something of what is durable before `end` bytes of the log's last file, or in the records of
-    /// one before it: a bit, a sector that reads zeros, or one that has the content of another. False if that
-    /// changed nothing.
+    /// Corrupts durable data in the first `end` bytes of the last segment, or in the records of an earlier
+    /// one: a bit flip, a zeroed sector or a misdirected write. Returns whether any byte changed.
     pub(crate) fn damage(&self, rng: &mut Rng, end: u64) -> bool {
         let directory = self.lock();
         let files: Vec<&SimFile> =
@@ -160,7 +159,7 @@ impl Content {
         self.durable.resize(length, 0);
     }
 
-    /// Makes the bytes from `start` to `end` reach the medium.
+    /// Persists the bytes from `start` to `end`.
     fn keep(&mut self, start: usize, end: usize) {
         if self.durable.len() < end {
             self.durable.resize(end, 0);
@@ -168,11 +167,10 @@ impl Content {
         self.durable[start..end].copy_from_slice(&self.seen[start..end]);
     }
 
-    /// Of the sectors that were written and not synced none reaches the medium, or all do, or those up to
-    /// one, or any.
+    /// Persists none, all, a prefix or a random subset of the unsynced sectors.
     fn crash(&mut self, rng: &mut Rng) {
         let unsynced = std::mem::take(&mut self.unsynced);
-        // Memory that keeps what it was given is written line by line.
+        // Persistent memory is written by cache line.
         let sector = *rng.choice(&[SECTOR, SECTOR, LINE]).expect("there are choices");
         let sectors: Vec<usize> = unsynced
             .iter()

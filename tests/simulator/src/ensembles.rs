@@ -1,5 +1,4 @@
-//! Many ensembles of keepers, clusters of brokers or groups of databases, on all cores, or one with all that
-//! happens in it.
+//! Runs the keeper, broker and database simulations: many seeds on all cores, or one seed with a trace.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -24,8 +23,8 @@ impl Kind {
         }
     }
 
-    /// Runs one seed and tells what happens.
-    pub(crate) fn tell(self, seed: u64) -> ExitCode {
+    /// Runs one seed and prints its trace.
+    pub(crate) fn print(self, seed: u64) -> ExitCode {
         let ended = match self {
             Self::Keepers => text(keepers::run(seed, true)),
             Self::Brokers => text(brokers::run(seed, true)),
@@ -43,7 +42,7 @@ impl Kind {
         }
     }
 
-    /// Runs these seeds, up to the first that fails.
+    /// Runs these seeds, stopping at the first failure.
     pub(crate) fn run(self, seeds: Range<u64>, jobs: usize) -> ExitCode {
         let count = seeds.end - seeds.start;
         let ended = match self {

@@ -1,4 +1,4 @@
-//! The faults of a run, among them an election that cannot be relied on.
+//! Fault injection, including an unreliable external election.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -9,7 +9,7 @@ use crate::model::store::DAMAGED;
 use crate::network::Pair;
 use crate::world::{Event, World};
 
-/// Something that goes wrong now and then.
+/// A kind of recurring fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Fault {
     Election,
@@ -17,27 +17,27 @@ pub(crate) enum Fault {
     Partition,
     Break,
     SlowDisk,
-    /// Everything takes longer in one direction between two nodes.
+    /// Added latency in one direction between two nodes.
     SlowLink,
     /// The clock of a node jumps ahead, and runs too fast or too slow.
     Clock,
     Resignation,
-    /// A disk is lost for good.
+    /// A disk is lost permanently.
     Amnesia,
-    /// From now on no sync of a log succeeds: its process ends.
+    /// Log syncs start to fail, which terminates the process.
     FailedSync,
-    /// Something happens to a log on the disk.
+    /// A log is corrupted on disk.
     LogDamage,
-    /// Something happens to a value on the disk.
+    /// A value is corrupted on disk.
     Damage,
-    /// Not a fault either: somebody wants to change the members.
+    /// Not a fault: a membership change is requested.
     Change,
-    /// Not a fault, but as rare: the state is saved, and the log trimmed below it.
+    /// Not a fault: the state is checkpointed and the log trimmed.
     Save,
 }
 
-/// One of the faults of a run. Its details depend on the seed, its kind and its number, and on nothing that
-/// happened before, so that it stays the same when others are left out.
+/// One injected fault. Its details depend only on the seed, its kind and its number, so it is unchanged when
+/// shrinking removes other faults.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Occurrence {
     fault: Fault,
@@ -109,13 +109,13 @@ impl World {
         if !self.reduction.without.contains(&occurrence) {
             self.happened.push(occurrence);
             let rng = std::mem::replace(&mut self.rng, occurrence.rng(self.seed).fork());
-            self.happen_to_some(occurrence.fault);
+            self.inject(occurrence.fault);
             self.rng = rng;
         }
         self.schedule_fault(occurrence.fault);
     }
 
-    fn happen_to_some(&mut self, fault: Fault) {
+    fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Election => self.hold_election(),
             Fault::Crash => self.crash_some(),
@@ -131,7 +131,7 @@ impl World {
                 if let Some(id) = self.pick(&members) {
                     self.node(id).slow = true;
                     let end = self.rng.u64(10_000..1_000_000);
-                    self.schedule(end, Event::QuickDisk(id));
+                    self.schedule(end, Event::HealDisk(id));
                 }
             }
             Fault::SlowLink => self.slow_a_link(),
@@ -152,7 +152,7 @@ impl World {
             }
             Fault::LogDamage => self.damage_a_log(),
             Fault::Damage => self.damage_some(),
-            Fault::Change => self.wish(),
+            Fault::Change => self.request_random_change(),
             Fault::Save => {
                 let running = self.running();
                 if let Some(id) = self.pick(&running) {
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// Names one leader; sometimes the one with the shortest log; sometimes a rival to it at the same time.
+    /// Elects a leader: sometimes the node with the shortest log, and sometimes a concurrent rival too.
     fn hold_election(&mut self) {
         let running = self.running();
         let by_log = |id: &&NodeId| self.nodes[id].disk.written.last();
@@ -182,8 +182,8 @@ impl World {
         self.rng.choice(among).copied()
     }
 
-    /// Tells a node to lead, sometimes so late that another was named since. Sometimes two nodes are given
-    /// one counter, as after a ZooKeeper was wiped.
+    /// Notifies a node of its election, sometimes after a later election. Sometimes two nodes get the same
+    /// counter, as after ZooKeeper loses its data.
     pub(crate) fn elect(&mut self, id: NodeId) {
         if !self.chance(1, 10) {
             self.counter += 1;
@@ -213,8 +213,8 @@ impl World {
         }
     }
 
-    /// Cuts the network in two, or cuts off one node, or the leader, or leaves only one node that reaches
-    /// both sides; in both directions or in one.
+    /// Splits the network, isolates the leader or another node, or leaves one node as a bridge between both
+    /// sides. The partition may be asymmetric.
     fn partition(&mut self) {
         let members = self.all();
         let kind = self.rng.u8(0..4);
@@ -255,7 +255,7 @@ impl World {
         self.summary.slow_links += 1;
         self.network.slow.insert((from, to), by);
         let end = self.rng.u64(50_000..3_000_000);
-        self.schedule(end, Event::QuickLink((from, to)));
+        self.schedule(end, Event::HealLink((from, to)));
     }
 
     fn disturb_a_clock(&mut self) {
@@ -268,21 +268,21 @@ impl World {
         let now = self.now;
         self.node(id).clock.change(now, jump, rate);
         let end = self.rng.u64(50_000..5_000_000);
-        self.schedule(end, Event::RightClock(id));
+        self.schedule(end, Event::HealClock(id));
     }
 
-    /// Something happens to a value of one node, if all nodes are well. If one had a changed value, and a
-    /// write went over it, that node only: it may yet be found out by a comparison of what it held then, and
-    /// two damaged nodes may be too many.
+    /// Corrupts a value on one node, if all nodes are healthy. If a node's corrupt value was overwritten,
+    /// only that node is eligible: a comparison in progress may still detect it, and two corrupt nodes may be
+    /// too many.
     pub(crate) fn damage_some(&mut self) {
-        let is_well = |id: &NodeId| self.invariants.is_whole(&self.nodes[id]);
+        let is_healthy = |id: &NodeId| self.invariants.is_intact(&self.nodes[id]);
         let running = self.running();
-        if !self.all().iter().all(is_well) {
+        if !self.all().iter().all(is_healthy) {
             return;
         }
         let was_hit = |id: &NodeId| {
             let process = self.nodes[id].process.as_ref();
-            process.map_or(self.nodes[id].saved.is_spoiled, |process| process.store.borrow().is_spoiled)
+            process.map_or(self.nodes[id].saved.is_corrupt, |process| process.store.borrow().is_corrupt)
         };
         let hit: Vec<NodeId> = self.all().into_iter().filter(was_hit).collect();
         let Some(id) = self.pick(if hit.is_empty() { &running } else { &hit }) else { return };
@@ -290,7 +290,7 @@ impl World {
         let keys: Vec<Bytes> = process.store.borrow().keys.keys().cloned().collect();
         let is_readable = self.plan.flips && self.rng.bool();
         let Some(key) = self.rng.choice(&keys) else { return };
-        // No two nodes are damaged in the same way.
+        // No two nodes are corrupted identically.
         let value = [DAMAGED, id.to_string().as_bytes()].concat().into();
         if let Some(process) = &self.nodes[&id].process
             && process.store.borrow_mut().damage(key, is_readable.then_some(value))
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// Saves a node's state as it is now, and trims its log to somewhere below it.
+    /// Checkpoints a node's state and trims its log to a version at or below the checkpoint.
     fn save(&mut self, id: NodeId) {
         let outruns = self.plan.state_outruns_log;
         let (trims, keep, delay) =

@@ -1,4 +1,4 @@
-//! The second phase: everything heals, and the cluster must show that it can still do its work.
+//! The liveness phase: all faults heal, and the cluster must make progress.
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::client::NodeRole;
@@ -9,22 +9,21 @@ use crate::model::render;
 use crate::plan::Plan;
 use crate::world::World;
 
-/// Between two looks at how far the cluster is, in microseconds.
+/// Polling interval, in microseconds.
 const STEP: u64 = 50_000;
 
-/// Polls after which the election gives up a node that was not established, or cannot do its work, and names
-/// another.
+/// Polls after which the election replaces a candidate that is not established or cannot serve.
 const MAX_POLLS_PER_CANDIDATE: u64 = 40;
 
-/// How long the cluster may take to recover, in microseconds, apart from sending all entries one by one.
+/// Recovery deadline in microseconds, excluding the time to replicate all entries one by one.
 const RECOVER_WITHIN: u64 = 30_000_000;
 
-/// Entries that a follower may be behind while clients go on.
+/// Maximum follower lag, in entries, while clients are active.
 const LAG: u64 = 20;
 
 impl World {
-    /// Heals everything, elects one leader, and demands that all agree, all are answered, and new requests
-    /// succeed. Before that clients may go on for a while, and everybody must come to be well meanwhile.
+    /// Heals all faults, elects a leader, and requires that all nodes converge, all requests are answered and
+    /// new requests succeed. In some runs the cluster must first become healthy under client load.
     pub(crate) fn heal_and_demand_progress(&mut self) {
         self.heal();
         self.elect_a_voter();
@@ -33,32 +32,33 @@ impl World {
             if self.plan.damages.is_some() {
                 self.damage_some();
             }
-            self.recover(Self::is_well);
+            self.recover(Self::is_healthy);
         }
-        self.clients_rest = true;
+        self.clients_stopped = true;
         self.note(|_| "clients rest".to_owned());
-        let is_calm = |world: &Self, leader| world.is_calm(leader) && world.unlinked().next().is_none();
-        let mut leader = self.recover(is_calm);
+        let is_quiescent =
+            |world: &Self, leader| world.is_quiescent(leader) && world.unlinked().next().is_none();
+        let mut leader = self.recover(is_quiescent);
         if self.plan.damages.is_some() {
-            // A comparison that is under way may yet find what is overwritten by now.
+            // A comparison in progress may still detect corruption that has since been overwritten.
             self.run_until(self.now + self.plan.comparison());
-            leader = self.recover(is_calm);
+            leader = self.recover(is_quiescent);
         }
-        self.demand_service(leader);
+        self.assert_serves(leader);
         self.invariants.check_agreement(&self.nodes, &self.away);
     }
 
-    /// Waits until there is a leader of whom that is true.
+    /// Waits for a leader that satisfies `is_recovered`.
     fn recover(&mut self, is_recovered: impl Fn(&Self, NodeId) -> bool) -> NodeId {
-        // While clients go on, there is about as much to be sent again.
-        let times = if self.clients_rest { 1 } else { 2 };
+        // Active clients roughly double the entries to replicate.
+        let times = if self.clients_stopped { 1 } else { 2 };
         let end = self.now + RECOVER_WITHIN + self.invariants.committed_entries() * self.plan.entry() * times;
         for step in 1.. {
-            // Work that was begun before shows its effect before anybody looks.
+            // Let work in progress take effect before polling.
             self.run_until(self.now + STEP);
             match self.leader() {
                 Some(leader) if is_recovered(self, leader) => return leader,
-                Some(leader) if self.is_accepted(leader) => self.tidy_up(leader),
+                Some(leader) if self.is_accepted(leader) => self.reconcile_members(leader),
                 _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_a_voter(),
                 _ => {}
             }
@@ -74,14 +74,14 @@ impl World {
         (self.plan.delayed, self.plan.duplicated) = (0, 0);
         self.plan.task = self.plan.task.min(self.plan.sync);
         self.plan.store = self.plan.store.min(self.plan.task.max(self.plan.apply));
-        // A node that fell behind can catch up with clients that ask no faster than this.
+        // Throttle clients so that a lagging node can catch up.
         self.plan.pause = self.plan.pause.max(self.plan.entry() * self.plan.clients * 4);
-        self.leave_some_away();
+        self.keep_minority_down();
         let now = self.now;
         for id in self.all() {
             self.node(id).slow = false;
-            self.node(id).clock.mend(now);
-            self.node(id).journal.mend_syncs();
+            self.node(id).clock.heal(now);
+            self.node(id).journal.heal_syncs();
             if !self.away.contains(&id) {
                 self.start(id);
             }
@@ -89,8 +89,8 @@ impl World {
         self.note(|_| "everything heals".to_owned());
     }
 
-    /// Where members do not change, a minority of them may stay away: stopped, or cut off.
-    fn leave_some_away(&mut self) {
+    /// With static membership, a minority may remain stopped or partitioned.
+    fn keep_minority_down(&mut self) {
         let voters = self.invariants.committed_configuration().voters.iter();
         let voters: Vec<NodeId> = voters.map(|voter| voter.node).collect();
         let Plan { changes, amnesias, log_damages, damages, .. } = &self.plan;
@@ -125,8 +125,7 @@ impl World {
         self.input(chosen, Input::Elected { counter });
     }
 
-    /// Whether a leader can do its work: it is a voter, and no member has promised a later epoch. Otherwise
-    /// another one is elected.
+    /// Whether a leader can serve: it is a voter, and no member has promised a later epoch.
     fn is_accepted(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, promise) = (process.replica.configuration(), process.replica.status().promise);
@@ -140,9 +139,8 @@ impl World {
         here.filter_map(|(&id, node)| Some((id, node.process.as_ref()?.replica.status())))
     }
 
-    /// Whether all members follow, and have what was committed long ago, in a state that is as it should be,
-    /// while clients go on.
-    fn is_well(&self, leader: NodeId) -> bool {
+    /// Whether all members follow the leader with bounded lag and an intact state, under client load.
+    fn is_healthy(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, leading) = (process.replica.configuration(), process.replica.status());
         let follows = |(id, status): (NodeId, Status)| match configuration.member(id) {
@@ -154,62 +152,63 @@ impl World {
         };
         self.is_accepted(leader)
             && configuration.replacements.is_empty()
-            && configuration.members().all(|member| self.is_whole(member))
+            && configuration.members().all(|member| self.is_intact(member))
             && self.statuses().all(follows)
     }
 
-    /// Whether one leads, all other members follow, all of them have everything and nobody waits. A node that
-    /// promised a higher epoch, and gave that up, does not follow: it will fence the leader. No replacement
-    /// is left to be done, no member's disk is lost, and nobody believes wrongly that it is a member.
-    fn is_calm(&self, leader: NodeId) -> bool {
+    /// Whether the cluster is quiescent: one leader, all other members caught up, and no pending request. A
+    /// node that promised a higher, abandoned epoch is no follower: it will fence the leader. No replacement
+    /// is pending, no member has lost its disk, and no node wrongly considers itself a member.
+    fn is_quiescent(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, leading) = (process.replica.configuration(), process.replica.status());
         let agrees = |(id, status): (NodeId, Status)| {
             let role = if id == leader { NodeRole::Leader } else { NodeRole::Follower };
             let follows = status.role == role && status.promise == leading.promise;
-            let is_whole = !status.restoring && !status.damaged;
-            follows && is_whole && status.last == leading.last && status.applied == leading.last.version
+            let is_intact = !status.restoring && !status.damaged;
+            follows && is_intact && status.last == leading.last && status.applied == leading.last.version
         };
-        let is_calm = |(id, status): (NodeId, Status)| match configuration.member(id) {
+        let is_quiescent = |(id, status): (NodeId, Status)| match configuration.member(id) {
             Some(_) => agrees((id, status)),
             None => status.membership == Membership::Outsider,
         };
         configuration.replacements.is_empty()
-            && configuration.members().all(|member| self.is_whole(member))
-            && self.statuses().all(is_calm)
+            && configuration.members().all(|member| self.is_intact(member))
+            && self.statuses().all(is_quiescent)
             && self.clients.unanswered() == 0
     }
 
-    /// Whether a member runs and nothing is wrong with its state, if it does not stay away.
-    fn is_whole(&self, member: &Member) -> bool {
+    /// Whether a member is running with an intact state, or is deliberately unavailable.
+    fn is_intact(&self, member: &Member) -> bool {
         let process = self.nodes[&member.node].process.as_ref();
         self.away.contains(&member.node)
-            || process.is_some_and(|process| self.invariants.holds_what_is_committed(process))
+            || process.is_some_and(|process| self.invariants.matches_committed_log(process))
     }
 
-    /// The members that do not reach each other, over a connection that nothing has happened to.
+    /// The pairs of members without a healthy connection.
     fn unlinked(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
-        let pairs = self.members_here().flat_map(|one| self.members_here().map(move |other| (one, other)));
+        let pairs =
+            self.available_members().flat_map(|one| self.available_members().map(move |other| (one, other)));
         pairs.filter(|&(one, other)| one != other && !self.network.is_sound((one, other)))
     }
 
-    fn members_here(&self) -> impl Iterator<Item = NodeId> {
+    fn available_members(&self) -> impl Iterator<Item = NodeId> {
         let members = self.invariants.committed_configuration().members().map(|member| member.node);
         members.filter(|member| !self.away.contains(member))
     }
 
     /// A write at the leader, and then a read at every member, must succeed.
-    fn demand_service(&mut self, leader: NodeId) {
+    fn assert_serves(&mut self, leader: NodeId) {
         let write = self.demand(leader, true);
         self.run_until(self.now + 2_500_000);
         assert!(self.clients.history.has_ended(write), "a write in calm fails: {}", self.describe());
-        let members: Vec<NodeId> = self.members_here().collect();
+        let members: Vec<NodeId> = self.available_members().collect();
         let reads: Vec<_> = members.into_iter().map(|id| self.demand(id, false)).collect();
         self.run_until(self.now + 2_500_000);
         for read in reads {
             assert!(self.clients.history.has_ended(read), "a read in calm fails: {}", self.describe());
         }
-        assert!(self.is_calm(leader), "the cluster does not stay calm: {}", self.describe());
+        assert!(self.is_quiescent(leader), "the cluster does not stay calm: {}", self.describe());
     }
 
     fn describe(&self) -> String {

@@ -1,7 +1,7 @@
-//! The real write-ahead log of a node, on a disk that is made up, beside the model of what it must hold.
+//! A node's real write-ahead log on a simulated disk, checked against the model log.
 //!
-//! The model is what the replica is told and what the invariants look at. The real log must come to the same:
-//! what it finds after a crash is what was synced, and perhaps the beginning of what was not.
+//! The replica and the invariants use the model. The real log must match it: after a crash it recovers
+//! everything synced, and possibly a prefix of the rest.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -16,8 +16,8 @@ use quorumkv_wal as wal;
 use crate::disk::SimDisk;
 use crate::model::disk::Image;
 
-/// The size of a segment: small, so that there are many, but with two blocks of records, since what a torn
-/// write leaves in one block the next write takes away.
+/// Segment size: small, for frequent rollover, but two blocks of records, because within one block the next
+/// write erases the remains of a torn write.
 const SEGMENT: u64 = 12 << 10;
 
 /// The log of one node.
@@ -25,9 +25,9 @@ const SEGMENT: u64 = 12 << 10;
 pub(crate) struct Journal {
     disk: SimDisk,
     log: Option<wal::SteppedLog>,
-    /// Up to here, in the last file, a record was written later that proves that it was durable.
+    /// The offset in the last segment up to which a later record proves durability.
     witnessed: u64,
-    /// The same, once what is written is synced.
+    /// The value of `witnessed` after the next sync.
     proven: u64,
 }
 
@@ -62,7 +62,7 @@ impl Journal {
         self.log.as_mut().expect("a node that runs has its log open")
     }
 
-    /// Writes records. False if the disk failed: the process must end.
+    /// Writes records. Returns false on a disk failure, which is fatal to the process.
     pub(crate) fn write(&mut self, records: &[LogRecord]) -> bool {
         if records.is_empty() {
             return true;
@@ -71,7 +71,7 @@ impl Journal {
         let written = self.log().write(records.iter().map(record).collect());
         self.proven = self.log().synced_offset();
         if self.proven < before {
-            // A new file was begun, and what is written to it proves nothing yet.
+            // The log rolled over, and the new segment proves nothing yet.
             self.witnessed = 0;
         }
         match written {
@@ -81,7 +81,7 @@ impl Journal {
         }
     }
 
-    /// Syncs what was written. False if the disk failed: the process must end.
+    /// Syncs the log. Returns false on a disk failure, which is fatal to the process.
     pub(crate) fn sync(&mut self) -> bool {
         let is_synced = self.log().sync().is_ok();
         if is_synced {
@@ -90,12 +90,12 @@ impl Journal {
         is_synced
     }
 
-    /// Forgets what lies before the entry after `base`, in whole files.
+    /// Deletes whole segments up to `base`.
     pub(crate) fn trim(&mut self, base: EntryId) {
         self.log().trim(base.version.get() + 1);
     }
 
-    /// Whether these entries are what a reader of the log finds.
+    /// Whether reading the log returns these entries.
     pub(crate) fn reads_as(&self, entries: &[Arc<Entry>]) -> bool {
         let (Some(first), Some(log)) = (entries.first(), &self.log) else { return true };
         let Ok(found) = log.reader().read(first.id.version.get(), u64::MAX) else { return false };
@@ -109,8 +109,8 @@ impl Journal {
         self.disk.fail_syncs_after(more);
     }
 
-    pub(crate) fn mend_syncs(&self) {
-        self.disk.mend_syncs();
+    pub(crate) fn heal_syncs(&self) {
+        self.disk.heal_syncs();
     }
 
     pub(crate) fn crash(&mut self, rng: &mut Rng) {
@@ -118,7 +118,7 @@ impl Journal {
         self.disk.crash(rng);
     }
 
-    /// Changes something of the log of a node that does not run. True if it must be noticed.
+    /// Corrupts the log of a stopped node. Returns whether the corruption must be detected.
     pub(crate) fn damage(&mut self, rng: &mut Rng) -> bool {
         let end = self.witnessed;
         self.disk.damage(rng, end)

@@ -1,9 +1,9 @@
 //! Whole clusters under random faults, in one thread, from one seed each (docs/testing/simulator.md).
 //!
-//! A run has two phases. First chaos: crashes that lose what was not synced, links that break, partitions,
-//! slow disks, snapshots, an election that names two leaders at once, or none, or the worst, members that
-//! come and go, and disks that are lost. Then everything heals, and the cluster must come to agree, answer
-//! everybody and serve. The `invariants` hold all the while.
+//! A run has two phases. The safety phase injects crashes that lose unsynced data, broken links, partitions,
+//! slow and lost disks, snapshots, membership changes, and elections that pick two leaders, none, or the
+//! worst. In the liveness phase all faults heal, and the cluster must converge, answer every request and
+//! serve new ones. The `invariants` are checked throughout.
 
 pub mod brokers;
 mod clients;

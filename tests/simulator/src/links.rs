@@ -1,4 +1,4 @@
-//! The nodes' use of their connections to each other.
+//! Message delivery and connection management between nodes.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,10 @@ use quorumkv_replica::{Input, Outgoing};
 use crate::network::{ConnectionId, Fate, Pair, Way};
 use crate::world::{Event, World};
 
-/// Requests that a node may still answer: where each came from, by the correlation that its replica knows it
-/// under.
+/// Unanswered inbound requests and their origins, keyed by the correlation id given to the replica.
 ///
-/// The replica is given correlations that never repeat. A node that starts anew counts its own from the
-/// beginning, so an answer that the replica held back could otherwise be taken for that to a later request.
+/// These ids are never reused. A restarted peer restarts its own ids, so a delayed reply could otherwise be
+/// matched with a later request.
 #[derive(Default)]
 pub(crate) struct Requests {
     open: BTreeMap<u64, (Pair, ConnectionId, u64)>,
@@ -27,7 +26,7 @@ impl Requests {
         self.received
     }
 
-    /// Where the answer to a request goes: over which connection, and under which correlation.
+    /// The connection and original correlation id for the reply to a request.
     pub(crate) fn answer(&mut self, correlation: u64) -> Option<(Pair, ConnectionId, u64)> {
         self.open.remove(&correlation)
     }
@@ -101,8 +100,8 @@ impl World {
         }
     }
 
-    /// Breaks a connection; its maker notices, and makes another. That may take long, though the other node's
-    /// own connection in the opposite direction stands.
+    /// Breaks a connection. Its initiator notices and reconnects, possibly after a long delay during which
+    /// the connection in the opposite direction stays up.
     pub(crate) fn sever(&mut self, pair: Pair) {
         let linger = if self.rng.bool() { self.rng.u64(0..300_000) } else { 0 };
         self.network.sever(pair, self.now + linger);

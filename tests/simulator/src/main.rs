@@ -20,7 +20,7 @@ mod witnesses;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Simulates clusters of quorumkv under faults, one from each seed. Ends with 10 if something went wrong.
+/// Simulates quorumkv clusters under faults, one per seed. Exits with status 10 on a failure.
 #[derive(Parser)]
 #[command(
     version,
@@ -32,7 +32,7 @@ struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    story: Story,
+    single: SingleRun,
     #[command(flatten)]
     many: many::Many,
     /// Simulate ensembles of keeperd and their clients instead.
@@ -41,7 +41,7 @@ struct Cli {
     /// Simulate clusters of brokerd, with producers and consumers.
     #[arg(long, conflicts_with_all = ["years", "nodes", "hash", "whole", "keepers"])]
     brokers: bool,
-    /// Simulate databases that execute one order of requests (sequeld) instead.
+    /// Simulate replicated databases (sequeld) instead.
     #[arg(long, conflicts_with_all = ["years", "nodes", "hash", "whole", "keepers", "brokers"])]
     databases: bool,
 }
@@ -49,23 +49,22 @@ struct Cli {
 #[cfg(feature = "mutants")]
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Switch on one deliberate bug after the other, and see whether it is found.
+    /// Enable each deliberate bug in turn and check that it is detected.
     Mutants(mutants::Mutants),
 }
 
 #[derive(Args)]
-struct Story {
-    /// Run this seed and tell what happens. If it fails the run is made smaller first: fewer faults, clients
-    /// and steps.
+struct SingleRun {
+    /// Run this seed and print its trace. A failing run is first shrunk to fewer faults, clients and steps.
     seed: Option<u64>,
-    /// Do not make a failing run smaller.
+    /// Do not shrink a failing run.
     #[arg(long, requires = "seed")]
     whole: bool,
 }
 
 fn main() -> Result<ExitCode> {
     let cli = Cli::parse();
-    // To see what a deliberate bug does in a run.
+    // Allows tracing a run with a deliberate bug enabled.
     #[cfg(feature = "mutants")]
     quorumkv_mutants::switch_from_environment().map_err(anyhow::Error::msg)?;
     #[cfg(feature = "mutants")]
@@ -75,19 +74,19 @@ fn main() -> Result<ExitCode> {
     let kinds =
         [(cli.keepers, Kind::Keepers), (cli.brokers, Kind::Brokers), (cli.databases, Kind::Databases)];
     if let Some((_, kind)) = kinds.into_iter().find(|(is_wanted, _)| *is_wanted) {
-        return match cli.story.seed {
-            Some(seed) => Ok(kind.tell(seed)),
+        return match cli.single.seed {
+            Some(seed) => Ok(kind.print(seed)),
             None => cli.many.run_kind(kind),
         };
     }
-    match cli.story.seed {
-        Some(seed) => Ok(cli.story.tell(seed)),
+    match cli.single.seed {
+        Some(seed) => Ok(cli.single.print(seed)),
         None => cli.many.run(),
     }
 }
 
-impl Story {
-    fn tell(&self, seed: u64) -> ExitCode {
+impl SingleRun {
+    fn print(&self, seed: u64) -> ExitCode {
         let whole = Reduction::default();
         let fails = !self.whole && quorumkv_simulator::run(seed, &whole, Trace::Off).is_err();
         let reduction = if fails { many::smaller(seed) } else { whole };

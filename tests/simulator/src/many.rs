@@ -12,7 +12,7 @@ use quorumkv_simulator::{Failure, Reduction, Summary, Trace};
 
 use crate::ensembles::Kind;
 
-/// Between two lines about how far it is.
+/// Interval between progress reports.
 const PROGRESS: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
@@ -20,20 +20,19 @@ pub(crate) struct Many {
     /// The first seed.
     #[arg(long, default_value_t = 0, conflicts_with = "seed")]
     first: u64,
-    /// How many seeds.
+    /// Number of seeds.
     #[arg(long, default_value_t = 4000, value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "seed")]
     seeds: u64,
     /// Simulated time to run instead, in years of 365 days.
     #[arg(long, value_parser = years, conflicts_with_all = ["seeds", "seed"])]
     years: Option<f64>,
-    /// Only those seeds whose clusters begin with so many nodes: 1 to 5, or 7.
+    /// Run only seeds with this initial cluster size: 1 to 5, or 7.
     #[arg(long, value_parser = nodes, conflicts_with = "seed")]
     nodes: Option<u64>,
-    /// How many at a time; all cores if it is not given.
+    /// Number of parallel runs [default: the number of cores].
     #[arg(long, conflicts_with = "seed")]
     jobs: Option<NonZeroUsize>,
-    /// Print a hash of all that happens in these runs: it stays the same where a change of the code changes
-    /// nothing.
+    /// Print a hash of the traces. A change that preserves behaviour preserves the hash.
     #[arg(long, conflicts_with_all = ["seed", "years"])]
     hash: bool,
 }
@@ -41,7 +40,7 @@ pub(crate) struct Many {
 #[derive(Default)]
 struct Progress {
     next: AtomicU64,
-    /// How many runs were begun.
+    /// Number of runs started.
     begun: AtomicU64,
     failed: AtomicBool,
     total: Mutex<Total>,
@@ -51,7 +50,7 @@ struct Progress {
 struct Total {
     seeds: u64,
     summary: Summary,
-    /// Time that the runs took of the cores, together: what others took of them meanwhile does not count.
+    /// Total CPU time of the runs.
     busy: Duration,
     failures: Vec<Failure>,
     hash: u64,
@@ -113,7 +112,7 @@ impl Many {
             match ended {
                 Ok((summary, hash)) => {
                     total.summary.add(&summary);
-                    // The seeds end in any order.
+                    // Seeds finish in any order.
                     total.hash = total.hash.wrapping_add(hash.rotate_left((seed % 64) as u32));
                 }
                 Err(failure) => {
@@ -147,20 +146,20 @@ impl Many {
     }
 }
 
-/// A time that ends.
+/// Parses a finite, positive number of years.
 fn years(text: &str) -> Result<f64, String> {
     let years = text.parse().ok().filter(|years: &f64| years.is_finite() && *years > 0.0);
     years.ok_or_else(|| "a number of years is above zero".to_owned())
 }
 
-/// A size that clusters have.
+/// Parses a supported cluster size.
 fn nodes(text: &str) -> Result<u64, String> {
     let sizes = [1, 2, 3, 4, 5, 7];
     let nodes = text.parse().ok().filter(|nodes| sizes.contains(nodes));
     nodes.ok_or_else(|| "there are clusters of 1 to 5 nodes, and of 7".to_owned())
 }
 
-/// Time that this thread has had a core.
+/// CPU time of this thread.
 fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::try_from(time).unwrap_or_default()
@@ -186,7 +185,7 @@ impl Total {
     }
 }
 
-/// Finds the parts that can be left out of a run that fails, so that it still does.
+/// Shrinks a failing run and reports the result.
 pub(crate) fn smaller(seed: u64) -> Reduction {
     let shrunk = quorumkv_simulator::shrink(seed);
     eprintln!(

@@ -1,8 +1,8 @@
-//! Changes of the members: an administrator who keeps asking for others, and nodes that lose their disks.
+//! Membership changes, requested by a simulated administrator or caused by lost disks.
 //!
-//! A node that has lost its disk is gone; the next to start at its address is a new node, which asks for the
-//! old one's place as the daemon does. Disks are lost only as long as every configuration that may yet count
-//! keeps a quorum of voters with theirs: what happens beyond that is a matter for backups.
+//! A node that loses its disk is gone. The next node at its address has a new identity and asks to replace
+//! it, as the daemon does. A disk is lost only if every configuration that may still become active keeps a
+//! quorum of voters with disks; losses beyond that require a backup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use crate::model::store::Store;
 use crate::node::Node;
 use crate::world::{Event, World};
 
-/// Nodes that there may be in one run, those included that are gone.
+/// Maximum number of nodes in a run, including those that are gone.
 const MAX_NODES: usize = 14;
 
-/// Voters and members that the administrator wants at most.
+/// The administrator's limits on voters and members.
 const MAX_VOTERS: usize = 5;
 const MAX_MEMBERS: usize = 7;
 
 /// Tokens of the administrator's requests begin here.
 const TOKENS: u64 = 1 << 32;
 
-/// The administrator, and what is known of members beyond what the nodes know.
+/// The administrator, and a global view of membership.
 pub(crate) struct Members {
     pub(crate) first: Configuration,
     addresses: BTreeMap<NodeId, String>,
@@ -52,7 +52,7 @@ impl Members {
         self.logged.insert(configuration.id, configuration.clone());
     }
 
-    /// Gives up the requests in a node that died: they are never answered.
+    /// Drops the requests pending in a crashed node.
     pub(crate) fn node_died(&mut self, node: NodeId) {
         self.open.retain(|_, (asked, _)| *asked != node);
     }
@@ -63,7 +63,7 @@ impl Members {
 }
 
 impl World {
-    /// The node that leads by its own account, in the highest epoch.
+    /// The node that considers itself leader in the highest epoch.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leads = |id: &NodeId| {
             let status = self.nodes[id].process.as_ref()?.replica.status();
@@ -72,51 +72,50 @@ impl World {
         self.nodes.keys().filter_map(leads).max().map(|(_, id)| id)
     }
 
-    /// The configuration that counts for a running node.
+    /// The active configuration of a running node.
     pub(crate) fn configuration_of(&self, id: NodeId) -> Option<&Configuration> {
         Some(self.nodes[&id].process.as_ref()?.replica.configuration())
     }
 
-    /// The administrator wants something, which may make sense or not.
-    pub(crate) fn wish(&mut self) {
+    /// The administrator requests a random change, which may be invalid.
+    pub(crate) fn request_random_change(&mut self) {
         // The administrator mostly knows the leader.
         let at = if self.chance(1, 10) { self.running() } else { self.leader().into_iter().collect() };
         if let Some(at) = self.pick(&at) {
-            self.wish_at(at);
+            self.request_random_change_at(at);
         }
     }
 
-    /// A node is about to lead, and the administrator has been waiting for that: the request often comes too
-    /// early.
-    pub(crate) fn wish_early(&mut self, at: NodeId) {
+    /// Sometimes requests a change from a node that is about to lead, often before it can accept one.
+    pub(crate) fn request_early_change(&mut self, at: NodeId) {
         if self.plan.changes.is_some() && !self.healed && self.chance(1, 3) {
-            self.wish_at(at);
+            self.request_random_change_at(at);
         }
     }
 
-    fn wish_at(&mut self, at: NodeId) {
+    fn request_random_change_at(&mut self, at: NodeId) {
         let Some(configuration) = self.configuration_of(at).cloned() else { return };
         let members: Vec<NodeId> = configuration.members().map(|member| member.node).collect();
         let learners: Vec<NodeId> = configuration.learners.iter().map(|learner| learner.node).collect();
         let change = match self.rng.u8(0..8) {
             0 | 1 if members.len() < MAX_MEMBERS => {
-                self.stranger(&configuration).map(|node| Change::AddLearner(self.members.member(node)))
+                self.non_member(&configuration).map(|node| Change::AddLearner(self.members.member(node)))
             }
             0..=4 if configuration.voters.len() < MAX_VOTERS => self.pick(&learners).map(Change::Promote),
             5 | 6 => self.pick(&members).map(Change::Remove),
-            _ => match (self.pick(&members), self.stranger(&configuration)) {
+            _ => match (self.pick(&members), self.non_member(&configuration)) {
                 (Some(old), Some(new)) => Some(Change::Replace { old, new: self.members.member(new) }),
                 _ => None,
             },
         };
         if let Some(change) = change {
-            let force = self.chance(1, 4) && self.is_bearable(&configuration, &change);
+            let force = self.chance(1, 4) && self.leaves_quorum(&configuration, &change);
             self.request_change(at, change, force);
         }
     }
 
-    /// A node that runs and is no member, or a new one.
-    fn stranger(&mut self, configuration: &Configuration) -> Option<NodeId> {
+    /// A running non-member, or a new node.
+    fn non_member(&mut self, configuration: &Configuration) -> Option<NodeId> {
         let idle = |id: &NodeId| configuration.member(*id).is_none() && self.configuration_of(*id).is_some();
         let idle: Vec<NodeId> = self.nodes.keys().copied().filter(idle).collect();
         if self.nodes.len() < MAX_NODES && (idle.is_empty() || self.chance(1, 4)) {
@@ -146,16 +145,16 @@ impl World {
         let request = RequestId { client: ClientId::new(1_000_000), sequence };
         let floor = if keeps_floor { sequence.saturating_sub(5).max(1) } else { sequence };
         let since = Version::new(self.invariants.committed_entries());
-        self.ask_for_change(at, ChangeRequest { request, floor, since, change, force });
+        self.send_change(at, ChangeRequest { request, floor, since, change, force });
     }
 
-    fn ask_for_change(&mut self, at: NodeId, request: ChangeRequest) {
+    fn send_change(&mut self, at: NodeId, request: ChangeRequest) {
         if self.nodes[&at].process.is_none() {
             return;
         }
         self.members.asked += 1;
         let token = Token(self.members.asked);
-        // A forced request was checked against what the node holds now, so nobody sends it again later.
+        // A forced request was validated against the current configuration, so it is never retried.
         if !request.force && self.chance(1, 4) {
             let later = self.rng.u64(100..400_000);
             self.schedule(later, Event::RetryChange(request.clone()));
@@ -165,10 +164,10 @@ impl World {
         self.input(at, Input::Change { token, request, dry_run: false, deadline });
     }
 
-    /// The same request comes again, to the leader of that moment.
+    /// Retries a request at the current leader.
     pub(crate) fn retry_change(&mut self, request: ChangeRequest) {
         if let Some(leader) = self.leader().filter(|_| !self.healed) {
-            self.ask_for_change(leader, request);
+            self.send_change(leader, request);
         }
     }
 
@@ -192,8 +191,7 @@ impl World {
         true
     }
 
-    /// A node was told that it belongs to the cluster no longer: its process ends. Somebody may start it
-    /// again.
+    /// A removed node exits. It may be restarted later.
     pub(crate) fn retire(&mut self, id: NodeId, since: EntryId) {
         self.invariants.removed(id, since);
         self.summary.removals += 1;
@@ -206,33 +204,32 @@ impl World {
         }
     }
 
-    /// A node loses its disk. Another starts at its address, and wants its place.
+    /// A node loses its disk. A new node starts at its address and asks to replace it.
     pub(crate) fn lose_a_disk(&mut self) {
         let present: Vec<NodeId> =
             self.nodes.iter().filter(|(_, node)| !node.gone).map(|(&id, _)| id).collect();
         let Some(id) = self.pick(&present) else { return };
-        if self.nodes.len() >= MAX_NODES || !self.can_do_without(id) {
+        if self.nodes.len() >= MAX_NODES || !self.tolerates_loss_of(id) {
             return;
         }
         self.crash(id);
         mutant!(AmnesiacVotes => return self.start_with_old_identity(id));
         self.summary.amnesias += 1;
         self.note(|_| format!("{id} has lost its disk"));
-        self.is_gone(id);
+        self.mark_lost(id);
     }
 
-    fn is_gone(&mut self, id: NodeId) {
+    fn mark_lost(&mut self, id: NodeId) {
         self.node(id).gone = true;
         let delay = self.rng.u64(1_000..300_000);
-        self.schedule(delay, Event::ComeBack(id));
+        self.schedule(delay, Event::StartReplacement(id));
     }
 
-    /// Something happens to the log of a node. It must be noticed when the log is opened: then the node is as
-    /// good as gone.
+    /// Corrupts a node's log. Recovery must detect this, and the node is then treated as lost.
     pub(crate) fn damage_a_log(&mut self) {
         let running = self.running();
         let Some(id) = self.pick(&running) else { return };
-        if self.nodes.len() >= MAX_NODES || !self.can_do_without(id) {
+        if self.nodes.len() >= MAX_NODES || !self.tolerates_loss_of(id) {
             return;
         }
         self.crash(id);
@@ -246,7 +243,7 @@ impl World {
                 assert!(error.is_loss(), "damage is taken for something else: {error}");
                 self.summary.log_damages += 1;
                 self.note(|_| format!("{id} finds its log damaged: {error}"));
-                self.is_gone(id);
+                self.mark_lost(id);
             }
             Ok(found) => {
                 let is_harmless = node.disk.crash_to(&found);
@@ -256,14 +253,14 @@ impl World {
         }
     }
 
-    pub(crate) fn come_back(&mut self, gone: NodeId) {
+    pub(crate) fn start_replacement(&mut self, gone: NodeId) {
         if self.nodes.len() < MAX_NODES {
             let id = self.new_node(Some(gone));
             self.schedule(1_000, Event::Rejoin(id));
         }
     }
 
-    /// A node without a place asks for that of the node which had its address.
+    /// A non-member asks to replace the lost node that had its address.
     pub(crate) fn rejoin(&mut self, id: NodeId) {
         if self.nodes[&id].gone {
             return;
@@ -285,9 +282,8 @@ impl World {
         }
     }
 
-    /// When all is well again somebody sees to it that members run, and removes those whose disks are gone
-    /// and that nobody replaces.
-    pub(crate) fn tidy_up(&mut self, leader: NodeId) {
+    /// After healing, starts all members and removes lost ones that are not being replaced.
+    pub(crate) fn reconcile_members(&mut self, leader: NodeId) {
         for node in self.all() {
             let configuration = self.configuration_of(leader);
             if configuration.is_some_and(|configuration| configuration.member(node).is_some()) {
@@ -305,15 +301,15 @@ impl World {
         }
     }
 
-    /// Whether every configuration that may yet count keeps a quorum with disks when this node loses its own.
-    /// A change that is asked for and not logged yet could bring another.
-    fn can_do_without(&self, id: NodeId) -> bool {
+    /// Whether every possible configuration keeps a quorum with disks if this node loses its own. A pending
+    /// change that is not yet logged could add another configuration.
+    fn tolerates_loss_of(&self, id: NodeId) -> bool {
         let keeps = |voter: NodeId| voter != id && !self.nodes[&voter].gone;
         self.members.open.is_empty()
             && self.possible_configurations().all(|configuration| configuration.is_quorum(keeps))
     }
 
-    /// The newest configuration that is committed, and all that may be.
+    /// The latest committed configuration, and all that may still be committed.
     fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
         let committed = self.invariants.committed_configuration().id;
         self.members.logged.values().filter(move |configuration| {
@@ -322,8 +318,8 @@ impl World {
         })
     }
 
-    /// Whether a change that is forced leaves a quorum that can come back.
-    fn is_bearable(&self, configuration: &Configuration, change: &Change) -> bool {
+    /// Whether a forced change leaves a recoverable quorum.
+    fn leaves_quorum(&self, configuration: &Configuration, change: &Change) -> bool {
         let mut next = configuration.clone();
         match change {
             Change::Remove(node) => next.voters.retain(|voter| voter.node != *node),

@@ -20,23 +20,22 @@ pub(crate) struct Mutants {
     /// Only these mutants; all if none is named.
     #[arg(value_parser = named)]
     names: Vec<Mutant>,
-    /// A file with the seeds that found mutants before: they are tried first, and those that find them now
-    /// are written there.
+    /// A file of seeds that previously detected mutants. They are tried first, and the file is updated.
     #[arg(long, value_name = "FILE")]
     witnesses: Option<PathBuf>,
     /// The first seed that is tried, apart from witnesses.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..1 << 60))]
     first: u64,
-    /// The most seeds that are tried for each.
+    /// Maximum number of seeds per mutant.
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(u64).range(1..1 << 60))]
     seeds: u64,
-    /// How many of a hundred must be found.
+    /// Percentage of mutants that must be detected.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
-    /// How many at a time; all cores if it is not given.
+    /// Number of parallel runs [default: the number of cores].
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
-    /// List the mutants and end.
+    /// List the mutants and exit.
     #[arg(long)]
     list: bool,
 }
@@ -46,7 +45,7 @@ fn named(name: &str) -> Result<Mutant, String> {
 }
 
 /// The result of the search for one mutant.
-struct Hunted {
+struct Search {
     mutant: Mutant,
     /// How many seeds were tried.
     seeds: u64,
@@ -68,27 +67,27 @@ impl Mutants {
         let cores = std::thread::available_parallelism()?.get();
         let count = mutants.len();
         let left = Mutex::new(VecDeque::from(mutants));
-        let hunted = Mutex::new(Vec::new());
+        let searches = Mutex::new(Vec::new());
         std::thread::scope(|scope| {
             for _ in 0..self.jobs.map_or(cores, NonZeroUsize::get) {
                 scope.spawn(|| {
                     loop {
                         let next = left.lock().expect("no hunt panics").pop_front();
                         let Some(mutant) = next else { return };
-                        let result = self.hunt(mutant, witnesses.of(mutant));
-                        result.tell();
-                        hunted.lock().expect("no hunt panics").push(result);
+                        let result = self.search(mutant, witnesses.of(mutant));
+                        result.print();
+                        searches.lock().expect("no hunt panics").push(result);
                     }
                 });
             }
         });
-        let mut hunted = hunted.into_inner().expect("no hunt panics");
-        hunted.sort_by_key(|one| one.mutant as usize);
-        println!("{}", table(&hunted));
-        let found = hunted.iter().filter(|one| one.failure.is_some()).count();
+        let mut searches = searches.into_inner().expect("no hunt panics");
+        searches.sort_by_key(|one| one.mutant as usize);
+        println!("{}", table(&searches));
+        let found = searches.iter().filter(|one| one.failure.is_some()).count();
         println!("{found} of {count} mutants found");
         if let Some(path) = &self.witnesses {
-            for one in &hunted {
+            for one in &searches {
                 if let Some(failure) = &one.failure {
                     witnesses.note(one.mutant, failure.seed);
                 }
@@ -99,7 +98,7 @@ impl Mutants {
         Ok(if is_enough { ExitCode::SUCCESS } else { ExitCode::from(10) })
     }
 
-    fn hunt(&self, mutant: Mutant, witness: Option<u64>) -> Hunted {
+    fn search(&self, mutant: Mutant, witness: Option<u64>) -> Search {
         quorumkv_mutants::switch_for_this_thread(Some(mutant));
         let began = Instant::now();
         let mut seeds = 0;
@@ -116,11 +115,11 @@ impl Mutants {
         {
             panic!("this has nothing to do with {}: {failure}", mutant.name());
         }
-        Hunted { mutant, seeds, took: began.elapsed(), failure }
+        Search { mutant, seeds, took: began.elapsed(), failure }
     }
 }
 
-/// Runs what can show a mutant.
+/// Runs the simulation that exercises this mutant.
 fn run(mutant: Mutant, seed: u64) -> Result<(), Failure> {
     if mutant.concerns_keepers() {
         return quorumkv_simulator::keepers::run(seed, false).map(drop);
@@ -134,8 +133,8 @@ fn run(mutant: Mutant, seed: u64) -> Result<(), Failure> {
     quorumkv_simulator::run(seed, &Reduction::default(), Trace::Off).map(drop)
 }
 
-impl Hunted {
-    fn tell(&self) {
+impl Search {
+    fn print(&self) {
         let what = match &self.failure {
             Some(failure) => format!("found at seed {}: {}", failure.seed, first_line(&failure.message)),
             None => format!("NOT FOUND in {} seeds", self.seeds),
@@ -144,11 +143,11 @@ impl Hunted {
     }
 }
 
-fn table(hunted: &[Hunted]) -> Table {
+fn table(searches: &[Search]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::ASCII_MARKDOWN);
     table.set_header(["Mutant", "What is wrong", "Seeds", "Seconds", "Found by"]);
-    for one in hunted {
+    for one in searches {
         let found = one.failure.as_ref().map_or("not found".to_owned(), |failure| found_by(&failure.place));
         let right = |text: String| Cell::new(text).set_alignment(CellAlignment::Right);
         table.add_row([
@@ -162,7 +161,7 @@ fn table(hunted: &[Hunted]) -> Table {
     table
 }
 
-/// The invariant or part that noticed it, from a place in the source.
+/// The invariant or module that detected a failure, from its source location.
 fn found_by(place: &str) -> String {
     let file = place.rsplit('/').next().unwrap_or(place);
     let name = match file.split('.').next() {

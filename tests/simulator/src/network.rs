@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumkv_protocol::NodeId;
 
-/// From the node that made the connection to the one that it reaches.
+/// The initiator and the acceptor of a connection.
 pub(crate) type Pair = (NodeId, NodeId);
 
-/// Names one connection for ever.
+/// A unique connection id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ConnectionId(u64);
 
@@ -22,36 +22,36 @@ pub(crate) enum Way {
     Reply,
 }
 
-/// A connection, as its maker sees it.
+/// A connection, as its initiator sees it.
 #[derive(Debug)]
 struct Connection {
     id: ConnectionId,
-    /// When the last message of each way arrives: the next cannot arrive before.
+    /// Arrival time of the last message in each direction, to preserve order.
     arrival: [u64; 2],
-    /// Whether something was lost on each way: then so is everything after it.
+    /// Whether each direction has lost a message, and hence all later ones.
     lost: [bool; 2],
 }
 
-/// All connections that stand, and what keeps others from being made.
+/// The established connections and the active network faults.
 #[derive(Default, Debug)]
 pub(crate) struct Network {
     connections: BTreeMap<Pair, Connection>,
     /// Until when the requests of a broken connection still arrive.
     lingering: BTreeMap<ConnectionId, u64>,
-    /// Directions in which everything takes longer by so much.
+    /// Added latency by direction.
     pub(crate) slow: BTreeMap<Pair, u64>,
-    /// Directions in which nothing gets through.
+    /// Blocked directions.
     pub(crate) blocked: BTreeSet<Pair>,
     made: u64,
 }
 
 /// The fate of a message that is sent.
 pub(crate) enum Fate {
-    /// It arrives then.
+    /// It arrives at this time.
     Arrives(u64),
     /// There is no connection.
     Unsent,
-    /// It gets lost; if it is the first, the connection will be found broken.
+    /// It is lost. The first loss eventually breaks the connection.
     Lost { first: bool },
 }
 
@@ -60,7 +60,7 @@ impl Network {
         self.connections.contains_key(&pair)
     }
 
-    /// Whether a connection stands that has lost nothing. One that has will be found broken, and made anew.
+    /// Whether a connection is established and has lost no message.
     pub(crate) fn is_sound(&self, pair: Pair) -> bool {
         self.connections.get(&pair).is_some_and(|connection| connection.lost == [false; 2])
     }
@@ -84,8 +84,7 @@ impl Network {
         self.connections.insert(pair, Connection { id, arrival: [0; 2], lost: [false; 2] });
     }
 
-    /// Takes a message over a pair's connection, to arrive at `arrival` or as soon after it as its order
-    /// permits.
+    /// Sends a message, to arrive at `arrival` or as soon afterwards as ordering permits.
     pub(crate) fn send(&mut self, pair: Pair, id: ConnectionId, way: Way, arrival: u64) -> Fate {
         let direction = match way {
             Way::Request => pair,
@@ -114,7 +113,7 @@ impl Network {
         }
     }
 
-    /// Whether a message that was taken does arrive now.
+    /// Whether a message in flight is delivered now.
     pub(crate) fn delivers(&self, pair: Pair, id: ConnectionId, way: Way, now: u64) -> bool {
         let stands = self.connection(pair) == Some(id);
         stands || way == Way::Request && self.lingering.get(&id).is_some_and(|&until| now <= until)

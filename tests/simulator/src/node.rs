@@ -1,4 +1,4 @@
-//! The shell around each replica: it carries out effects, in the order that they demand and no other.
+//! The shell around each replica. It executes effects and guarantees only the ordering that they require.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,14 +32,14 @@ pub(crate) struct Node {
     /// The state as it was last saved.
     pub(crate) saved: Store,
     pub(crate) process: Option<Process>,
-    /// How often it has been started.
+    /// Number of starts.
     incarnation: u64,
-    /// Whether its disk is lost. It is kept to look at, and the node never starts again.
+    /// Whether its disk is lost. The invariants still inspect it, but the node never restarts.
     pub(crate) gone: bool,
     pub(crate) clock: Clock,
     /// Whether its disk is slow for a while.
     pub(crate) slow: bool,
-    /// Whether it has noted, for its next start, that its state is damaged.
+    /// The durable marker of a damaged state.
     pub(crate) damaged: bool,
     last_sync: u64,
 }
@@ -49,27 +49,26 @@ pub(crate) struct Process {
     pub(crate) replica: Replica<Keyed<Shared>>,
     pub(crate) store: Rc<RefCell<Store>>,
     inbox: Vec<Input>,
-    /// The bytes that came from its log on disk when it started, and are in memory until they are applied.
+    /// Log bytes recovered at startup, held in memory until applied.
     pub(crate) recovered_bytes: usize,
-    /// Whether it knew that its state is damaged when it was last woken.
+    /// Whether its state was marked as damaged at the start of its last step.
     knew_damage: bool,
-    /// Where the configuration came from that counted last.
+    /// The version of its last active configuration.
     configured: Version,
-    /// The configurations that votes and samples were counted in when it was last awake; at the end, the last
-    /// of them.
+    /// The configurations active during its last step, oldest first.
     pub(crate) counted: Vec<Configuration>,
-    /// Changes of the state, one after the other.
+    /// Pending state operations, executed in order.
     pub(crate) jobs: VecDeque<Job>,
-    /// When the replica hears of the last job that is done: it hears of the next no earlier.
+    /// When the last completion is reported to the replica, to keep reports in order.
     pub(crate) reported: u64,
-    /// The digest to make when the state is there.
+    /// The digest to compute when the state reaches its version.
     pub(crate) digest: Option<DigestTask>,
     pub(crate) staged: Option<Staged>,
     pub(crate) serving: BTreeMap<EntryId, Snapshot>,
     pub(crate) requests: Requests,
 }
 
-/// Something that takes a node a while.
+/// An asynchronous state operation.
 pub(crate) enum Job {
     Digest(DigestTask),
     Apply(Vec<Arc<Entry>>),
@@ -77,7 +76,7 @@ pub(crate) enum Job {
     Install(EntryId),
 }
 
-/// Another node's request for a piece of this one's state.
+/// A peer's request for a snapshot chunk.
 #[derive(Debug)]
 pub(crate) struct ChunkRequest {
     pub(crate) to: NodeId,
@@ -87,7 +86,7 @@ pub(crate) struct ChunkRequest {
 }
 
 impl Process {
-    /// Whether it has known that its state is damaged since before it was last woken.
+    /// Whether its state has been marked as damaged since before its last step.
     pub(crate) fn knows_damage(&self) -> bool {
         self.knew_damage && self.replica.status().damaged
     }
@@ -106,7 +105,7 @@ impl Node {
             process: None,
             incarnation: 0,
             gone: false,
-            clock: Clock::right(),
+            clock: Clock::accurate(),
             slow: false,
             damaged: false,
             last_sync: 0,
@@ -114,7 +113,7 @@ impl Node {
     }
 
     /// Whether the process of this incarnation still runs.
-    pub(crate) const fn lives(&self, incarnation: u64) -> bool {
+    pub(crate) const fn is_running(&self, incarnation: u64) -> bool {
         self.process.is_some() && self.incarnation == incarnation
     }
 
@@ -177,7 +176,7 @@ impl World {
         }
     }
 
-    /// Kills a node. Its unsynced writes are lost, but for those that the disk happened to make.
+    /// Crashes a node. Only some unsynced writes survive.
     pub(crate) fn crash(&mut self, id: NodeId) {
         let mut rng = self.rng.fork();
         let node = self.node(id);
@@ -187,7 +186,7 @@ impl World {
         let unsynced = node.disk.unsynced();
         loop {
             node.journal.crash(&mut rng);
-            // Its disk may fail it while it recovers, and so it ends in the middle of that.
+            // The disk may fail during recovery, which crashes the node again.
             let fails = rng.u8(0..8) == 0;
             if fails {
                 node.journal.fail_syncs_after(rng.u32(0..4));
@@ -202,7 +201,7 @@ impl World {
                 "{id} recovers what it never had, or not what was synced: {found:?}, where {:?} was synced",
                 node.disk.synced
             );
-            // It may crash again while it recovers, and must find the same.
+            // A second crash during recovery must yield the same log.
             if !fails && rng.u8(0..8) > 0 {
                 break;
             }
@@ -219,7 +218,7 @@ impl World {
         }
     }
 
-    /// Tells a node something, soon.
+    /// Queues an input for a node.
     pub(crate) fn input(&mut self, id: NodeId, input: Input) {
         let pause = self.rng.u64(0..100);
         let node = self.node(id);
@@ -231,7 +230,7 @@ impl World {
         }
     }
 
-    /// The node takes in everything that has come, and does what it comes to.
+    /// Runs one step: handles all queued inputs and executes the effects.
     pub(crate) fn wake(&mut self, id: NodeId, incarnation: u64) {
         let (now, entropy) = (self.time_at(id), self.rng.u64(..));
         let node = self.nodes.get_mut(&id).expect("a node that wakes is there");
@@ -245,7 +244,7 @@ impl World {
         }
         for input in &inbox {
             if let Input::Message { envelope, .. } = input {
-                self.invariants.hears(id, process.replica.status().promise, envelope);
+                self.invariants.receiving(id, process.replica.status().promise, envelope);
             }
             process.replica.handle(now, input.clone());
             if process.replica.configuration().id != process.counted[process.counted.len() - 1].id {
@@ -254,8 +253,8 @@ impl World {
         }
         let effects = process.replica.flush(entropy);
         self.note_step(id, &inbox, &effects);
-        self.invariants.look(id, &self.nodes, &self.plan.settings);
-        self.carry_out(id, effects);
+        self.invariants.observe(id, &self.nodes, &self.plan.settings);
+        self.execute(id, effects);
     }
 
     fn note_step(&mut self, id: NodeId, inputs: &[Input], effects: &Effects) {
@@ -272,7 +271,7 @@ impl World {
         });
     }
 
-    fn carry_out(&mut self, id: NodeId, effects: Effects) {
+    fn execute(&mut self, id: NodeId, effects: Effects) {
         let incarnation = self.nodes[&id].incarnation;
         for record in &effects.log {
             if let LogRecord::Entry(entry) = record
@@ -316,7 +315,7 @@ impl World {
             self.perform(id, task);
         }
         for notice in &effects.notices {
-            self.heed(id, notice);
+            self.on_notice(id, notice);
         }
         if let Some(Notice::Removed { since }) =
             effects.notices.iter().find(|notice| matches!(notice, Notice::Removed { .. }))
@@ -325,7 +324,7 @@ impl World {
         }
     }
 
-    fn heed(&mut self, id: NodeId, notice: &Notice) {
+    fn on_notice(&mut self, id: NodeId, notice: &Notice) {
         match notice {
             Notice::EpochTooLow { promise } => {
                 self.counter = self.counter.max(promise.counter());
@@ -355,14 +354,14 @@ impl World {
                 }
             }
             Notice::Promises { behind: Some(_), .. } => self.summary.adopted += 1,
-            Notice::Promises { behind: None, .. } => self.wish_early(id),
+            Notice::Promises { behind: None, .. } => self.request_early_change(id),
             Notice::ProtocolViolation { node, what } => panic!("{id} says of {node}: {what}"),
             Notice::Corruption { .. }
             | Notice::Differs { .. }
             | Notice::Undecided { .. }
             | Notice::Damaged(_)
             | Notice::Restoring { .. }
-            | Notice::Repaired { .. } => self.heed_damage(id, notice),
+            | Notice::Repaired { .. } => self.on_damage_notice(id, notice),
             Notice::Impeach { .. } => {
                 self.summary.impeachments += 1;
                 if !self.healed && self.rng.bool() {
@@ -383,7 +382,7 @@ impl World {
         }
     }
 
-    fn heed_damage(&mut self, id: NodeId, notice: &Notice) {
+    fn on_damage_notice(&mut self, id: NodeId, notice: &Notice) {
         let process = self.nodes[&id].process.as_ref().expect("it just said so");
         match notice {
             Notice::Restoring { .. } => self.invariants.restoring(id, process),
@@ -392,7 +391,7 @@ impl World {
             }
             Notice::Corruption { .. } => self.summary.corruptions += 1,
             Notice::Damaged(_) => {
-                assert!(process.store.borrow().is_spoiled, "{id} takes its state for damaged, and it is not");
+                assert!(process.store.borrow().is_corrupt, "{id} takes its state for damaged, and it is not");
                 self.summary.quarantines += 1;
                 self.node(id).damaged = true;
             }
@@ -405,7 +404,7 @@ impl World {
         }
     }
 
-    /// A write or sync of the log has failed: the process ends, and somebody starts it again.
+    /// A log write or sync failed: the process exits and is restarted.
     fn log_failed(&mut self, id: NodeId) {
         self.note(|_| format!("{id}: the log fails"));
         self.summary.failed_syncs += 1;
@@ -414,10 +413,10 @@ impl World {
         self.schedule(downtime, Event::Restart(id));
     }
 
-    /// Everything up to this batch is synced: its messages may go.
+    /// Syncs all batches up to this one and releases their messages.
     pub(crate) fn synced(&mut self, id: NodeId, incarnation: u64, upto: PersistId) {
         let node = self.node(id);
-        if !node.lives(incarnation) {
+        if !node.is_running(incarnation) {
             return;
         }
         if !node.journal.sync() {
@@ -425,11 +424,11 @@ impl World {
         }
         loop {
             let node = self.node(id);
-            if !node.lives(incarnation) {
+            if !node.is_running(incarnation) {
                 return;
             }
             let Some((batch, messages)) = node.disk.sync() else { break };
-            mutant!(SyncToldLate => self.tell_sync_late(id, incarnation, batch));
+            mutant!(SyncToldLate => self.report_sync_late(id, incarnation, batch));
             for message in messages {
                 self.send(id, message);
             }

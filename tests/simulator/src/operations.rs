@@ -1,4 +1,4 @@
-//! Records the requests and answers of clients, for the checker that knows nothing of the log.
+//! Records client operations for the black-box linearizability checker.
 
 use std::collections::BTreeMap;
 
@@ -83,15 +83,14 @@ impl Operations {
 
     fn ends(&mut self, at: usize, now: u64, outcome: Outcome) {
         let operation = &mut self.all[at];
-        // Of a request that was sent more than once only the first answer counts; the others are the same, as
-        // is checked.
+        // Only the first response to a retried request counts; `History` checks that the others match.
         if operation.returned.is_none() {
             (operation.returned, operation.outcome) = (Some(now * 1000), outcome);
         }
     }
 
-    /// All of it is linearizable. Says of how many keys that is not known: their history is too long for a
-    /// search. The invariant `history` knows of these, too, what was committed.
+    /// Asserts linearizability. Returns the number of keys whose history is too long to search; the `history`
+    /// invariant still checks those against the committed log.
     pub(crate) fn check(&self) -> u64 {
         match quorumkv_history::check(&self.all) {
             Ok(checked) => checked.undecided,

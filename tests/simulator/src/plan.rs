@@ -13,7 +13,7 @@ const ENTRY: usize = 250;
 /// Mean times between events of one kind, in microseconds; `None`: it does not happen in this run.
 type Every = Option<u64>;
 
-/// The circumstances of one run.
+/// The parameters of one run. The trace hash covers the field names.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) nodes: u64,
@@ -23,32 +23,32 @@ pub(crate) struct Plan {
     pub(crate) tick: u64,
     /// Whether only a majority heals at the end.
     pub(crate) some_stay_away: bool,
-    /// Whether clients go on while all heals.
+    /// Whether clients stay active during healing.
     pub(crate) some_go_on: bool,
     pub(crate) settings: Settings,
     pub(crate) clients: u64,
     pub(crate) keys: u64,
-    /// How many requests only read, in a hundred.
+    /// Percentage of requests that are reads.
     pub(crate) reads: u64,
-    /// How long a client pauses between requests at most.
+    /// Maximum pause between a client's requests.
     pub(crate) pause: u64,
-    /// Results of requests that are remembered.
+    /// Capacity of the deduplication table.
     pub(crate) results: usize,
-    /// The usual delay of a message, and how often one takes far longer, in a thousand.
+    /// The usual message delay, and the share of messages delayed far longer, per thousand.
     pub(crate) delay: u64,
     pub(crate) delayed: u64,
-    /// How often a request comes twice, in a thousand.
+    /// Duplicated requests, per thousand.
     pub(crate) duplicated: u64,
-    /// How long a sync and an application take at most.
+    /// Maximum durations of a sync and of an apply.
     pub(crate) sync: u64,
     pub(crate) apply: u64,
-    /// How long it takes at most to read from the log, and to serve a piece of a snapshot.
+    /// Maximum duration of a log read or of serving a snapshot chunk.
     pub(crate) task: u64,
-    /// How long it takes at most to store a piece of a snapshot, and to put the whole in place.
+    /// Maximum duration of storing a chunk or installing a snapshot.
     pub(crate) store: u64,
-    /// Pieces of the state in one chunk of a snapshot.
+    /// Items per snapshot chunk.
     pub(crate) chunk: usize,
-    /// How often a client retries what it got no answer to, in a hundred.
+    /// Percentage of unanswered requests that are retried.
     pub(crate) retries: u64,
     pub(crate) elections: u64,
     pub(crate) rivals: u64,
@@ -59,46 +59,44 @@ pub(crate) struct Plan {
     pub(crate) slow_links: Every,
     pub(crate) clocks: Every,
     pub(crate) resignations: Every,
-    /// How often a log cannot be synced any more.
+    /// How often log syncs start to fail.
     pub(crate) failed_syncs: Every,
-    /// How often something happens to a log, so that its node must be replaced.
+    /// How often a log is corrupted, so that its node must be replaced.
     pub(crate) log_damages: Every,
-    /// How often the administrator wants to change the members, and how often a disk is lost.
+    /// How often a membership change is requested, and how often a disk is lost.
     pub(crate) changes: Every,
     pub(crate) amnesias: Every,
     pub(crate) saves: u64,
-    /// How often something happens to the state of a node while those of all are well, and whether values
-    /// change there, or cannot be read. Where members go, the damaged one can be the last, and nobody is left
-    /// to repair it.
+    /// How often a state is corrupted while all are healthy; `flips` allows changed values as well as
+    /// unreadable ones. Never combined with membership changes, which could leave no node to repair from.
     pub(crate) damages: Every,
     pub(crate) flips: bool,
-    /// Whether a save of the state is followed by a trim of the log, in a hundred.
+    /// Percentage of checkpoints followed by a log trim.
     pub(crate) trims: u64,
     /// Whether the state may be saved with entries that this node's log has not synced.
     pub(crate) state_outruns_log: bool,
 }
 
 impl Plan {
-    /// Draws the kind of a run: mostly anything, now and then a storm, logs that nobody can keep up with,
-    /// members that come and go all the time, or states that decay.
+    /// Draws a plan: usually unbiased, sometimes with an election storm, lagging followers, membership churn
+    /// or frequent corruption.
     pub(crate) fn draw(rng: &mut Rng) -> Self {
-        let mut plan = Self::draw_anything(rng);
+        let mut plan = Self::draw_unbiased(rng);
         if rng.u8(0..4) == 0 {
-            plan = plan.in_a_storm(rng);
+            plan = plan.with_election_storm(rng);
         }
         if rng.u8(0..5) == 0 {
-            plan = plan.in_arrears(rng);
+            plan = plan.with_lag(rng);
         }
         match rng.u8(0..4) {
-            0 if plan.changes.is_some() => plan.in_flux(rng),
-            0 if plan.damages.is_some() => plan.in_decay(rng),
+            0 if plan.changes.is_some() => plan.with_churn(rng),
+            0 if plan.damages.is_some() => plan.with_corruption(rng),
             _ => plan,
         }
     }
 
-    /// States are damaged and repaired all the time, while clients write: where a repair meets what is voted
-    /// for meanwhile.
-    fn in_decay(mut self, rng: &mut Rng) -> Self {
+    /// Frequent corruption under write load, so that repairs race with replication.
+    fn with_corruption(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         self.settings.append_bytes = 1;
         self.settings.pipeline = 4;
@@ -112,9 +110,8 @@ impl Plan {
         self
     }
 
-    /// Members come and go faster than all of them can hear of it, and clients read at those that have not:
-    /// where configurations meet.
-    fn in_flux(mut self, rng: &mut Rng) -> Self {
+    /// Membership changes faster than it propagates, and clients read from nodes with stale configurations.
+    fn with_churn(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         (self.clients, self.keys, self.pause, self.reads) = (rng.u64(3..7), 1, 2_000, 80);
         self.changes = Some(rng.u64(5_000..60_000));
@@ -123,9 +120,9 @@ impl Plan {
         self
     }
 
-    /// Logs are trimmed as soon as they can be, and kept on disk only, while followers fall behind and get
-    /// what they miss entry by entry: where reading, trimming and restoring meet.
-    fn in_arrears(mut self, rng: &mut Rng) -> Self {
+    /// Logs are uncached and trimmed eagerly while followers catch up entry by entry, so that log reads,
+    /// trims and snapshot transfers race.
+    fn with_lag(mut self, rng: &mut Rng) -> Self {
         self.settings.cache_bytes = 0;
         self.settings.append_bytes = 1;
         self.settings.pipeline = rng.usize(1..3);
@@ -136,7 +133,7 @@ impl Plan {
         self.results = rng.usize(2..10);
         self.chunk = *rng.choice(&[2, 100, 100]).expect("there are choices");
         (self.elections, self.rivals) = (self.elections.min(rng.u64(20_000..500_000)), rng.u64(20..60));
-        // Their effects show when all heals, so the sooner the better.
+        // The effects show during healing, so keep the fault phase short.
         self.chaos = self.chaos.min(8_000_000);
         self.delayed = 50;
         self.crashes = Some(rng.u64(100_000..600_000));
@@ -145,9 +142,9 @@ impl Plan {
         self
     }
 
-    /// Leaders follow one another faster than they can do anything in peace, while a few clients want one
-    /// key: where what one epoch has left behind meets the next two.
-    fn in_a_storm(mut self, rng: &mut Rng) -> Self {
+    /// Rapid leader changes while a few clients contend for one key, so that one epoch's uncommitted entries
+    /// survive into the next two.
+    fn with_election_storm(mut self, rng: &mut Rng) -> Self {
         self.chaos = self.chaos.min(15_000_000);
         self.settings.append_bytes = 1;
         self.settings.pipeline = rng.usize(1..3);
@@ -161,17 +158,17 @@ impl Plan {
         self
     }
 
-    fn draw_anything(rng: &mut Rng) -> Self {
+    fn draw_unbiased(rng: &mut Rng) -> Self {
         let sync = *rng.choice(&[200, 2_000, 20_000]).expect("there are choices");
         let apply = *rng.choice(&[100, 2_000, 20_000]).expect("there are choices");
-        let comes_and_goes = rng.bool();
-        // Where members come and go, even numbers are the hardest: two configurations that both follow the
-        // same one can have majorities that do not overlap.
+        let has_churn = rng.bool();
+        // With membership changes, even sizes are the hardest: two successors of one configuration can have
+        // disjoint majorities.
         let sizes: &[u64] =
-            if comes_and_goes { &[1, 2, 2, 3, 4, 4, 4, 5] } else { &[1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 5, 7] };
+            if has_churn { &[1, 2, 2, 3, 4, 4, 4, 5] } else { &[1, 2, 3, 3, 3, 4, 4, 5, 5, 5, 5, 7] };
         let nodes = *rng.choice(sizes).expect("there are choices");
         let (trims, state_outruns_log) = (*rng.choice(&[0, 20, 90]).expect("there are choices"), rng.bool());
-        // A changed value is told only by comparison, among more than two.
+        // A changed value is detected only by comparing more than two states.
         let flips = nodes > 2;
         Self {
             nodes,
@@ -203,12 +200,12 @@ impl Plan {
             slow_links: sometimes(rng, 100_000..3_000_000),
             clocks: sometimes(rng, 200_000..4_000_000),
             resignations: sometimes(rng, 300_000..3_000_000),
-            changes: sometimes(rng, 10_000..800_000).filter(|_| comes_and_goes),
-            amnesias: sometimes(rng, 200_000..3_000_000).filter(|_| comes_and_goes),
+            changes: sometimes(rng, 10_000..800_000).filter(|_| has_churn),
+            amnesias: sometimes(rng, 200_000..3_000_000).filter(|_| has_churn),
             failed_syncs: sometimes(rng, 300_000..3_000_000),
-            log_damages: sometimes(rng, 300_000..3_000_000).filter(|_| comes_and_goes),
+            log_damages: sometimes(rng, 300_000..3_000_000).filter(|_| has_churn),
             saves: rng.u64(20_000..500_000),
-            damages: sometimes(rng, 200_000..2_000_000).filter(|_| nodes > 1 && !comes_and_goes),
+            damages: sometimes(rng, 200_000..2_000_000).filter(|_| nodes > 1 && !has_churn),
             flips,
             trims,
             state_outruns_log,
@@ -217,12 +214,12 @@ impl Plan {
 }
 
 impl Plan {
-    /// How long one entry takes at most when all is well, if there is nothing else to do. A follower whose
-    /// state cannot keep up turns away what it has no room for, and is sent that again after a while.
+    /// Maximum time to replicate one entry in a healthy, idle cluster. A follower whose apply lags rejects
+    /// entries beyond its backlog limit, and the leader resends them after a timeout.
     pub(crate) fn entry(&self) -> u64 {
         let Settings { resend, backlog_bytes, .. } = self.settings;
-        let room = backlog_bytes.div_ceil(ENTRY) as u64;
-        let throttled = u64::try_from(resend.as_micros()).expect("it is not long") / room;
+        let capacity = backlog_bytes.div_ceil(ENTRY) as u64;
+        let throttled = u64::try_from(resend.as_micros()).expect("it is not long") / capacity;
         throttled.max(self.sync + self.apply + 2 * (self.task + self.delay))
     }
 
@@ -233,7 +230,7 @@ impl Plan {
         u64::try_from(longest.as_micros()).expect("heartbeats are short")
     }
 
-    /// The same with less in it.
+    /// This plan with the reduction applied.
     pub(crate) fn reduced(mut self, reduction: &Reduction) -> Self {
         self.clients = self.clients.min(reduction.clients.unwrap_or(u64::MAX));
         self.chaos = self.chaos.min(reduction.end.unwrap_or(u64::MAX));
@@ -244,7 +241,7 @@ impl Plan {
     }
 }
 
-/// From elections that follow one another faster than a takeover can be completed, to reigns of seconds.
+/// The election interval: from shorter than a takeover to several seconds.
 fn elections(rng: &mut Rng) -> u64 {
     match rng.u8(0..3) {
         0 => rng.u64(5_000..60_000),
@@ -279,6 +276,6 @@ fn settings(rng: &mut Rng) -> Settings {
         catch_up: rng.u64(0..20),
         ..Settings::default()
     };
-    // A quarter: so that values are long, in some worlds, and wait for their turn.
+    // Small enough that in some runs values exceed the window and are queued.
     Settings { window_bytes: settings.backlog_bytes / 4, ..settings }
 }

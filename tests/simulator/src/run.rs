@@ -1,4 +1,4 @@
-//! One run from one seed, and what went wrong in it.
+//! Runs one seed and captures its failure.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -17,14 +17,14 @@ use crate::shrink::Reduction;
 use crate::summary::Summary;
 use crate::world::{Trace, World};
 
-/// Something that must never be was seen.
+/// A violated invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     /// The seed of the run.
     pub seed: u64,
     /// The simulated time at which it was seen, in microseconds.
     pub at: u64,
-    /// Where in the source it was noticed: the same bug is noticed in the same place, mostly.
+    /// The source location of the assertion. One bug usually trips the same assertion.
     pub place: String,
     /// A description of the failure.
     pub message: String,
@@ -39,12 +39,12 @@ impl fmt::Display for Failure {
 }
 
 thread_local! {
-    /// Where the last panic of this thread was, if a run is under way in it.
+    /// The location of this thread's last panic during a run.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
     static CATCHING: RefCell<bool> = const { RefCell::new(false) };
 }
 
-/// Panics of runs are reported as failures, not on stderr; all others as ever.
+/// Reports panics within runs as failures instead of printing them. Other panics are unaffected.
 fn catch_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -103,7 +103,7 @@ fn end(world: &mut World, seed: u64) -> Result<(Summary, u64), Failure> {
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })
 }
 
-/// Does something, and reports a panic in it as a failure of this seed.
+/// Calls `run` and converts a panic into a failure of this seed.
 pub(crate) fn caught<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Failure> {
     catch_panics();
     CATCHING.set(true);
@@ -117,7 +117,7 @@ pub(crate) fn caught<T>(seed: u64, run: impl FnOnce() -> T) -> Result<T, Failure
     })
 }
 
-/// Runs these seeds on so many threads, up to the first that fails, and adds up what happened in them.
+/// Runs these seeds on `jobs` threads, stopping at the first failure, and sums their summaries.
 pub(crate) fn run_all<S: Default + Send>(
     seeds: Range<u64>,
     jobs: usize,

@@ -1,5 +1,4 @@
-//! Makes a failing run smaller: fewer faults, fewer clients, fewer steps, as long as the same thing goes
-//! wrong.
+//! Shrinks a failing run to fewer faults, clients and steps while it fails at the same assertion.
 
 use std::collections::BTreeSet;
 
@@ -11,30 +10,30 @@ use crate::run::{self, Failure};
 pub struct Reduction {
     /// Faults that do not happen.
     pub(crate) without: BTreeSet<Occurrence>,
-    /// Only the first so many clients ask anything.
+    /// Maximum number of clients.
     pub(crate) clients: Option<u64>,
-    /// Every client asks at most so many things.
+    /// Maximum number of requests per client.
     pub(crate) requests: Option<u64>,
-    /// The chaos ends then, in microseconds.
+    /// The end of the fault phase, in microseconds.
     pub(crate) end: Option<u64>,
-    /// No message takes far longer than usual, and none comes twice.
+    /// Disables long delays and duplicates.
     pub(crate) calm_network: bool,
 }
 
-/// A failing run, made smaller.
+/// A shrunk failing run.
 #[derive(Debug)]
 pub struct Shrunk {
     /// The parts that are left out.
     pub reduction: Reduction,
     /// The failure that happens without them.
     pub failure: Failure,
-    /// Runs that it took to find.
+    /// Number of runs that shrinking took.
     pub runs: u32,
-    /// Faults that happened in the first run, and in the smaller one.
+    /// Number of faults before and after shrinking.
     pub faults: (usize, usize),
 }
 
-/// Runs at most, for one failure.
+/// Maximum number of runs per failure.
 const MAX_RUNS: u32 = 400;
 
 struct Shrinker {
@@ -45,7 +44,7 @@ struct Shrinker {
     runs: u32,
 }
 
-/// Makes a failing run smaller.
+/// Shrinks a failing run.
 ///
 /// # Panics
 /// If the seed does not fail.
@@ -66,7 +65,7 @@ pub fn shrink(seed: u64) -> Shrunk {
 }
 
 impl Shrinker {
-    /// Takes the smaller run if the same goes wrong in it.
+    /// Accepts the smaller run if it fails at the same assertion.
     fn attempt(&mut self, smaller: Reduction) -> bool {
         if self.runs >= MAX_RUNS || smaller == self.best {
             return false;
@@ -81,8 +80,7 @@ impl Shrinker {
         }
     }
 
-    /// Nothing is needed after the failure; and if it is seen only once all is healed, perhaps not all of the
-    /// chaos.
+    /// Cuts the run at the failure. A failure during healing may need only part of the fault phase.
     fn shorten(&mut self) {
         let end = self.failure.at + 1;
         self.attempt(Reduction { end: Some(end), ..self.best.clone() });

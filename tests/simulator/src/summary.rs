@@ -5,10 +5,10 @@ use std::fmt;
 /// Microseconds in a year of 365 days.
 const YEAR: f64 = 365.0 * 86_400.0 * 1e6;
 
-/// How often everything has to happen in the runs of CI: once could be an accident of one seed.
+/// Minimum count of each event in CI: a single occurrence could be an accident of one seed.
 const MIN_OCCURRENCES: u64 = 20;
 
-/// How much happened, over one run or many.
+/// Event counts of one or more runs.
 #[derive(Clone, Default, Debug)]
 pub struct Summary {
     /// Simulated time, in microseconds.
@@ -16,15 +16,15 @@ pub struct Summary {
     pub(crate) events: u64,
     pub(crate) commits: u64,
     pub(crate) writes: u64,
-    /// Writes that were acknowledged when they were sent again.
+    /// Writes acknowledged on a retry.
     pub(crate) retries: u64,
     pub(crate) reads: u64,
-    /// Keys of which the checker does not know whether their history is linearizable.
+    /// Keys for which the linearizability check was inconclusive.
     pub(crate) undecided: u64,
     pub(crate) conflicts: u64,
     pub(crate) scans: u64,
     pub(crate) epochs: u64,
-    /// Epochs whose leaders nobody outside has named.
+    /// Epochs established by the built-in election.
     pub(crate) own_elections: u64,
     pub(crate) crashes: u64,
     pub(crate) partitions: u64,
@@ -100,7 +100,7 @@ impl Summary {
         ]
     }
 
-    /// Adds what happened in another run.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         for ((_, sum), (_, add)) in self.counts().into_iter().zip(other.clone().counts()) {
             *sum += *add;
@@ -114,10 +114,10 @@ impl Summary {
         self.micros as f64 / YEAR
     }
 
-    /// A simulator in which something never happens proves nothing about it.
+    /// Asserts coverage: a simulator proves nothing about an event that never occurs.
     ///
     /// # Panics
-    /// If something that should be tried hardly ever happened.
+    /// If an event occurred too rarely.
     pub fn assert_covers_everything(&self) {
         let never: Vec<&str> = self
             .clone()

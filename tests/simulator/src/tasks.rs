@@ -1,4 +1,4 @@
-//! The background tasks of a node: applying entries, reading its log, and pieces of snapshots.
+//! A node's background tasks: applying entries, reading the log and transferring snapshots.
 
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
@@ -47,11 +47,11 @@ impl World {
         }
     }
 
-    /// Does the oldest job at once; the replica hears of it a little later.
+    /// Completes the oldest job, and reports it to the replica after a delay.
     pub(crate) fn job_done(&mut self, id: NodeId, incarnation: u64) {
         let (report, spoil) = (self.rng.u64(0..=self.plan.apply), self.chance(1, 50));
         let node = self.nodes.get_mut(&id).expect("a node that works is there");
-        if !node.lives(incarnation) {
+        if !node.is_running(incarnation) {
             return;
         }
         let Some(process) = &mut node.process else { return };
@@ -105,7 +105,7 @@ impl World {
     pub(crate) fn log_read(&mut self, id: NodeId, incarnation: u64, read: LogRead) {
         let delay = self.rng.u64(0..=self.plan.task);
         let node = self.node(id);
-        if node.lives(incarnation) {
+        if node.is_running(incarnation) {
             let entries = node.disk.written.read(read.from, read.max_bytes);
             assert!(node.journal.reads_as(&entries), "the log of {id} does not give back what was written");
             self.schedule(delay, Event::Report(id, incarnation, Input::LogRead { read, entries }));
@@ -115,7 +115,7 @@ impl World {
     pub(crate) fn serve_chunk(&mut self, id: NodeId, incarnation: u64, request: ChunkRequest) {
         let (forget, size) = (self.chance(1, 40), self.plan.chunk);
         let node = self.nodes.get_mut(&id).expect("a node that is asked is there");
-        if !node.lives(incarnation) {
+        if !node.is_running(incarnation) {
             return;
         }
         let Some(process) = &mut node.process else { return };
@@ -129,9 +129,9 @@ impl World {
             }
             None => {
                 let store = process.store.borrow();
-                // A changed value that was copied before it is found could not be told from a right one: that
-                // is not tried.
-                let is_changed = store.is_spoiled && store.is_readable();
+                // Out of scope: a changed value that is copied before detection is indistinguishable from a
+                // correct one.
+                let is_changed = store.is_corrupt && store.is_readable();
                 let snapshot = if is_changed {
                     self.invariants.as_committed(&store).snapshot()
                 } else {

@@ -1,4 +1,4 @@
-//! The connections over which the replicas of servers speak to each other, whatever else these servers do.
+//! Peer connections between replicas, for any kind of simulated server.
 
 use std::convert::Infallible;
 
@@ -11,7 +11,7 @@ use quorumkv_replica::{Input, Outgoing};
 use crate::links::Requests;
 use crate::network::{ConnectionId, Fate, Network, Pair, Way};
 
-/// Something that will happen to a connection.
+/// A scheduled connection event.
 pub(crate) enum Wire<P> {
     Connect(Pair),
     Break(Pair, ConnectionId),
@@ -30,7 +30,7 @@ pub(crate) trait Wires {
 
     fn later(&mut self, delay: u64, wire: Wire<Self::Payload>);
 
-    /// The requests of others that a server has not answered; `None` if it does not run.
+    /// A server's unanswered inbound requests; `None` if it is down.
     fn requests(&mut self, id: NodeId) -> Option<&mut Requests>;
 
     fn tell_replica(&mut self, id: NodeId, input: Input<Self::Payload, Infallible>);
@@ -100,7 +100,7 @@ pub(crate) trait Wires {
         }
     }
 
-    /// Breaks a connection; its maker notices, and makes another.
+    /// Breaks a connection. Its initiator notices and reconnects.
     fn sever(&mut self, pair: Pair) {
         if !self.network().is_connected(pair) {
             return;

@@ -1,4 +1,4 @@
-//! Seeds that have shown mutants before: the quickest way to see that they are still found.
+//! Seeds that previously detected mutants: the quickest check that they are still detected.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow};
 use quorumkv_mutants::Mutant;
 
-/// For each mutant the seed that found it last: a file with a line for each, of name and seed.
+/// The seed that last detected each mutant, stored as one line of name and seed per mutant.
 #[derive(Default)]
 pub(crate) struct Witnesses(BTreeMap<String, u64>);
 

@@ -1,4 +1,4 @@
-//! One run: nodes, network, clients and faults, in the order in which things happen.
+//! The event loop of one run: nodes, network, clients and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -23,7 +23,7 @@ use crate::queue::Queue;
 use crate::shrink::Reduction;
 use crate::summary::Summary;
 
-/// In one of so many runs nobody names leaders: the voters elect them.
+/// One run in this many uses the built-in election.
 const OWN_ELECTIONS: u64 = 4;
 
 /// In these of eight runs, timeouts allow for slow syncs and pauses. In the others they are fixed, which
@@ -33,20 +33,19 @@ const ADAPTIVE_TIMEOUTS: [u64; 3] = [1, 3, 7];
 /// The way in which the events of a run are recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trace {
-    /// Nothing.
+    /// No trace.
     Off,
-    /// A hash of all of it.
+    /// The trace is hashed.
     Hash,
     /// Every line is printed.
     Print,
 }
 
-/// Something that will happen. Work that a node had begun before it crashed carries the node's incarnation,
-/// and comes to nothing.
+/// A scheduled event. A node's work carries its incarnation, and is discarded after a crash.
 #[derive(Debug)]
 pub(crate) enum Event {
     Tick(NodeId, u64),
-    /// The node looks at what has come in.
+    /// The node handles its queued inputs.
     Wake(NodeId, u64),
     Arrival {
         pair: Pair,
@@ -54,7 +53,7 @@ pub(crate) enum Event {
         way: Way,
         envelope: PeerEnvelope,
     },
-    /// The maker of a connection notices that it is broken.
+    /// The initiator of a connection notices that it is broken.
     Break(Pair, ConnectionId),
     Connect(Pair),
     Synced(NodeId, u64, PersistId),
@@ -69,19 +68,19 @@ pub(crate) enum Event {
     Fault(Occurrence),
     Restart(NodeId),
     /// A new node starts where one has lost its disk.
-    ComeBack(NodeId),
-    /// A node that has no place may ask for one.
+    StartReplacement(NodeId),
+    /// A non-member may ask to join.
     Rejoin(NodeId),
     RetryChange(ChangeRequest),
     Unblock(Vec<Pair>),
-    QuickDisk(NodeId),
-    QuickLink(Pair),
-    RightClock(NodeId),
-    /// A node hears that the election named it, with this counter.
+    HealDisk(NodeId),
+    HealLink(Pair),
+    HealClock(NodeId),
+    /// A node is notified of its election, with this counter.
     Elected(NodeId, u64),
 }
 
-/// Everything there is.
+/// The whole simulated system.
 pub(crate) struct World {
     pub(crate) rng: Rng,
     pub(crate) plan: Plan,
@@ -92,23 +91,23 @@ pub(crate) struct World {
     pub(crate) members: Members,
     pub(crate) invariants: Invariants,
     pub(crate) summary: Summary,
-    /// The highest epoch counter that the election has given away.
+    /// The highest epoch counter that the election has issued.
     pub(crate) counter: u64,
-    /// Whether the time of faults is over.
+    /// Whether the fault phase is over.
     pub(crate) healed: bool,
-    /// Whether clients ask nothing more by themselves.
-    pub(crate) clients_rest: bool,
+    /// Whether clients have stopped issuing requests.
+    pub(crate) clients_stopped: bool,
     events: Queue<Event>,
-    /// Nodes that stay away when all else heals.
+    /// Nodes that remain unavailable after healing.
     pub(crate) away: BTreeSet<NodeId>,
     trace: Trace,
     hash: u64,
     pub(crate) seed: u64,
     /// The parts that are left out of this run.
     pub(crate) reduction: Reduction,
-    /// How many faults of each kind have come up.
+    /// Number of faults scheduled, by kind.
     pub(crate) occurred: BTreeMap<Fault, u32>,
-    /// Those that were not left out.
+    /// The faults actually injected.
     pub(crate) happened: Vec<Occurrence>,
 }
 
@@ -137,7 +136,7 @@ impl World {
             summary: Summary::default(),
             counter: 0,
             healed: false,
-            clients_rest: false,
+            clients_stopped: false,
             events: Queue::new(),
             away: BTreeSet::new(),
             trace,
@@ -153,7 +152,7 @@ impl World {
         world
     }
 
-    /// Runs to the end; returns what happened, and the hash of it if it was traced.
+    /// Runs both phases. Returns the summary and the trace hash.
     pub(crate) fn run(&mut self) -> (Summary, u64) {
         for node in self.all() {
             self.start(node);
@@ -177,15 +176,15 @@ impl World {
         while let Some((time, event)) = self.events.pop_until(end) {
             self.now = time;
             self.summary.events += 1;
-            self.happen(event);
+            self.dispatch(event);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Tick(node, incarnation) => {
-                if self.nodes[&node].lives(incarnation) {
+                if self.nodes[&node].is_running(incarnation) {
                     self.input(node, Input::Tick);
                     self.schedule(self.plan.tick, Event::Tick(node, incarnation));
                 }
@@ -203,7 +202,7 @@ impl World {
             Event::LogRead(node, incarnation, read) => self.log_read(node, incarnation, read),
             Event::ServeChunk(node, incarnation, request) => self.serve_chunk(node, incarnation, request),
             Event::Report(node, incarnation, input) => {
-                if self.nodes[&node].lives(incarnation) {
+                if self.nodes[&node].is_running(incarnation) {
                     self.input(node, input);
                 }
             }
@@ -212,7 +211,7 @@ impl World {
             Event::ClientTimeout(token) => self.client_timeout(token),
             Event::Fault(fault) => self.fault(fault),
             Event::Restart(node) => self.start(node),
-            Event::ComeBack(gone) => self.come_back(gone),
+            Event::StartReplacement(gone) => self.start_replacement(gone),
             Event::Rejoin(node) => self.rejoin(node),
             Event::RetryChange(request) => self.retry_change(request),
             Event::Unblock(pairs) => {
@@ -221,13 +220,13 @@ impl World {
                     self.network.blocked.remove(pair);
                 }
             }
-            Event::QuickDisk(node) => self.node(node).slow = false,
-            Event::QuickLink(pair) => {
+            Event::HealDisk(node) => self.node(node).slow = false,
+            Event::HealLink(pair) => {
                 self.network.slow.remove(&pair);
             }
-            Event::RightClock(node) => {
+            Event::HealClock(node) => {
                 let now = self.now;
-                self.node(node).clock.mend(now);
+                self.node(node).clock.heal(now);
             }
             Event::Elected(node, counter) => self.elected(node, counter),
         }
@@ -247,7 +246,7 @@ impl World {
         self.nodes[&node].clock.read(self.now)
     }
 
-    /// Every node that there ever was.
+    /// All nodes, including lost ones.
     pub(crate) fn all(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
     }
@@ -261,12 +260,12 @@ impl World {
         self.nodes.iter().filter(|(_, node)| node.process.is_some()).map(|(&id, _)| id).collect()
     }
 
-    /// Whether something that happens `times` in `of` happens now.
+    /// Returns true with probability `times / of`.
     pub(crate) fn chance(&mut self, times: u64, of: u64) -> bool {
         self.rng.u64(0..of) < times
     }
 
-    /// Notes a line of the trace, if there is one.
+    /// Appends a line to the trace, if tracing is on.
     pub(crate) fn note(&mut self, line: impl FnOnce(&Self) -> String) {
         if matches!(self.trace, Trace::Off) {
             return;

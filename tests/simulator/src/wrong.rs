@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::world::{Event, World};
 
 impl World {
-    /// A node that lost its disk starts again as who it was.
+    /// Restarts a node that lost its disk under its old identity.
     pub(crate) fn start_with_old_identity(&mut self, id: NodeId) {
         let (first, results) = (self.members.first.clone(), self.plan.results);
         *self.node(id) = Node::new(Store::new(first, results));
@@ -16,7 +16,7 @@ impl World {
     }
 
     /// The replica learns of a sync after the votes that waited for it have left.
-    pub(crate) fn tell_sync_late(&mut self, id: NodeId, incarnation: u64, batch: PersistId) {
+    pub(crate) fn report_sync_late(&mut self, id: NodeId, incarnation: u64, batch: PersistId) {
         let late = self.rng.u64(0..self.plan.sync);
         self.schedule(late, Event::Report(id, incarnation, Input::Persisted(batch)));
     }

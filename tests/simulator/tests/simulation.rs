@@ -1,4 +1,4 @@
-//! A fixed number of seeds in every run of the tests, and the proof that a seed says everything.
+//! Runs a fixed set of seeds, and checks that a seed determines its run.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use quorumkv_simulator::{Reduction, Summary, Trace, brokers, databases, keepers}
 /// Seeds that every run of the tests tries, of about 25 simulated seconds each: 4,000 times 30 seconds.
 const SEEDS: u64 = 4_950;
 
-/// Otherwise no failure could be repeated.
-fn prove_that_the_same_seed_gives_the_same_run() {
+/// Without determinism, no failure could be reproduced.
+fn assert_deterministic() {
     for seed in 0..10 {
         let first = quorumkv_simulator::trace_hash(seed).unwrap_or_else(|failure| panic!("{failure}"));
         let second = quorumkv_simulator::trace_hash(seed).unwrap_or_else(|failure| panic!("{failure}"));
@@ -19,7 +19,7 @@ fn prove_that_the_same_seed_gives_the_same_run() {
 
 #[test]
 fn clusters_survive_chaos_and_agree_after_it() {
-    prove_that_the_same_seed_gives_the_same_run();
+    assert_deterministic();
     let (next, total) = (AtomicU64::new(0), Mutex::new(Summary::default()));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {

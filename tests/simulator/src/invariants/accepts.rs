@@ -1,4 +1,4 @@
-//! Nobody accepts entries of a lower epoch than it has promised (docs/design/writes.md#replication).
+//! No node accepts entries of an epoch below its promise (docs/design/writes.md#replication).
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use quorumkv_protocol::peer::{
 };
 use quorumkv_protocol::{Epoch, NodeId};
 
-/// Appends that came too late: the receiver and the correlation of each.
+/// The receiver and correlation id of each stale append.
 #[derive(Default)]
 pub(crate) struct Accepts(BTreeSet<(NodeId, u64)>);
 
 impl Accepts {
-    /// A node with this promise is about to hear a message.
-    pub(super) fn hears(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
+    /// A node with this promise is about to receive a message.
+    pub(super) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
         let append = match &envelope.body {
             PeerMessage::Vote(Vote::Write(append)) | PeerMessage::Propagate(Propagate::Entries(append)) => {
                 append
@@ -35,7 +35,7 @@ impl Accepts {
         assert!(!(is_late && is_accepted), "{id} accepts below its promise: {:?}", envelope.body);
     }
 
-    /// Correlations begin anew.
+    /// Correlation ids restart with the process.
     pub(super) fn started(&mut self, id: NodeId) {
         self.0.retain(|(node, _)| *node != id);
     }

@@ -10,18 +10,18 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, RequestId, Version};
 
 use crate::model::store::Store;
 
-/// The one log that all nodes commit, as far as any of them has.
+/// The longest log prefix that any node has committed.
 pub(crate) struct Commits {
     entries: Vec<Arc<Entry>>,
-    /// The epoch in which each of them was committed first.
+    /// The epoch in which each entry was first committed.
     epochs: Vec<Epoch>,
     requests: BTreeMap<RequestId, Version>,
-    /// The newest configuration among them, or the first.
+    /// The latest committed configuration, or the initial one.
     configuration: Configuration,
-    /// The state after every so manieth entry, from before the first on; and after the last.
+    /// The state after every `CHECKPOINT` entries, starting with the empty state.
     checkpoints: Vec<Store>,
     newest: Store,
-    /// The sum of the state after each entry, and before the first.
+    /// The state checksum at each version, starting with zero.
     sums: Vec<u64>,
 }
 
@@ -49,19 +49,19 @@ impl Commits {
         &self.configuration
     }
 
-    /// The configuration that this entry, which must be committed, has brought.
+    /// The configuration in this entry, which must be committed.
     pub(super) fn configuration_of(&self, id: EntryId) -> &Configuration {
         let entry = self.entry(id.version);
         assert_eq!(entry.id, id, "it is not committed");
         entry.configuration().expect("it has brought a configuration")
     }
 
-    /// In which epoch the entry at this version was committed first. Its voters have promised that epoch.
+    /// The epoch in which this version was first committed. Its voters have promised that epoch.
     pub(super) fn epoch_of(&self, version: Version) -> Epoch {
         self.epochs[usize::try_from(version.get() - 1).expect("runs are short")]
     }
 
-    /// A node committed this entry, in the epoch that it has promised. True if it is the first to do so.
+    /// Records that a node with this promise committed the entry. Returns whether it is the first to do so.
     pub(super) fn commit(&mut self, id: NodeId, promise: Epoch, entry: &Arc<Entry>) -> bool {
         let index = usize::try_from(entry.id.version.get() - 1).expect("runs are short");
         if let Some(known) = self.entries.get(index) {
@@ -88,7 +88,7 @@ impl Commits {
         true
     }
 
-    /// How many voters have taken the place of others.
+    /// Number of completed voter replacements.
     pub(super) fn replacements(&self) -> u64 {
         let configurations: Vec<&Configuration> =
             self.entries.iter().filter_map(|entry| entry.configuration()).collect();
@@ -99,17 +99,17 @@ impl Commits {
         configurations.windows(2).map(|pair| finished(pair[0], pair[1])).sum()
     }
 
-    /// The state is what the committed entries up to its version come to.
+    /// Asserts that the state equals the result of applying the committed entries up to its version.
     pub(super) fn check_state(&self, id: NodeId, store: &Store) {
         assert_eq!(*store, self.state_at(store), "the state of {id} is not what was committed");
     }
 
-    /// Whether the state is what it should be.
-    pub(super) fn is_whole(&self, store: &Store) -> bool {
+    /// Whether the state matches the committed log.
+    pub(super) fn is_intact(&self, store: &Store) -> bool {
         *store == self.state_at(store)
     }
 
-    /// The state that the committed entries lead to, as far as this state has them.
+    /// The expected state at the version of `store`.
     pub(super) fn state_at(&self, store: &Store) -> Store {
         let applied = usize::try_from(store.applied.version.get()).expect("runs are short");
         let from = applied / CHECKPOINT;
@@ -120,7 +120,7 @@ impl Commits {
         expected
     }
 
-    /// The sum of the state after this entry.
+    /// The state checksum at this version.
     pub(super) fn sum_at(&self, version: Version) -> u64 {
         self.sums[usize::try_from(version.get()).expect("runs are short")]
     }

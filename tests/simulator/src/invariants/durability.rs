@@ -10,14 +10,14 @@ use quorumkv_replica::Outgoing;
 
 use crate::node::Node;
 
-/// Whether a crash would leave the node with the entry, in its log or applied to its state.
+/// Whether the entry would survive a crash of the node, in its log or its checkpoint.
 fn keeps(node: &Node, id: EntryId) -> bool {
     let log = &node.disk.synced;
     log.holds(id) || id.version <= log.base.version || id.version <= node.saved.applied.version
 }
 
-/// An entry is committed: a crash of everybody would leave a quorum of the configuration in which votes were
-/// counted with it. A disk that was lost since it was written counts as well.
+/// A committed entry must be durable on a quorum of the configuration that counted the votes. A disk lost
+/// since the write still counts.
 pub(super) fn check_quorum(entry: EntryId, configuration: &Configuration, nodes: &BTreeMap<NodeId, Node>) {
     let durable = configuration.count(|voter| keeps(&nodes[&voter], entry));
     assert!(
@@ -26,7 +26,7 @@ pub(super) fn check_quorum(entry: EntryId, configuration: &Configuration, nodes:
     );
 }
 
-/// A message says nothing that a crash of its sender would make untrue.
+/// A message must remain true if its sender crashes.
 pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<NodeId, Node>) {
     let sender = &nodes[&id];
     let log = &sender.disk.synced;
@@ -37,8 +37,8 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         PeerMessage::VoteReply(VoteReply::Write(AppendReply::Accepted { epoch, durable }))
         | PeerMessage::PropagateReply(PropagateReply::Entries(AppendReply::Accepted { epoch, durable })) => {
             let reaches = |version: Version| version <= log.last().version.max(sender.saved.applied.version);
-            // An entry that a later leader has replaced since, in the same batch even, is in none of its
-            // quorum's logs: the vote that was given before comes too late to count.
+            // A later leader may have replaced the entry, even in the same batch. It is then in no log of
+            // that leader's quorum, so the earlier vote cannot count.
             let is_replaced = log.promise > *epoch;
             assert!(
                 reaches(*durable) || is_replaced,

@@ -11,14 +11,14 @@ use quorumkv_replica::LogRecord;
 use super::commits::Commits;
 use crate::model::disk::Image;
 
-/// Every entry that was ever logged, with the one before it.
+/// Every entry ever logged, with its predecessor.
 #[derive(Default)]
 pub(crate) struct Entries(BTreeMap<EntryId, (Arc<Entry>, EntryId)>);
 
 impl Entries {
-    /// A node, whose log is as `before`, logs these records.
+    /// A node with the log `before` appends these records.
     pub(super) fn logged(&mut self, id: NodeId, before: &Image, records: &[LogRecord], commits: &Commits) {
-        // A node that has accepted an entry has promised its epoch, whatever became of the record of that.
+        // Accepting an entry implies a promise of its epoch, even if the promise record was lost.
         let (mut last, mut promise) = (before.last(), before.promise.max(before.last().epoch));
         let check_dropped = |from: Version, by: EntryId, promise: Epoch| {
             check_dropped(id, before, from, by, promise, commits);
@@ -52,16 +52,15 @@ impl Entries {
         let (known, after) = self.0.entry(entry.id).or_insert_with(|| (Arc::clone(entry), previous));
         let is_same = Arc::ptr_eq(known, entry) || known == entry;
         assert!(is_same, "{id} logs another entry as {} than was logged before", entry.id);
-        // The entries that a snapshot covers are not known one by one.
+        // Entries covered by a snapshot are not known individually.
         let fits = *after == previous || *after == EntryId::ZERO || previous == EntryId::ZERO;
         assert!(fits, "{id} logs {} after {previous}, and another node after {after}", entry.id);
     }
 }
 
-/// The entries from this version on give way to another entry, or to a snapshot: none of them may be
-/// committed, in an epoch that this node has promised or an earlier one. A later one may have committed what
-/// an earlier leader was to replace: a node that voted for that hears that leader no more, and the copies of
-/// others were not counted.
+/// The entries from this version on are replaced by another entry or a snapshot. None of them may have been
+/// committed in an epoch at or below this node's promise. A later epoch may commit entries that an earlier
+/// leader would replace: its voters reject that leader, and the copies on other nodes were not counted.
 fn check_dropped(id: NodeId, before: &Image, from: Version, by: EntryId, promise: Epoch, commits: &Commits) {
     let committed = commits.entries().len() as u64;
     let dropped = before.entries.iter().rev().take_while(|entry| entry.id.version >= from);

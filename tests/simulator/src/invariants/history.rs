@@ -1,9 +1,9 @@
 //! The answers to clients are linearizable, and agree with the committed log
 //! (docs/design/README.md#guarantees).
 //!
-//! Versions are positions of the one log, so the order is known and only needs to be checked: nobody who asks
-//! after something was seen may see what was before it. That is linear in the history, where a search would
-//! explode.
+//! Versions are log positions, so the order is known and only needs checking: a request invoked after a
+//! version was observed must not observe an earlier one. This takes linear time; a search would be
+//! exponential.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,44 +14,44 @@ use quorumkv_protocol::entry::{Body, Entry, Outcome};
 use quorumkv_protocol::{RequestId, Version};
 use quorumkv_replica::Token;
 
-/// Everything that clients asked and heard, in order.
+/// All client invocations and responses, in order.
 #[derive(Default)]
 pub(crate) struct History {
     events: Vec<Event>,
-    requests: BTreeMap<RequestId, Asked>,
+    requests: BTreeMap<RequestId, WriteRecord>,
 }
 
 enum Event {
     /// A request was sent.
-    Begins(Token),
+    Invoked(Token),
     /// It was answered.
-    Ends(Token, Seen),
+    Completed(Token, Response),
     /// A write was sent for the first time.
-    Asks(RequestId),
+    FirstSent(RequestId),
 }
 
-/// An answer that a client got.
+/// A response to a client.
 #[derive(Debug)]
-pub(crate) enum Seen {
+pub(crate) enum Response {
     Written { request: RequestId, outcome: Outcome, version: Version },
     Read { key: Bytes, value: Option<Versioned> },
     Scanned { at: Version },
 }
 
-struct Asked {
+struct WriteRecord {
     write: Write,
     sends: u32,
-    /// Answers that say that nothing came of one of the sends.
+    /// Number of attempts answered with a definite failure.
     not_applied: u32,
 }
 
-/// A key's committed past: each version that touched it, and the value it left.
+/// For each key, the committed versions that modified it and the resulting values.
 type Timeline<'a> = BTreeMap<&'a Bytes, Vec<(Version, Option<&'a Bytes>)>>;
 
 impl History {
     pub(crate) fn asks(&mut self, request: RequestId, write: Write) {
-        self.events.push(Event::Asks(request));
-        self.requests.insert(request, Asked { write, sends: 0, not_applied: 0 });
+        self.events.push(Event::FirstSent(request));
+        self.requests.insert(request, WriteRecord { write, sends: 0, not_applied: 0 });
     }
 
     pub(crate) fn sends(&mut self, request: RequestId) {
@@ -63,18 +63,18 @@ impl History {
     }
 
     pub(crate) fn begins(&mut self, token: Token) {
-        self.events.push(Event::Begins(token));
+        self.events.push(Event::Invoked(token));
     }
 
-    pub(crate) fn ends(&mut self, token: Token, seen: Seen) {
-        self.events.push(Event::Ends(token, seen));
+    pub(crate) fn ends(&mut self, token: Token, seen: Response) {
+        self.events.push(Event::Completed(token, seen));
     }
 
-    fn asked(&mut self, request: RequestId) -> &mut Asked {
+    fn asked(&mut self, request: RequestId) -> &mut WriteRecord {
         self.requests.get_mut(&request).expect("it was asked")
     }
 
-    /// Checks all of it against what was committed.
+    /// Checks the history against the committed log.
     pub(super) fn check(&self, log: &[Arc<Entry>]) {
         let timeline = self.check_log(log);
         // A read that begins now must see at least the log up to here.
@@ -83,15 +83,15 @@ impl History {
         let mut asked: BTreeMap<RequestId, Version> = BTreeMap::new();
         for event in &self.events {
             match event {
-                Event::Asks(request) => {
+                Event::FirstSent(request) => {
                     asked.insert(*request, bound);
                 }
-                Event::Begins(token) => {
+                Event::Invoked(token) => {
                     begun.insert(*token, bound);
                 }
-                Event::Ends(token, seen) => {
+                Event::Completed(token, seen) => {
                     let at = match seen {
-                        Seen::Written { request, outcome, version } => {
+                        Response::Written { request, outcome, version } => {
                             self.check_written(*request, *outcome, *version, log);
                             assert!(
                                 *version > asked[request],
@@ -99,11 +99,11 @@ impl History {
                             );
                             *version
                         }
-                        Seen::Read { key, value: Some(value) } => {
+                        Response::Read { key, value: Some(value) } => {
                             check_value(&timeline, key, value, begun[token]);
                             value.version
                         }
-                        Seen::Read { key, value: None } => {
+                        Response::Read { key, value: None } => {
                             let exists = |version: Version| match &*entry_at(log, version).body {
                                 Body::Write(write) => asked.contains_key(&write.request),
                                 Body::Open | Body::Configure(_) => true,
@@ -114,7 +114,7 @@ impl History {
                                     panic!("{token:?} found {key:?} absent, after {} was seen", begun[token])
                                 })
                         }
-                        Seen::Scanned { at } => {
+                        Response::Scanned { at } => {
                             assert!(
                                 *at >= begun[token],
                                 "a scan at {at} came after {} was seen",
@@ -129,8 +129,8 @@ impl History {
         }
     }
 
-    /// Every entry does what its request asked for in the state that it met; none was reported as not
-    /// applied.
+    /// Checks that every entry has the outcome that its request must have in the preceding state, and that
+    /// none was reported as not applied.
     fn check_log<'a>(&self, log: &'a [Arc<Entry>]) -> Timeline<'a> {
         let mut timeline: Timeline<'a> = BTreeMap::new();
         for entry in log {
@@ -161,7 +161,7 @@ impl History {
         timeline
     }
 
-    /// A write that was acknowledged is there.
+    /// An acknowledged write is in the log.
     fn check_written(&self, request: RequestId, outcome: Outcome, version: Version, log: &[Arc<Entry>]) {
         assert!(version.get() <= log.len() as u64, "{request} was acknowledged at {version}, and is lost");
         let entry = entry_at(log, version);
@@ -171,9 +171,9 @@ impl History {
         assert_eq!((write.request, write.outcome), (request, outcome), "what was acknowledged at {version}");
     }
 
-    /// Whether the request that this token names was answered as asked.
+    /// Whether the request with this token completed successfully.
     pub(crate) fn has_ended(&self, token: Token) -> bool {
-        self.events.iter().rev().any(|event| matches!(event, Event::Ends(ended, _) if *ended == token))
+        self.events.iter().rev().any(|event| matches!(event, Event::Completed(ended, _) if *ended == token))
     }
 }
 
@@ -181,7 +181,7 @@ fn entry_at(log: &[Arc<Entry>], version: Version) -> &Entry {
     &log[usize::try_from(version.get() - 1).expect("runs are short")]
 }
 
-/// A read that began when `bound` was seen may return this value.
+/// Asserts that a read invoked after `bound` was observed may return this value.
 fn check_value(timeline: &Timeline<'_>, key: &Bytes, value: &Versioned, bound: Version) {
     let past = timeline.get(key).map_or(&[][..], Vec::as_slice);
     let committed =
@@ -200,7 +200,7 @@ fn check_value(timeline: &Timeline<'_>, key: &Bytes, value: &Versioned, bound: V
     );
 }
 
-/// The first moment of the log, not before `bound`, at which the key was absent.
+/// The first version at or after `bound` at which the key was absent.
 fn absence(timeline: &Timeline<'_>, key: &Bytes, bound: Version) -> Option<Version> {
     let past = timeline.get(key).map_or(&[][..], Vec::as_slice);
     let before = past.partition_point(|(version, _)| *version <= bound);

@@ -1,5 +1,5 @@
-//! While a leader believes that nobody else leads, that is so: its lease never reaches beyond the moment at
-//! which a later epoch was established.
+//! No other node leads during a leader's lease: the lease never extends past the establishment of a later
+//! epoch.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,7 +19,7 @@ impl Leases {
         self.0.insert(epoch, clocks.collect());
     }
 
-    pub(super) fn look(&self, id: NodeId, process: &Process) {
+    pub(super) fn observe(&self, id: NodeId, process: &Process) {
         let Some(lease) = process.replica.lease() else { return };
         let leads = process.replica.status().promise;
         for (later, clocks) in self.0.range((Bound::Excluded(leads), Bound::Unbounded)) {

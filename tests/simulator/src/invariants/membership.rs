@@ -21,13 +21,13 @@ pub(super) fn check_leader(epoch: Epoch, configuration: &Configuration, nodes: &
     );
 }
 
-/// Nodes that have found themselves members. A node that begins with an empty disk is none of them for a long
-/// time.
+/// Nodes that have seen themselves in a configuration. A node that starts with an empty disk is not one until
+/// it joins.
 #[derive(Default)]
 pub(super) struct Known(BTreeSet<NodeId>);
 
 impl Known {
-    pub(super) fn look(&mut self, id: NodeId, configuration: &Configuration) {
+    pub(super) fn observe(&mut self, id: NodeId, configuration: &Configuration) {
         if configuration.member(id).is_some() {
             self.0.insert(id);
         }
@@ -44,7 +44,7 @@ impl Known {
     }
 }
 
-/// One committed configuration follows another: majorities of the two overlap.
+/// Consecutive committed configurations have overlapping majorities.
 pub(super) fn check_step(before: &Configuration, after: &Configuration) {
     let come = after.voters.iter().filter(|voter| !before.is_voter(voter.node)).count();
     let go = before.voters.iter().filter(|voter| !after.is_voter(voter.node)).count();
@@ -52,7 +52,7 @@ pub(super) fn check_step(before: &Configuration, after: &Configuration) {
     assert!(after.is_sound(), "{after:?} is committed");
 }
 
-/// A change that was acknowledged is made by the configuration of its entry.
+/// An acknowledged change is reflected in the configuration of its entry.
 pub(super) fn check_acknowledged(request: &ChangeRequest, configuration: &Configuration) {
     let is_made = match &request.change {
         Change::AddLearner(new) => configuration.is_learner(new.node),

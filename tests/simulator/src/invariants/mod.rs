@@ -76,9 +76,9 @@ impl Invariants {
         }
     }
 
-    /// A node is about to hear a message.
-    pub(crate) fn hears(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
-        self.accepts.hears(id, promise, envelope);
+    /// A node is about to receive a message.
+    pub(crate) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
+        self.accepts.receiving(id, promise, envelope);
     }
 
     /// A node is about to log these records.
@@ -88,12 +88,12 @@ impl Invariants {
             if let LogRecord::Entry(entry) = record
                 && let Some(configuration) = entry.configuration()
             {
-                self.known.look(id, configuration);
+                self.known.observe(id, configuration);
             }
         }
     }
 
-    /// A node pulls the state of another.
+    /// A node fetches a snapshot.
     pub(crate) fn restoring(&mut self, id: NodeId, process: &Process) {
         let status = process.replica.status();
         if status.damaged {
@@ -101,22 +101,22 @@ impl Invariants {
         }
     }
 
-    /// A node is about to give its state to another.
+    /// A node is about to serve a snapshot.
     pub(crate) fn serves(&self, id: NodeId, node: &Node) {
         let Some(process) = &node.process else { return };
         let misleads = process.knows_damage() && process.store.borrow().is_readable();
-        let is_wrong = misleads && !self.holds_what_is_committed(process);
+        let is_wrong = misleads && !self.matches_committed_log(process);
         assert!(!is_wrong, "{id} gives away a state that it knows to be damaged");
     }
 
-    /// A node has another state in the place of a damaged one.
+    /// A node has replaced its corrupt state.
     pub(crate) fn repaired(&mut self, id: NodeId) {
         self.repairs.over(id);
     }
 
     /// A node has applied an entry.
     pub(crate) fn applied(&self, id: NodeId, store: &Store) {
-        if !store.is_spoiled {
+        if !store.is_corrupt {
             states::check(id, store, &self.commits);
         }
     }
@@ -126,27 +126,27 @@ impl Invariants {
         reads::check(evidence, value);
     }
 
-    /// A node put a snapshot in the place of its state.
+    /// A node installed a snapshot.
     pub(crate) fn installed(&self, id: NodeId, store: &Store) {
         self.commits.check_state(id, store);
     }
 
-    /// Whether nothing has happened to what the node holds of the state, nor does it believe so.
-    pub(crate) fn is_whole(&self, node: &Node) -> bool {
+    /// Whether the node's state is intact and not marked as damaged.
+    pub(crate) fn is_intact(&self, node: &Node) -> bool {
         let process = node.process.as_ref();
         !node.damaged
-            && self.commits.is_whole(&node.saved)
-            && process.is_none_or(|process| self.holds_what_is_committed(process))
+            && self.commits.is_intact(&node.saved)
+            && process.is_none_or(|process| self.matches_committed_log(process))
     }
 
-    /// The state as it would be if nothing had happened to it.
+    /// The state as it would be without corruption.
     pub(crate) fn as_committed(&self, store: &Store) -> Store {
         self.commits.state_at(store)
     }
 
-    /// Whether nothing has happened to the state of a node that runs.
-    pub(crate) fn holds_what_is_committed(&self, process: &Process) -> bool {
-        self.commits.is_whole(&process.store.borrow())
+    /// Whether the state of a running node is intact.
+    pub(crate) fn matches_committed_log(&self, process: &Process) -> bool {
+        self.commits.is_intact(&process.store.borrow())
     }
 
     /// A node sends a message.
@@ -178,7 +178,7 @@ impl Invariants {
         membership::check_leader(epoch, counting(id, nodes), nodes);
     }
 
-    /// A node was told that it belongs to the cluster no longer.
+    /// A node was notified of its removal.
     pub(crate) fn removed(&self, id: NodeId, since: EntryId) {
         let configuration = self.commits.configuration_of(since);
         assert!(configuration.member(id).is_none(), "{id} is told that it was removed by {configuration:?}");
@@ -186,28 +186,28 @@ impl Invariants {
         assert!(!newest.is_voter(id), "{id} is told that it was removed, and votes by {newest:?}");
     }
 
-    /// The administrator was told that the change is made by the entry at this version.
+    /// A membership change was acknowledged at this version.
     pub(crate) fn change_acknowledged(&self, request: &ChangeRequest, version: Version) {
         let configuration = self.commits.entry(version).configuration();
         let configuration = configuration.expect("a change of the members came to something else");
         membership::check_acknowledged(request, configuration);
     }
 
-    /// A node has taken in something.
-    pub(crate) fn look(&mut self, id: NodeId, nodes: &BTreeMap<NodeId, Node>, settings: &Settings) {
+    /// Checks a node after it has handled input.
+    pub(crate) fn observe(&mut self, id: NodeId, nodes: &BTreeMap<NodeId, Node>, settings: &Settings) {
         let Some(process) = &nodes[&id].process else { return };
         let status = process.replica.status();
-        self.known.look(id, process.replica.configuration());
-        self.known.look(id, process.replica.committed_configuration());
-        self.promises.look(id, status.promise);
-        self.leases.look(id, process);
-        self.progress.look(id, status.committed, &nodes[&id]);
+        self.known.observe(id, process.replica.configuration());
+        self.known.observe(id, process.replica.committed_configuration());
+        self.promises.observe(id, status.promise);
+        self.leases.observe(id, process);
+        self.progress.observe(id, status.committed, &nodes[&id]);
         bounds::check(id, process, &nodes[&id].disk.written, settings);
         assert!(status.applied <= status.committed, "{id} applied more than is committed");
         assert!(status.committed <= status.last.version, "{id} committed more than it has");
     }
 
-    /// All members have the same state now: that of everything that was ever committed.
+    /// Asserts that all members have applied the whole committed log and have the same state.
     pub(crate) fn check_agreement(&self, nodes: &BTreeMap<NodeId, Node>, away: &BTreeSet<NodeId>) {
         for member in self.commits.configuration().members().filter(|member| !away.contains(&member.node)) {
             let id = member.node;
@@ -230,7 +230,7 @@ impl Invariants {
         self.commits.entries().len() as u64
     }
 
-    /// How many replacements have come to their end.
+    /// Number of completed replacements.
     pub(crate) fn replacements(&self) -> u64 {
         self.commits.replacements()
     }
@@ -241,7 +241,7 @@ impl Invariants {
     }
 }
 
-/// The configuration in which a node counted votes when it was last awake.
+/// The configuration in which a node counted votes in its last step.
 fn counting(id: NodeId, nodes: &BTreeMap<NodeId, Node>) -> &Configuration {
     let process = nodes[&id].process.as_ref().expect("it counts votes");
     process.counted.last().expect("it was awake")

@@ -1,5 +1,5 @@
-//! A node never goes back. Its commit does not decrease while it runs. The accepted epoch of its durable log
-//! does not decrease, even over crashes, unless it has promised a higher one
+//! Progress is monotonic. A node's commit index does not decrease while it runs. The accepted epoch of its
+//! durable log does not decrease, even across crashes, unless it has promised a higher one
 //! (docs/design/writes.md#replication).
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use quorumkv_protocol::{Epoch, NodeId, Version};
 
 use crate::node::Node;
 
-/// How far each node has come.
+/// The high-water marks of each node.
 #[derive(Default)]
 pub(crate) struct Progress {
     committed: BTreeMap<NodeId, Version>,
@@ -17,7 +17,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// A node has started: what it knew and had not saved, it must learn anew.
+    /// A node has started, and has lost its volatile commit index.
     pub(super) fn started(&mut self, id: NodeId, node: &Node) {
         self.committed.remove(&id);
         let saved = node.saved.applied.version;
@@ -26,7 +26,7 @@ impl Progress {
         self.check_accepted(id, node);
     }
 
-    pub(super) fn look(&mut self, id: NodeId, committed: Version, node: &Node) {
+    pub(super) fn observe(&mut self, id: NodeId, committed: Version, node: &Node) {
         let before = self.committed.insert(id, committed).unwrap_or(Version::ZERO);
         assert!(committed >= before, "what {id} knows to be committed fell from {before} to {committed}");
         self.check_accepted(id, node);

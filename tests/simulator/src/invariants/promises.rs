@@ -1,4 +1,4 @@
-//! A promise never decreases, not over restarts either, and an epoch has one leader
+//! A promise never decreases, even across restarts, and an epoch has one leader
 //! (docs/design/elections.md#takeover).
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use quorumkv_replica::Outgoing;
 /// The promises of the nodes to each other.
 #[derive(Default)]
 pub(crate) struct Promises {
-    /// The highest epoch that each node has told others it would follow, or asked others to follow.
+    /// The highest epoch that each node has granted or proposed.
     given: BTreeMap<NodeId, Epoch>,
     /// The promise of each running node.
     current: BTreeMap<NodeId, Epoch>,
@@ -35,7 +35,7 @@ impl Promises {
         self.current.insert(id, promise);
     }
 
-    pub(super) fn look(&mut self, id: NodeId, promise: Epoch) {
+    pub(super) fn observe(&mut self, id: NodeId, promise: Epoch) {
         let before = self.current.insert(id, promise).unwrap_or(Epoch::ZERO);
         assert!(promise >= before, "the promise of {id} fell from {before} to {promise}");
     }

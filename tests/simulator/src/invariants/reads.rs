@@ -1,5 +1,5 @@
-//! Every quorum read that shows its evidence is right by the rule of `docs/design/reads.md`, worked out here
-//! anew from what its witnesses said.
+//! Every quorum read that carries evidence satisfies the rule in `docs/design/reads.md`, recomputed here from
+//! its witnesses.
 
 use quorumkv_protocol::client::{Evidence, Rule, Versioned, Witness};
 
@@ -10,7 +10,7 @@ pub(super) fn check(evidence: &Evidence, value: Option<&Versioned>) {
     let decider = decider.unwrap_or_else(|| panic!("nobody decided: {evidence:?}"));
     assert_eq!(decider.last.epoch, last.epoch, "the decider is not of the highest epoch: {evidence:?}");
     let Some(version) = value.map(|value| value.version) else { return };
-    // By now the decider may have said more than when it decided: a later entry, or that the key is gone.
+    // The decider may since have reported a later entry, or the deletion of the key.
     let is_held = decider.touched.is_none_or(|touched| version <= touched.version);
     assert!(is_held, "the decider never held {version}: {evidence:?}");
 

@@ -1,29 +1,29 @@
-//! A repair of a damaged state goes on, whatever else happens under the same leader: it does not begin again
-//! and again (docs/design/recovery.md#damage).
+//! Repair of a damaged state makes progress: it does not restart indefinitely under one leader
+//! (docs/design/recovery.md#damage).
 
 use std::collections::BTreeMap;
 
 use quorumkv_protocol::{Epoch, NodeId};
 
-/// How often a node may begin. It begins again if what it has stored is of no use by then.
-const MAX_BEGINS: u32 = 5;
+/// Maximum number of attempts per epoch. A repair restarts if its staged snapshot has become stale.
+const MAX_ATTEMPTS: u32 = 5;
 
-/// The epoch in which each node last began a repair, and how often it has.
+/// For each node, the epoch of its last repair and the number of attempts in it.
 #[derive(Default)]
 pub(super) struct Repairs(BTreeMap<NodeId, (Epoch, u32)>);
 
 impl Repairs {
-    /// A node whose state is damaged begins to pull that of the leader of this epoch.
+    /// A damaged node starts to fetch a snapshot from the leader of this epoch.
     pub(super) fn began(&mut self, id: NodeId, epoch: Epoch) {
         let (last, times) = self.0.entry(id).or_insert((epoch, 0));
         if *last != epoch {
             (*last, *times) = (epoch, 0);
         }
         *times += 1;
-        assert!(*times <= MAX_BEGINS, "{id} has begun {times} repairs in {epoch}");
+        assert!(*times <= MAX_ATTEMPTS, "{id} has begun {times} repairs in {epoch}");
     }
 
-    /// A node has started, or has its state back.
+    /// A node has restarted or completed its repair.
     pub(super) fn over(&mut self, id: NodeId) {
         self.0.remove(&id);
     }

@@ -82,8 +82,8 @@ impl<P: Payload> Image<P> {
         while self.last().version > version && self.entries.pop_back().is_some() {}
     }
 
-    /// Whether a log that holds all of `found` comes to this. It may reach further back, for it is trimmed in
-    /// pieces.
+    /// Whether `found` is a valid recovery of this log. It may start earlier, since trimming deletes whole
+    /// segments.
     fn is_read_as(&self, found: &Self) -> bool {
         let same = self.promise == found.promise && self.last() == found.last();
         let first = self.base.version.max(found.base.version).next();
@@ -151,9 +151,8 @@ impl<P: Payload> Disk<P> {
         self.pending.iter().map(|batch| batch.records.len()).sum()
     }
 
-    /// After a crash, a log may hold the synced records, and the beginning of the others. Takes on what
-    /// `found` says if that is possible; entries of both that lie after `after` are compared. False if it is
-    /// not possible.
+    /// After a crash, a log holds the synced records and possibly a prefix of the others. Adopts `found` if
+    /// it is such a log, and returns whether it is.
     pub(crate) fn crash_to(&mut self, found: &Image<P>) -> bool {
         let pending: Vec<LogRecord<P>> = self.pending.drain(..).flat_map(|batch| batch.records).collect();
         let mut image = self.synced.clone();
@@ -164,7 +163,7 @@ impl<P: Payload> Disk<P> {
             }
             match next.next() {
                 Some(LogRecord::Entry(entry)) if entry.id.version <= image.last().version => {
-                    // A node drops entries before it writes over them.
+                    // A node truncates entries before it overwrites them.
                     image.truncate_after(entry.id.version.previous());
                     if image.is_read_as(found) {
                         break;
@@ -179,7 +178,7 @@ impl<P: Payload> Disk<P> {
         true
     }
 
-    /// Loses what was not synced, but for the first `survivors` records, which happened to reach the disk.
+    /// Loses the unsynced records, except the first `survivors`.
     pub(crate) fn crash(&mut self, survivors: usize) {
         let records = self.pending.drain(..).flat_map(|batch| batch.records);
         for record in records.take(survivors) {
@@ -188,7 +187,7 @@ impl<P: Payload> Disk<P> {
         self.written = self.synced.clone();
     }
 
-    /// Forgets entries up to `base`. False if they are not all synced.
+    /// Trims entries up to `base`. Returns false if they are not all synced.
     pub(crate) fn trim(&mut self, base: EntryId) -> bool {
         let holds = self.synced.holds(base) && self.written.holds(base);
         if holds {
@@ -198,10 +197,10 @@ impl<P: Payload> Disk<P> {
         holds
     }
 
-    /// The log as a node finds it when it starts with a state that has applied everything up to `applied`.
+    /// The recovered log of a node whose state has applied everything up to `applied`.
     ///
-    /// The state may have outrun the log: a snapshot was installed, or an entry was committed by others
-    /// before this log had synced it. Then the state is all that counts, and the log goes on from there.
+    /// The state may be ahead of the log: a snapshot was installed, or others committed an entry before this
+    /// log synced it. The log then restarts from the state's version.
     pub(crate) fn recover(&mut self, applied: EntryId) -> Recovered<P> {
         assert!(self.pending.is_empty(), "a node that starts has written nothing yet");
         assert!(

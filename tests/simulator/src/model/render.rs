@@ -1,4 +1,4 @@
-//! Inputs, messages and effects as people read them.
+//! Human-readable rendering of inputs, messages and effects.
 
 use std::fmt::Write as _;
 
@@ -46,7 +46,7 @@ fn outcome(outcome: Outcome) -> String {
     }
 }
 
-/// A member, with its address if that is another than it began with.
+/// A member, with its address if that is not the default.
 fn member(member: &Member) -> String {
     if *member == super::member(member.node) {
         node(member.node)
@@ -193,7 +193,7 @@ fn compare(compare: &Compare) -> String {
     format!("compare {} after {} from {:?}", compare.round, compare.version, compare.begin)
 }
 
-/// By which configuration something is said; nothing for the first.
+/// The sender's configuration; empty for the initial one.
 fn by(configuration: EntryId) -> String {
     if configuration == EntryId::ZERO { String::new() } else { format!(", members of {}", id(configuration)) }
 }
@@ -297,7 +297,7 @@ fn task(task: &Task) -> String {
     }
 }
 
-/// Something that happened, for people.
+/// Renders a notice.
 pub(crate) fn notice(notice: &Notice) -> String {
     match notice {
         Notice::Promised { epoch: of } => format!("promised {}", epoch(*of)),

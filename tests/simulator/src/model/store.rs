@@ -21,15 +21,15 @@ pub(crate) struct Store {
     pub(crate) configuration: Configuration,
     requests: Requests,
     capacity: usize,
-    /// Keys that the disk does not give back.
+    /// Keys whose reads fail.
     unreadable: BTreeSet<Bytes>,
-    /// Whether something has happened to it on the disk.
-    pub(crate) is_spoiled: bool,
-    /// Told apart from other states by this, mostly.
+    /// Whether it has been corrupted.
+    pub(crate) is_corrupt: bool,
+    /// An incremental checksum of the keys and records.
     sum: u64,
 }
 
-/// The share of a key and its record in the sum.
+/// The contribution of one record to the checksum.
 fn weight(key: &Bytes, record: &Record) -> u64 {
     let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let id = [record.id.version.get(), record.id.epoch.counter(), record.id.epoch.node().get()];
@@ -43,23 +43,23 @@ pub(crate) const DAMAGED: &[u8] = b"damaged";
 
 /// A part of a snapshot.
 #[derive(Clone, Serialize, Deserialize)]
-enum Piece {
+enum Item {
     Key { key: Bytes, id: EntryId, value: Bytes },
     Result(Row),
     Horizon(Version),
     Configuration(Configuration),
 }
 
-/// A state that is kept while it is sent.
+/// A snapshot, retained while it is served.
 pub(crate) struct Snapshot {
     id: EntryId,
-    pieces: Vec<Piece>,
+    items: Vec<Item>,
 }
 
-/// A state that is being received.
+/// A snapshot being received.
 pub(crate) struct Staged {
     snapshot: EntryId,
-    pieces: Vec<Piece>,
+    items: Vec<Item>,
 }
 
 impl PartialEq for Store {
@@ -85,7 +85,7 @@ impl Store {
             requests,
             capacity,
             unreadable: BTreeSet::new(),
-            is_spoiled: false,
+            is_corrupt: false,
             sum: 0,
         }
     }
@@ -117,16 +117,16 @@ impl Store {
         self.sum = self.sum.wrapping_sub(before.map_or(0, |before| weight(key, &before)));
     }
 
-    /// Differs where what it holds differs, mostly.
+    /// The checksum of the contents.
     pub(crate) const fn sum(&self) -> u64 {
         self.sum
     }
 
-    /// Something happens to a key on the disk: its value becomes this, or cannot be read any more. False if
-    /// there is no such key.
+    /// Corrupts a key: replaces its value, or makes it unreadable if `value` is `None`. Returns false if the
+    /// key does not exist.
     pub(crate) fn damage(&mut self, key: &Bytes, value: Option<Bytes>) -> bool {
         let Some(record) = self.keys.get_mut(key) else { return false };
-        self.is_spoiled = true;
+        self.is_corrupt = true;
         if let Some(value) = value {
             *record = Record::new(record.id, value);
         } else {
@@ -135,8 +135,7 @@ impl Store {
         true
     }
 
-    /// The digest of `size` pieces from `cursor` on, and the cursor of the next; `None` if a piece cannot be
-    /// read.
+    /// The digest of `size` items from `cursor` on, and the next cursor; `None` if an item is unreadable.
     fn digest(&self, cursor: &[u8], size: u32) -> Option<(Digest, Option<Bytes>)> {
         let chunk = self.snapshot()?.chunk(cursor, size as usize);
         let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
@@ -144,7 +143,7 @@ impl Store {
         Some((Digest(hash.into()), chunk.next))
     }
 
-    /// The requested digest, if the state is where it has to be.
+    /// The requested digest, if the state is at the requested version.
     pub(crate) fn digested(&self, asked: &mut Option<DigestTask>) -> Option<Input> {
         let DigestTask { epoch, compare } =
             asked.take_if(|task| task.compare.version == self.applied.version)?;
@@ -158,35 +157,34 @@ impl Store {
         self.unreadable.is_empty()
     }
 
-    /// All of it, unless there is something that cannot be read.
+    /// A snapshot, unless a key is unreadable.
     pub(crate) fn snapshot(&self) -> Option<Snapshot> {
         if !self.is_readable() {
             return None;
         }
-        let key = |(key, record): (&Bytes, &Record)| Piece::Key {
+        let key = |(key, record): (&Bytes, &Record)| Item::Key {
             key: key.clone(),
             id: record.id,
             value: record.value.clone(),
         };
-        let whole =
-            [Piece::Configuration(self.configuration.clone()), Piece::Horizon(self.requests.horizon())];
-        let results = self.requests.rows().map(Piece::Result);
-        let pieces = self.keys.iter().map(key).chain(results).chain(whole).collect();
-        Some(Snapshot { id: self.applied, pieces })
+        let whole = [Item::Configuration(self.configuration.clone()), Item::Horizon(self.requests.horizon())];
+        let results = self.requests.rows().map(Item::Result);
+        let items = self.keys.iter().map(key).chain(results).chain(whole).collect();
+        Some(Snapshot { id: self.applied, items })
     }
 
     /// The state that a complete snapshot describes.
     pub(crate) fn restored(&self, staged: &Staged) -> Self {
         let mut store = Self::new(Configuration::UNKNOWN, self.capacity);
         store.applied = staged.snapshot;
-        for piece in staged.pieces.iter().cloned() {
-            match piece {
-                Piece::Key { key, id, value } => {
+        for item in staged.items.iter().cloned() {
+            match item {
+                Item::Key { key, id, value } => {
                     store.put(&key, Record::new(id, value));
                 }
-                Piece::Result(row) => store.requests.restore_row(row).expect("a snapshot holds a table"),
-                Piece::Horizon(horizon) => store.requests.restore_horizon(horizon),
-                Piece::Configuration(configuration) => store.configuration = configuration,
+                Item::Result(row) => store.requests.restore_row(row).expect("a snapshot holds a table"),
+                Item::Horizon(horizon) => store.requests.restore_horizon(horizon),
+                Item::Configuration(configuration) => store.configuration = configuration,
             }
         }
         store
@@ -198,18 +196,18 @@ impl Snapshot {
         self.id
     }
 
-    /// The `size` pieces from `cursor` on.
+    /// The `size` items from `cursor` on.
     pub(crate) fn chunk(&self, cursor: &[u8], size: usize) -> SnapshotChunk {
         let from = <[u8; 4]>::try_from(cursor).map_or(0, u32::from_be_bytes) as usize;
-        let from = from.min(self.pieces.len());
-        let upto = self.pieces.len().min(from + size);
+        let from = from.min(self.items.len());
+        let upto = self.items.len().min(from + size);
         let mut data = BytesMut::new();
-        frame::encode_body(&&self.pieces[from..upto], &mut data);
+        frame::encode_body(&&self.items[from..upto], &mut data);
         let data = data.freeze();
         let next = u32::try_from(upto).expect("snapshots are small").to_be_bytes();
         SnapshotChunk {
             position: SnapshotPosition { snapshot: self.id, cursor: Bytes::copy_from_slice(cursor) },
-            next: (upto < self.pieces.len()).then(|| Bytes::copy_from_slice(&next)),
+            next: (upto < self.items.len()).then(|| Bytes::copy_from_slice(&next)),
             checksum: crc32c::crc32c(&data),
             data,
         }
@@ -217,15 +215,15 @@ impl Snapshot {
 }
 
 impl Staged {
-    /// Takes in a chunk. One that does not go on with what is here begins anew.
+    /// Stages a chunk. One that does not continue the staged snapshot starts a new one.
     pub(crate) fn take(staged: &mut Option<Self>, chunk: &SnapshotChunk) {
-        let pieces: Vec<Piece> = frame::decode(&chunk.data).expect("a checked chunk can be decoded");
+        let items: Vec<Item> = frame::decode(&chunk.data).expect("a checked chunk can be decoded");
         let snapshot = chunk.position.snapshot;
         match staged {
             Some(staged) if !chunk.position.cursor.is_empty() && staged.snapshot == snapshot => {
-                staged.pieces.extend(pieces);
+                staged.items.extend(items);
             }
-            Some(_) | None => *staged = Some(Self { snapshot, pieces }),
+            Some(_) | None => *staged = Some(Self { snapshot, items }),
         }
     }
 
@@ -234,7 +232,7 @@ impl Staged {
     }
 }
 
-/// A state that the replica looks at while the shell changes it.
+/// A state shared by the replica, which reads it, and the shell, which updates it.
 #[derive(Clone)]
 pub(crate) struct Shared(pub(crate) Rc<RefCell<Store>>);
 
