@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use quorumkv_server::admin::{Monitored, Readiness};
 
-use crate::node::Node;
+use crate::shared::Node;
 
 /// The source of health and metrics.
 pub(crate) struct Admin(pub(crate) Arc<Node>);

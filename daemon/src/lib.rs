@@ -6,8 +6,7 @@
 //! | `config`, `data_dir`, `files` | the settings, the identity and the directory of the node, its open files |
 //! | `shell` | the owner of the replica; start and end of a node |
 //! | `serve` | the listener, clients, forwarding to the leader |
-//! | `node` | what all tasks of a node share, and the messages to the owner |
-//! | `net` | the queue of answers of a connection |
+//! | `shared` | state shared by a node's tasks, messages to the owner, reply queues |
 //! | `storage`, `state` | the thread that writes the state; the state itself |
 //! | `coordination` | ZooKeeper |
 //! | `admin`, `metrics` | health and metrics |
@@ -25,11 +24,10 @@ mod files;
 #[cfg(test)]
 mod fuzz;
 mod metrics;
-mod net;
-mod node;
 pub mod program;
 pub mod recover;
 mod serve;
+mod shared;
 mod shell;
 pub mod state;
 mod storage;

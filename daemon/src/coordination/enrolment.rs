@@ -13,12 +13,12 @@
 use std::future::pending;
 use std::time::Duration;
 
+use quorumkv_zookeeper::{OperationError, Session, Watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
 use super::EnrolPolicy;
-use super::contenders::{Listing, Permit, Rank, permit};
-use quorumkv_zookeeper::{OperationError, Session, Watch};
+use super::candidates::{Listing, Permit, Rank, permit};
 
 /// How often to look for our place before a pause. Each look after the first means that something has changed
 /// in between.

@@ -2,7 +2,7 @@
 
 use quorumkv_fuzzing::{Case, fuzz};
 
-use super::contenders::Contender;
+use super::candidates::Contender;
 use super::epochs::parse_epoch;
 use super::registry::parse_id;
 use crate::fuzz::texts;

@@ -14,10 +14,10 @@
 //! | `starts/<node id>` | persistent | a number that grows while the node is used, and is in its directory too; ` copy` after it if the node last started with an older copy |
 //!
 //! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`Event`]s are what
-//! it tells. The files: `contenders` decides (pure functions), `enrolment` keeps one znode in place, `epochs`
+//! it tells. The files: `candidates` decides (pure functions), `enrolment` keeps one znode in place, `epochs`
 //! and `registry` have the other znodes, `task` is the task. The crate `quorumkv-zookeeper` has the session.
 
-mod contenders;
+mod candidates;
 mod enrolment;
 mod epochs;
 #[cfg(test)]

@@ -13,11 +13,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, interval_at, sleep, sleep_until, timeout};
 
 use super::DevError;
+use super::cluster_dir::Home;
 use super::coordination::Coordination;
-use super::home::Home;
+use super::events::{Afterwards, Ending, Reminder, Story};
 use super::process::{command, next_end};
 use super::process_file::ProcessFile;
-use super::story::{Afterwards, Ending, Reminder, Story};
 use super::text::{Printer, ReadyMessage};
 use super::watch::{self, Sighting};
 

@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 use tracing_subscriber::EnvFilter;
 
 use super::DevError;
+use super::cluster_dir::Home;
 use super::flags::{Coordination as Wanted, HOST, Keepers};
-use super::home::Home;
 use super::text;
 
 /// The time limit for deleting a temporary cluster's znodes.

@@ -2,7 +2,7 @@
 
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
 
-use super::home::parse;
+use super::cluster_dir::parse;
 use crate::fuzz::texts;
 
 #[test]

@@ -3,24 +3,24 @@
 //! | Module | What it does |
 //! |---|---|
 //! | `cluster` | the one task that owns the nodes and the coordination service |
-//! | `flags`, `home` | the settings, and the directory |
+//! | `flags`, `cluster_dir` | the settings, and the directory |
 //! | `coordination` | the keeper in this process, or a running ZooKeeper |
 //! | `process` | a node, which is a process of its own, so that killing one is realistic |
-//! | `watch`, `story` | ask the nodes for their status, and decide what to report |
+//! | `watch`, `events` | ask the nodes for their status, and decide what to report |
 //! | `process_file` | says where other programs of this machine find the nodes |
 //! | `text` | prints |
 //! | `demo` | `kvd demo`: the same cluster, after a guided tour |
 
 mod cluster;
+mod cluster_dir;
 mod coordination;
 mod demo;
+mod events;
 mod flags;
 #[cfg(test)]
 mod fuzz;
-mod home;
 mod process;
 mod process_file;
-mod story;
 mod text;
 mod watch;
 
@@ -32,9 +32,9 @@ use quorumkv_server::data_dir::ForeignEntries;
 use thiserror::Error;
 
 use cluster::Cluster;
+use cluster_dir::Home;
 use coordination::Coordination;
 use flags::{HOST, Shape};
-use home::Home;
 
 pub use demo::DemoFlags;
 pub use flags::DevFlags;
@@ -169,7 +169,7 @@ async fn run_cluster(flags: &DevFlags, plan: Plan) -> Result<(), DevError> {
     // Signals must be caught before anything is created, so that Ctrl-C always cleans up.
     let mut signals = cluster::Signals::new().map_err(DevError::System)?;
     if flags.data_dir.is_none() {
-        for path in home::sweep() {
+        for path in cluster_dir::sweep() {
             text::say(&format!("deleted {}, which was left by a killed kvd dev\n", path.display()));
         }
     }

@@ -7,9 +7,9 @@ use std::process::ExitStatus;
 
 use quorumkv_server::dev::{Process, next_exit};
 
+use super::cluster_dir::Home;
+use super::events::Ending;
 use super::flags::{HOST, Shape};
-use super::home::Home;
-use super::story::Ending;
 use super::text;
 use crate::shell::REMOVED;
 

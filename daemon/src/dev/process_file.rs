@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::home::Home;
+use super::cluster_dir::Home;
 
 /// The version of the file's content.
 const FORMAT: u32 = 1;

@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use quorumkv_server::logging;
 
+use super::cluster_dir::Home;
 use super::flags::Shape;
-use super::home::Home;
 
 /// The nodes that kvctl uses by default.
 const KVCTL_DEFAULT: Shape = Shape { nodes: 3, base_port: 5000 };

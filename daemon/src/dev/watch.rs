@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use quorumkv_node::frames::{self, ConnectionError};
 use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::net::frames::{self, ConnectionError};
 
 /// The pause between two requests. It is short, so that an election is reported when it happens.
 const POLL_INTERVAL: Duration = Duration::from_millis(150);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use quorumkv_node::frames::{self, ConnectionError, Reader};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Failure, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
@@ -22,10 +23,8 @@ use tokio::time::{interval, sleep};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::net::ReplyTo;
-use crate::net::frames::{self, ConnectionError, Reader};
-use crate::net::replies::failure;
-use crate::node::{Event, Leadership, Node};
+use crate::shared::replies::failure;
+use crate::shared::{Event, Leadership, Node, ReplyTo};
 
 /// The most requests that wait here. Beyond it, they are refused as `overloaded`.
 const QUEUED_REQUESTS: usize = 16_384;

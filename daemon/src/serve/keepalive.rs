@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorumkv_node::frames::{self, ConnectionError};
 use quorumkv_protocol::frame::AT_WORK;
 use quorumkv_protocol::hello::SAYS_AT_WORK;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::net::frames::{self, ConnectionError};
-use crate::net::replies::Connection;
+use crate::shared::replies::Connection;
 
 /// How often to tell the client. This is more often than a client asks.
 const INTERVAL: Duration = Duration::from_millis(200);

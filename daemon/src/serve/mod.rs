@@ -7,5 +7,5 @@ mod origin;
 mod server;
 
 pub(crate) use clients::{CUT_OFF, Clients};
-pub(crate) use forwarder::{Forward, Forwarder, mark_uncertain, run as run_forwarder};
+pub(crate) use forwarder::{Forwarder, mark_uncertain, run as run_forwarder};
 pub(crate) use server::listen;

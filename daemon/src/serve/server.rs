@@ -1,5 +1,6 @@
 //! The port of a node: hands each connection to the part that serves its role.
 
+use quorumkv_node::frames::ConnectionError;
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler, PeerListener};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::hello::Role;
@@ -9,7 +10,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::Clients;
 use crate::files;
-use crate::net::frames::ConnectionError;
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usize, stop: CancellationToken) {

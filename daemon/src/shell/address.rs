@@ -14,12 +14,12 @@ use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Refusa
 use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestId};
 use tokio::time::{sleep, timeout};
 
+use super::bootstrap::ZOOKEEPER_TIMEOUT;
 use super::error::RunError;
-use super::form::ZOOKEEPER_TIMEOUT;
 use super::rejoin::ask;
 use crate::coordination::{Coordinator, HostPort, RegistryError};
 use crate::fatal::end;
-use crate::node::{Event, Leadership, Node};
+use crate::shared::{Event, Leadership, Node};
 
 /// The longest wait at the start for ZooKeeper, or for another node, to show whether another process has this
 /// identity.

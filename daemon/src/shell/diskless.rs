@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use quorumkv_node::frames;
+use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::time::{sleep, timeout};
 
-use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
-
-use super::form::{FormError, PAUSE, ZOOKEEPER_TIMEOUT, retry};
+use super::bootstrap::{FormError, PAUSE, ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::{Coordinator, Members};
 use crate::data_dir::{Membership, decode_membership, encode_membership};
-use crate::net::frames;
-use crate::node::Node;
+use crate::shared::Node;
 
 /// The configuration with which this node begins, or which it has to join. The node remembers nothing.
 ///

@@ -10,8 +10,7 @@ use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::coordination::{Coordinator, EnrolPolicy, Event, SessionState};
-use crate::node::CONNECTED;
-use crate::node::{Done, Node};
+use crate::shared::{CONNECTED, Done, Node};
 
 /// The longest that ZooKeeper may take to allocate an epoch or to accept a resignation, unless it is known to
 /// be slow.

@@ -10,7 +10,7 @@ use crate::command_line::CommandLine;
 use crate::config::{Config, PROFILE};
 use crate::coordination;
 use crate::metrics::Metrics;
-use crate::node::Parts;
+use crate::shared::Parts;
 use crate::state::{Options, State};
 
 /// An election in which this node's znode is the lowest, and ZooKeeper does not answer.

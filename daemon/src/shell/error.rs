@@ -6,7 +6,7 @@ use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_server::listener::ListenError;
 use thiserror::Error;
 
-use super::form::FormError;
+use super::bootstrap::FormError;
 use crate::data_dir::DataDirError;
 use crate::state::OpenStateError;
 

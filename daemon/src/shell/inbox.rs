@@ -5,7 +5,7 @@ use std::vec::IntoIter;
 
 use tokio::sync::mpsc;
 
-use crate::node::Event;
+use crate::shared::Event;
 
 /// The most requests and messages to take before their effects are carried out.
 pub(super) const BATCH: usize = 1024;

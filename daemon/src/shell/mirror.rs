@@ -5,7 +5,7 @@ use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
 use tokio::sync::watch;
 
-use super::form::{ZOOKEEPER_TIMEOUT, retry};
+use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::Coordinator;
 use crate::data_dir::{Membership, decode_membership, encode_membership};
 

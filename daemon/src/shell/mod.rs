@@ -1,10 +1,10 @@
 //! The shell around the replica. One owner task gives the replica all events, and carries out its effects.
 
 mod address;
+mod bootstrap;
 mod diskless;
 mod election;
 mod error;
-mod form;
 mod inbox;
 mod maintenance;
 mod members;
@@ -14,7 +14,6 @@ mod outdated;
 mod owner;
 mod pending;
 mod rejoin;
-mod report;
 mod run;
 mod takeover;
 

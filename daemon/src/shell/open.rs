@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use quorumkv_node::Routes;
 use quorumkv_node::log::Synced;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{PersistId, Recovered};
@@ -15,8 +16,7 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::fatal::die;
 use crate::metrics::Metrics;
-use crate::net::Routes;
-use crate::node::Done;
+use crate::shared::Done;
 use crate::state::{OpenStateError, Options, State};
 use crate::storage::{LogOptions, LogWriter, OpenLogError, open_state};
 

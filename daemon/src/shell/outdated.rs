@@ -19,13 +19,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::form::{PAUSE, ZOOKEEPER_TIMEOUT, retry};
+use super::bootstrap::{PAUSE, ZOOKEEPER_TIMEOUT, retry};
 use super::rejoin;
 use crate::coordination::{Coordinator, Starts};
 use crate::data_dir::{OLDER_COPY, decode_membership};
 use crate::fatal::die;
-use crate::node::Leadership;
-use crate::node::Node;
+use crate::shared::{Leadership, Node};
 
 /// A leader is asked only after this time, so that ZooKeeper is heard first if both are there.
 const ZOOKEEPER_HEAD_START: Duration = Duration::from_secs(2);

@@ -7,10 +7,8 @@ use quorumkv_protocol::{ErrorCode, NodeId};
 use quorumkv_replica::{Reply, Token};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 
-use crate::net::ReplyTo;
-use crate::node::Node;
-use crate::node::Scan;
 use crate::serve::{CUT_OFF, mark_uncertain};
+use crate::shared::{Node, ReplyTo, Scan};
 
 /// The requests that the replica is working on.
 #[derive(Debug)]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_node::frames::{self, ConnectionError};
 use quorumkv_protocol::client::{Members, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};
@@ -11,11 +12,10 @@ use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member
 use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestId};
 use tokio::time::{sleep, timeout};
 
-use super::form::{ZOOKEEPER_TIMEOUT, retry};
+use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::Coordinator;
 use crate::data_dir::decode_membership;
-use crate::net::frames::{self, ConnectionError};
-use crate::node::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
+use crate::shared::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
 
 /// The pause between checks of the list of members.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::{Links, Tasks};
+use quorumkv_node::{Links, Routes, Tasks, frames};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::{ClusterId, NodeId};
@@ -17,9 +17,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::address;
+use super::bootstrap;
 use super::election::Election;
 use super::error::RunError;
-use super::form;
 use super::inbox::Inbox;
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
@@ -35,10 +35,8 @@ use crate::coordination::{self, Coordinator};
 use crate::data_dir::{DataDir, DataDirError, Membership};
 use crate::fatal::die;
 use crate::metrics::Metrics;
-use crate::net::{Routes, frames};
-use crate::node::{Node, Parts};
 use crate::serve::{Clients, Forwarder, listen, run_forwarder};
-use crate::state::Scrub;
+use crate::shared::{Node, Parts};
 use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
 
 /// The most events that wait for the owner. Each may be as many requests as a client's connection hands over
@@ -57,7 +55,7 @@ struct Start {
     node: Arc<Node>,
     config: Config,
     data_dir: DataDir,
-    done: mpsc::UnboundedSender<crate::node::Done>,
+    done: mpsc::UnboundedSender<crate::shared::Done>,
     closing: CancellationToken,
     /// Whether ZooKeeper has shown at the last start that the data directory is an older copy.
     is_doubted: bool,
@@ -239,8 +237,8 @@ impl Start {
         mut self,
         log: LogWriter,
         recovered: &Recovered,
-        (events, peers): (mpsc::Receiver<crate::node::Event>, mpsc::Receiver<crate::node::Event>),
-        done: mpsc::UnboundedReceiver<crate::node::Done>,
+        (events, peers): (mpsc::Receiver<crate::shared::Event>, mpsc::Receiver<crate::shared::Event>),
+        done: mpsc::UnboundedReceiver<crate::shared::Done>,
     ) -> Result<End, RunError> {
         let coordination = coordination::Config {
             session_timeout: self.config.session_timeout,
@@ -275,7 +273,7 @@ impl Start {
         self.until_closing(rejoin::run(Arc::clone(&self.node), cluster, coordinator.clone()));
         let stopping = self.node.stopping.clone();
         self.until_closing(async move {
-            if let Err(error) = form::check(&membership, is_member, &coordinator).await
+            if let Err(error) = bootstrap::check(&membership, is_member, &coordinator).await
                 && !stopping.is_cancelled()
             {
                 die(&error.to_string());
@@ -308,7 +306,7 @@ impl Start {
         let node = Arc::clone(&self.node);
         // A node without a cluster has nothing to lead.
         coordinator.set_enrolment(coordination::EnrolPolicy::NEVER);
-        let forming = form::form(&node, &self.config, coordinator, &mut self.data_dir);
+        let forming = bootstrap::form(&node, &self.config, coordinator, &mut self.data_dir);
         Ok(attend(&node, election, forming).await.transpose()?)
     }
 
@@ -369,12 +367,13 @@ impl Start {
         };
         let state = StateHandle(node.state().clone());
         let session_timeout = self.config.session_timeout;
+        let snapshots = SnapshotServer::new(node.state().clone(), Arc::clone(&node.load));
         Owner {
             node: Arc::clone(node),
             replica: Replica::new(node.id, recovered, Keyed::new(state), settings),
             log,
             applier,
-            snapshots: SnapshotServer::new(node.state().clone(), Arc::clone(&node.load)),
+            snapshots: snapshots.clone(),
             pending: Pending::new(Arc::clone(node)),
             election: Election::new(Arc::clone(node), coordinator, self.done.clone(), session_timeout),
             takeover: Stopwatch::default(),
@@ -388,9 +387,11 @@ impl Start {
             inbox: Inbox::default(),
             broken: None,
             maintenance: Maintenance::new(
+                Arc::clone(node),
+                snapshots,
+                self.done.clone(),
                 self.config.data_dir.clone(),
                 self.config.min_free_bytes,
-                Scrub::new(node.state()),
             ),
             removed: None,
             counter: None,

@@ -16,8 +16,8 @@ use fjall::{AbstractTree, Keyspace};
 use lsm_tree::compaction::{Choice, CompactionStrategy, Input, Leveled, MoveDown, PullDown};
 use lsm_tree::{KeyRange, Table, UserKey};
 
+use super::disk_space::Room;
 use super::garbage::{Estimate, newest_row};
-use super::room::Room;
 use super::store::{Store, TABLE_BYTES};
 
 /// The space for manifests and other small files, which any flush or compaction needs.

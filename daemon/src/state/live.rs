@@ -10,7 +10,7 @@ use fjall::{Guard, Iter, Keyspace, Readable, Snapshot};
 use super::Record;
 use super::error::ReadError;
 use super::format::{self, Stored};
-use super::gaps::Gaps;
+use super::tombstone_ranges::Gaps;
 use super::values::Files;
 
 /// Rows in the order of their keys.

@@ -21,27 +21,29 @@
 //! A snapshot from another node is stored in a new database. A change of `CURRENT` makes it the state, so it
 //! is applied completely or not at all.
 
-mod cleaning;
 mod compaction;
+mod disk_space;
 mod error;
 mod fjall_journal;
+mod foreign_files;
 mod format;
-mod gaps;
 mod garbage;
-mod home;
 mod live;
+mod maintenance;
+mod options;
 mod recent;
 mod reclaim;
 mod reopen;
 mod reserve;
 mod restore;
-mod room;
-mod rows;
+mod row_cache;
 mod scrub;
-mod search;
 mod snapshot;
+mod state_dir;
 mod store;
-mod strays;
+mod tombstone_ranges;
+mod tombstone_search;
+mod value_gc;
 mod values;
 mod view;
 mod worker;
@@ -58,70 +60,32 @@ use std::time::Instant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, RequestId, Version};
-use quorumkv_replica::requests::{Known, MAX_RESULTS};
+use quorumkv_replica::requests::Known;
 
 pub use quorumkv_replica::Record;
 
+pub use disk_space::{DiskStatus, Shortage};
 pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
 pub use live::Values;
+pub use options::Options;
 pub use reclaim::Reclaimer;
 pub use restore::{Progress, Staging};
-pub use room::{DiskStatus, Shortage};
 pub use scrub::{Scrub, Scrubbed};
 pub use snapshot::SnapshotSource;
 pub use view::{Page, View};
 
-use home::Home;
-use room::Room;
+use disk_space::Room;
+use state_dir::Home;
 use store::Store;
 use worker::Mode;
 
 /// The longest key in bytes, because fjall keeps the length in 16 bits. The shortest key has one byte.
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
 
-/// Settings of the state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Options {
-    /// The size of the read cache in bytes: three quarters for rows, one quarter for blocks of tables.
-    pub cache_bytes: u64,
-    /// The number of request results to remember. Replicas must agree on it, so only tests change it.
-    max_results: usize,
-    /// Applied entries are gathered in memory up to this many bytes, before they go into the database.
-    recent_bytes: usize,
-    /// Values of this many bytes are kept in files of their own.
-    large_value_bytes: usize,
-    /// The size of the reserve file, which frees room on a full disk.
-    reserve_bytes: u64,
-}
-
-/// From this size on, a value costs less in a file than in a table, where it is copied whenever tables are
-/// merged.
-const LARGE_VALUE_BYTES: usize = 8 << 10;
-
 /// The file system that Linux keeps in memory. It gets no reserve.
 const MEMORY: &str = "/dev/shm";
-
-impl Options {
-    /// The settings of a node: a cache of this many bytes, and a reserve.
-    #[must_use]
-    pub fn with_cache(cache_bytes: u64) -> Self {
-        Self { cache_bytes, reserve_bytes: 64 << 20, ..Self::default() }
-    }
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            cache_bytes: 32 << 20,
-            max_results: MAX_RESULTS,
-            recent_bytes: 8 << 20,
-            large_value_bytes: LARGE_VALUE_BYTES,
-            reserve_bytes: 0,
-        }
-    }
-}
 
 /// The applied state. Clones are handles to the same state.
 ///
@@ -293,15 +257,6 @@ impl State {
         }
     }
 
-    /// Looks for ranges in which all keys were deleted, if there may be new ones, so that scans skip them.
-    /// Blocks for as long as a scan would that had to walk through them, or until `stop` is set.
-    ///
-    /// # Errors
-    /// See [`ReadError`]. An error does no harm, except that scans remain slow.
-    pub fn find_gaps(&self, stop: &AtomicBool) -> Result<(), ReadError> {
-        self.store().search(stop)
-    }
-
     /// Makes the applied entries durable. Returns the last entry that is certainly durable: the last one that
     /// was [applied](Self::applied) when the call began. No entries can be applied during the sync.
     ///
@@ -322,85 +277,10 @@ impl State {
         self.shared.persist_stored()?.ok_or(PersistError::NoRoom)
     }
 
-    /// Maintains the room on the disk: refills the reserve, and unblocks the database if it had no room.
-    pub fn look_after_room(&self) {
-        let Shared { room, staged, .. } = &*self.shared;
-        room.look();
-        self.store().unblock(room);
-        let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
-        if let Some(staged) = staged {
-            staged.unblock(room);
-        }
-    }
-
-    /// Whether the database has to be opened anew, and waits for those who hold a [`View`] of it for long.
-    #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        self.shared.is_awaited.load(Ordering::Relaxed)
-    }
-
-    /// Measures the disk, on which `least` bytes must be free for puts. The reserve counts as free, but it
-    /// must be complete. While the result has a shortage, space is reclaimed more eagerly.
-    ///
-    /// # Errors
-    /// The file system cannot be measured.
-    pub fn disk_status(&self, least: u64) -> std::io::Result<DiskStatus> {
-        let store = self.store();
-        // A quota may be too small ever to leave `least` free. Deletes must make puts possible all the same.
-        self.shared.room.require_under_quota(if store.has_deleted() { 0 } else { least });
-        self.shared.room.status(least, store.worker().mode() == Mode::Manual)
-    }
-
-    /// Another writer on this disk has run out of space. It gets a part of the reserve.
-    pub fn share_reserve(&self) {
-        self.shared.room.note_exhausted();
-        self.shared.room.suffices();
-    }
-
-    /// Whether the log should give up the entries that it retains, because the disk stays full after deletes.
-    #[must_use]
-    pub fn needs_log_space(&self) -> bool {
-        self.shared.needs_log_space.load(Ordering::Relaxed)
-    }
-
     /// The number of the present database. Each installed snapshot has a new one.
     #[must_use]
     pub fn database(&self) -> u64 {
         self.store().directory().number()
-    }
-
-    /// Records durably that the state in this database is damaged. This does not affect other databases.
-    ///
-    /// # Errors
-    /// The disk cannot be written.
-    pub fn mark_damaged(&self, database: u64) -> std::io::Result<()> {
-        self.shared.home.mark_damaged(database)
-    }
-
-    /// Whether this state was recorded as damaged.
-    #[must_use]
-    pub fn is_marked_damaged(&self) -> bool {
-        self.shared.home.is_marked_damaged(self.store().directory().number())
-    }
-
-    /// Reads all tables on disk, and returns a description if one is damaged.
-    ///
-    /// # Errors
-    /// The disk cannot be read, for a reason that has nothing to do with this state.
-    pub fn find_damage(&self) -> std::io::Result<Option<String>> {
-        match Scrub::new(self).step(u64::MAX)? {
-            Scrubbed::Damaged(what) => Ok(Some(what)),
-            Scrubbed::Whole | Scrubbed::Continues => Ok(None),
-        }
-    }
-
-    /// The size of the state on disk in bytes. It includes databases that are about to be removed, but not
-    /// the reserve.
-    ///
-    /// # Errors
-    /// The directory cannot be read.
-    pub fn disk_bytes(&self) -> std::io::Result<u64> {
-        Ok(self.shared.home.disk_bytes()?.saturating_sub(self.shared.room.held()))
     }
 
     fn store(&self) -> Arc<Store> {

@@ -16,7 +16,7 @@ use quorumkv_replica::footprint;
 use quorumkv_replica::requests::{Changes, Requests, Row};
 
 use super::Record;
-use super::rows::Rows;
+use super::row_cache::Rows;
 use super::store::is_key;
 
 /// The approximate memory of a key or a result, besides its own bytes.

@@ -2,7 +2,7 @@
 //!
 //! Some time after the database has changed, its [garbage](super::garbage) is estimated. If that is a large
 //! enough share of the tables that would have to be rewritten, they are [compacted](super::compaction). So the
-//! bytes written for each freed byte are bounded. Large values are [freed elsewhere](super::cleaning).
+//! bytes written for each freed byte are bounded. Large values are [freed elsewhere](super::value_gc).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

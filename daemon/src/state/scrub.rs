@@ -12,9 +12,9 @@ use std::sync::Arc;
 use fjall::{AbstractTree, Slice};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::cleaning::Checked;
 use super::error::{ReadError, is_medium_error};
 use super::store::Store;
+use super::value_gc::Checked;
 use super::{Shared, State};
 
 /// The bytes to read at once.

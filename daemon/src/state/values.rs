@@ -3,7 +3,7 @@
 //! Merging tables copies everything in them several times. So a large value is not in a table: it is written
 //! once to a file, and its row in the database says where it is. A file is a sequence of values and nothing
 //! else. Rows of the keyspace `places` say which key each of its values was written for, so that the room of
-//! replaced values can be [freed](super::cleaning).
+//! replaced values can be [freed](super::value_gc).
 //!
 //! A value is on the disk before any row refers to it, and a file is removed only after no row on the disk
 //! refers to it. So the state is whole after a loss of power, whichever of the last batches the disk has.

@@ -11,10 +11,10 @@ use quorumkv_protocol::EntryId;
 
 use super::error::ReadError;
 use super::format::{self, Malformed};
-use super::gaps::{Gaps, after};
 use super::live::{Live, Merged, Values};
-use super::search::SLOW_STEP;
 use super::store::{Store, is_key};
+use super::tombstone_ranges::{Gaps, after};
+use super::tombstone_search::SLOW_STEP;
 use super::values::Files;
 use super::{MAX_KEY_LENGTH, Record};
 

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use fjall::{AbstractTree, Keyspace, PersistMode, SeqNo};
 
 use super::compaction::{MANIFEST_BYTES, pending_bytes};
+use super::disk_space::Room;
 use super::error::OpenStateError;
-use super::room::Room;
 use super::store::{DATA_MEMTABLE_BYTES, META_MEMTABLE_BYTES, Store};
 use super::{Options, format};
 

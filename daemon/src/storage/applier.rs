@@ -13,9 +13,9 @@ use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::caretaker::Caretaker;
+use super::background::Caretaker;
 use crate::fatal::die;
-use crate::node::Done;
+use crate::shared::Done;
 use crate::state::{ApplyError, Cause, PersistError, Progress, RestoreError, Staging, State};
 
 /// The most entries in one batch of the state.

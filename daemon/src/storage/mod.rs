@@ -1,7 +1,7 @@
 //! The replica's data on disk, and the threads that write it: those of the log and of the state.
 
 mod applier;
-mod caretaker;
+mod background;
 mod snapshots;
 
 #[cfg(test)]
@@ -9,7 +9,7 @@ mod tests;
 
 pub(crate) use applier::{Applier, Job};
 #[cfg(all(test, feature = "installed"))]
-pub(crate) use caretaker::Caretaker;
+pub(crate) use background::Caretaker;
 pub(crate) use quorumkv_node::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };

@@ -9,7 +9,7 @@ use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{NodeId, Version};
 
 use crate::fatal::die;
-use crate::node::Load;
+use crate::shared::Load;
 use crate::state::{ChunkError, ReadError, SnapshotSource, State};
 
 /// The size of a piece in bytes.

@@ -6,8 +6,7 @@ use quorumkv_protocol::request::NodeRequest;
 use quorumkv_server::logging;
 
 use super::ClientConnection;
-use crate::net::ReplyTo;
-use crate::node::Event;
+use crate::shared::{Event, ReplyTo};
 
 const REMOTE_STOP_REFUSED: &str = "this node is stopped and drained only from its own machine, unless it was started with --allow-remote-kill";
 

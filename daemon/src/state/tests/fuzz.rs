@@ -8,8 +8,8 @@ use quorumkv_replica::requests::Row;
 
 use super::{configuration_at, request_at};
 use crate::state::format::{self, MetaRow};
-use crate::state::home::{Unfit, current_text, parse_current};
 use crate::state::snapshot::{self, Table};
+use crate::state::state_dir::{Unfit, current_text, parse_current};
 
 fn id() -> EntryId {
     EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(9))

@@ -5,13 +5,13 @@ mod concurrency;
 mod crash;
 mod damage;
 mod fuzz;
-mod gaps;
 mod keys;
 #[cfg(feature = "installed")]
 mod on_fuse;
 mod reclaim;
 mod restore;
 mod scan;
+mod tombstone_ranges;
 mod values;
 
 use std::collections::BTreeMap;

@@ -1,24 +1,31 @@
 //! The state that the tasks of a node share.
 
-mod account;
+mod configurations;
+mod damage;
 mod disk;
 mod events;
+mod leadership;
 mod load;
+pub(crate) mod replies;
 mod scan;
 mod snapshots;
+mod status;
 
-pub(crate) use account::{NO_MEMBER_LEFT, quorum_lost};
+pub(crate) use configurations::Configurations;
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
+pub(crate) use leadership::Leadership;
 pub(crate) use load::Load;
+pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, fail_unreadable};
+pub(crate) use status::{NO_MEMBER_LEFT, quorum_lost};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use quorumkv_node::{AddressBook, Peers, Tasks};
-use quorumkv_protocol::client::{DamagedPart, NodeRole, Takeover};
-use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_node::{AddressBook, Peers, Routes, Tasks};
+use quorumkv_protocol::client::{NodeRole, Takeover};
+use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, Epoch, NodeId, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
 use tokio::sync::{mpsc, watch};
@@ -26,16 +33,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::Metrics;
-use crate::net::Routes;
 use crate::state::{Shortage, State};
-use account::role;
+use damage::Found;
 use snapshots::ClientSnapshots;
+use status::role;
 
 /// The name of a ZooKeeper session's good state, for people.
 pub(crate) const CONNECTED: &str = "connected";
-
-/// A node that has reached no majority for this long is cut off.
-const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
 /// The state that the tasks of a node share.
 #[derive(Debug)]
@@ -102,62 +106,6 @@ struct Published {
     /// As long as this node leads: the replicas whose states were found to differ, and when that was last
     /// found.
     undecided: Option<(String, Instant)>,
-}
-
-/// Damage that was found on the disk.
-#[derive(Clone, Debug)]
-struct Found {
-    part: DamagedPart,
-    what: String,
-    at: Instant,
-    repaired: Option<Instant>,
-}
-
-/// The latest configurations in this node's log.
-#[derive(Debug)]
-pub(crate) struct Configurations {
-    /// The newest one, which counts.
-    pub(crate) latest: Configuration,
-    /// The newest one that is known to be committed. Some of its members may be about to go.
-    pub(crate) committed: Configuration,
-}
-
-impl Configurations {
-    /// The member with this identity.
-    pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
-        self.latest.member(node).or_else(|| self.committed.member(node))
-    }
-
-    /// Whether the node is a member, and no other leader can know better.
-    pub(crate) fn is_settled(&self, node: NodeId) -> bool {
-        self.committed.member(node).is_some()
-    }
-}
-
-/// The present leader, as this node knows it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Leadership {
-    /// This node knows no leader.
-    Unknown,
-    /// This node.
-    Leading,
-    /// Another node.
-    Following {
-        /// The epoch of the leader. A node that leads again with a new epoch counts as another leader.
-        epoch: Epoch,
-        /// The address of the leader.
-        address: String,
-    },
-}
-
-impl Leadership {
-    /// The address of the leader, if it is another node.
-    pub(crate) fn address(&self) -> Option<&str> {
-        match self {
-            Self::Following { address, .. } => Some(address),
-            Self::Unknown | Self::Leading => None,
-        }
-    }
 }
 
 /// The parts that a node is made from; see [`Node`].
@@ -250,40 +198,6 @@ impl Node {
         let _ = self.cluster.set(cluster);
     }
 
-    /// The configurations of this node's log.
-    pub(crate) fn configurations(&self) -> Arc<Configurations> {
-        Arc::clone(&self.configurations.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// The owner reports new configurations.
-    pub(crate) fn set_configurations(&self, configurations: Configurations) {
-        let Configurations { committed, latest } = &configurations;
-        self.address_book.configure(committed.members().chain(latest.members()));
-        self.metrics.configured(&configurations.latest);
-        let voters = configurations.latest.voters.len();
-        // A node that knows no members yet does not miss them.
-        self.majority.store(voters / 2 + usize::from(voters > 0), Ordering::Relaxed);
-        *self.configurations.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configurations);
-    }
-
-    /// The address of a member.
-    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
-        self.address_book.address_of(node)
-    }
-
-    /// Whether the newest configuration has another address for this node.
-    pub(crate) fn has_moved(&self) -> bool {
-        self.configurations().latest.member(self.id).is_some_and(|member| member.address != self.address)
-    }
-
-    pub(crate) fn leadership(&self) -> Leadership {
-        self.leadership.borrow().clone()
-    }
-
-    pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
     /// A version that is known to be committed.
     pub(crate) fn committed(&self) -> Version {
         Version::new(self.committed.load(Ordering::Relaxed))
@@ -333,73 +247,6 @@ impl Node {
         self.change(|published| published.forming = what);
     }
 
-    /// This node gives up its lead of `epoch`, because it has a problem.
-    pub(crate) fn give_up(&self, epoch: Epoch, why: &str) {
-        self.metrics.gave_up();
-        self.change(|published| {
-            published.unwell = Some(why.to_owned());
-            published.gave_up = Some((epoch, why.to_owned(), Instant::now()));
-        });
-    }
-
-    /// Whether this node gave up the lead by itself within this time.
-    pub(crate) fn gave_up_within(&self, time: Duration) -> bool {
-        self.published().gave_up.is_some_and(|(_, _, at)| at.elapsed() < time)
-    }
-
-    /// Damage was found on the disk.
-    pub(crate) fn damage_found(&self, part: DamagedPart, what: String) {
-        self.metrics.damage_found(part);
-        let found = Found { part, what, at: Instant::now(), repaired: None };
-        self.change(|published| published.damage = Some(found));
-    }
-
-    /// Records damage, unless it is known already. Returns whether it is new.
-    pub(crate) fn damage_noticed(&self, part: DamagedPart, what: &str) -> bool {
-        let is_known = |found: Found| found.part == part && found.repaired.is_none();
-        let is_news = !self.published().damage.is_some_and(is_known);
-        if is_news {
-            self.damage_found(part, what.to_owned());
-        }
-        is_news
-    }
-
-    /// The states of some replicas differ, and it is impossible to tell which are right.
-    pub(crate) fn set_undecided(&self, what: String) {
-        self.change(|published| published.undecided = Some((what, Instant::now())));
-    }
-
-    /// A part of this node's data was lost before it started, so it begins anew.
-    pub(crate) fn lost(&self, part: DamagedPart, what: String) {
-        self.begins_anew.store(true, Ordering::Relaxed);
-        self.damage_found(part, what);
-    }
-
-    /// The damage was repaired: that of this part, or all damage.
-    pub(crate) fn damage_repaired(&self, part: Option<DamagedPart>) {
-        let is_of = |found: &&mut Found| part.is_none_or(|part| found.part == part);
-        self.change(|published| {
-            if let Some(found) = published.damage.as_mut().filter(is_of) {
-                self.metrics.damage_repaired(found.part);
-                found.repaired = Some(Instant::now());
-            }
-        });
-    }
-
-    /// Whether the state is damaged. It is not used until it is repaired.
-    pub(crate) fn is_quarantined(&self) -> bool {
-        self.quarantined.load(Ordering::Relaxed)
-    }
-
-    /// There is a leader again, so the problem of the one that gave up no longer matters.
-    pub(crate) fn set_well(&self) {
-        self.change(|published| published.unwell = None);
-    }
-
-    pub(crate) fn set_takeover(&self, takeover: Takeover) {
-        self.change(|published| published.takeover = Some(takeover));
-    }
-
     fn change(&self, change: impl FnOnce(&mut Published)) {
         change(&mut self.published.write().unwrap_or_else(PoisonError::into_inner));
     }
@@ -413,22 +260,6 @@ impl Node {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
         let (status, now) = published.replica.as_ref()?;
         u64::try_from(now.since(status.fresh?).as_millis()).ok()
-    }
-
-    /// Records how many voters this node reaches.
-    fn note_reach(&self, voters: usize, now: Timestamp) {
-        let reached = Timestamp::from_micros(self.reached.load(Ordering::Relaxed));
-        let is_majority = voters >= self.majority.load(Ordering::Relaxed);
-        if is_majority {
-            self.reached.store(now.as_micros(), Ordering::Relaxed);
-        }
-        self.cut_off.store(!is_majority && now.since(reached) >= CUT_OFF_AFTER, Ordering::Relaxed);
-    }
-
-    /// Whether this node has not reached a majority of the voters for a while. Clients should then ask other
-    /// nodes.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.cut_off.load(Ordering::Relaxed)
     }
 
     /// Whether this node is not a member of its cluster, or not yet.
@@ -448,21 +279,5 @@ impl Node {
 
     pub(crate) fn set_drained(&self, drained: bool) {
         self.drained.store(drained, Ordering::Relaxed);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorumkv_protocol::membership::Member;
-
-    use super::*;
-
-    #[test]
-    fn a_membership_that_can_still_be_undone_is_not_settled() {
-        let node = NodeId::new(7);
-        let with = Configuration::first(vec![Member { node, address: "n7:1".to_owned() }]);
-        let proposed = Configurations { latest: with.clone(), committed: Configuration::UNKNOWN };
-        assert!(proposed.member(node).is_some() && !proposed.is_settled(node));
-        assert!(Configurations { latest: with.clone(), committed: with }.is_settled(node));
     }
 }

@@ -4,8 +4,7 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_replica::{Notice, StoodDown};
 
-use super::maintenance;
-use super::owner::Owner;
+use super::{Owner, damage};
 
 impl Owner {
     /// Reports a notice of the replica in the log and in the metrics.
@@ -37,7 +36,7 @@ impl Owner {
             Notice::StoodDown { epoch, reason: StoodDown::Damaged } => {
                 tracing::warn!(%epoch, "no longer leads: its state is damaged");
             }
-            Notice::Damaged(damage) => tracing::error!("{}", maintenance::describe(*damage)),
+            Notice::Damaged(damage) => tracing::error!("{}", damage::describe(*damage)),
             Notice::Repaired { snapshot } => tracing::info!(%snapshot, "the damaged state was replaced"),
             Notice::Differs { node, version } => {
                 tracing::error!(replica = name(*node), %version, "a replica's state differs from that of a majority");

@@ -11,9 +11,9 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use fjall::{OwnedWriteBatch, PersistMode, Readable, Slice};
 
+use super::disk_space::Room;
 use super::error::ReadError;
 use super::format::{self, Place, Stored};
-use super::room::Room;
 use super::store::Store;
 use super::values::Files;
 

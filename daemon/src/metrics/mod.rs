@@ -1,8 +1,8 @@
 //! The metrics of a node, for Prometheus.
 
-mod answers;
+mod responses;
 
-pub(crate) use answers::{Kind, Received};
+pub(crate) use responses::{Kind, Received};
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ use quorumkv_protocol::extension::AnyRequest;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Notice, Status};
 
-use answers::Answers;
+use responses::Answers;
 
 /// The percentile of log syncs in the status covers the last one to two of these windows.
 const SYNC_WINDOW: Duration = Duration::from_secs(60);

@@ -315,5 +315,5 @@ impl Reminder {
 }
 
 #[cfg(test)]
-#[path = "story_tests.rs"]
+#[path = "events_tests.rs"]
 mod tests;

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use fjall::Snapshot;
 
 use super::error::ReadError;
-use super::gaps::{Gaps, MAX_GAP_KEY_LENGTH, MIN_GAP_KEYS, after};
 use super::live::Live;
 use super::recent::Batch;
 use super::store::Store;
+use super::tombstone_ranges::{Gaps, MAX_GAP_KEY_LENGTH, MIN_GAP_KEYS, after};
 
 /// A search begins only after this many deletes, because it would not pay before.
 const MIN_DELETES: usize = 1000;

@@ -15,7 +15,7 @@ use quorumkv_replica::{DigestTask, LogRead, PersistId};
 use quorumkv_wal::VerifyError;
 
 use super::Scan;
-use crate::net::ReplyTo;
+use crate::shared::ReplyTo;
 use crate::state::{Scrub, Scrubbed, Shortage, View};
 
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.

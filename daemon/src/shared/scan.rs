@@ -13,7 +13,7 @@ use quorumkv_protocol::{ErrorCode, frame};
 
 use super::{Event, Node};
 use crate::fatal::die;
-use crate::net::ReplyTo;
+use crate::shared::ReplyTo;
 use crate::state::{Page, ReadError, Record, Values, View};
 
 /// The size of a scan's page in bytes. It is well below that of a frame, whose overhead per item is small.

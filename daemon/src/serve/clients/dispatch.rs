@@ -1,0 +1,143 @@
+//! Admits and validates a request, and routes it to its handler or to the leader.
+
+use std::time::{Duration, Instant};
+
+use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::client::{Failure, Response, WriteRequest};
+use quorumkv_protocol::entry::is_key;
+use quorumkv_protocol::extension::AnyRequest;
+use quorumkv_protocol::hello::Limits;
+use quorumkv_protocol::membership::Refusal;
+use quorumkv_protocol::request::{LeaderRequest, Needs, Routed};
+
+use super::CUT_OFF;
+use super::ClientConnection;
+use crate::coordination::HostPort;
+use crate::metrics::Kind;
+use crate::serve::forwarder::{Forward, MIN_REDIRECT_TIME};
+use crate::shared::replies::{ReplyTo, failure};
+use crate::shared::{Event, Leadership};
+
+impl ClientConnection {
+    /// Has a request answered, which was received `now`. Requests for the owner are added to `events`.
+    pub(super) async fn handle(
+        &self,
+        request: AnyRequest,
+        (now, timeout): (Instant, Duration),
+        reply: ReplyTo,
+        events: &mut Vec<Event>,
+    ) {
+        self.clients.node.metrics.request(&request);
+        if matches!(Kind::of(&request), Kind::Write | Kind::Get | Kind::GetLocal) {
+            self.clients.node.load.add_request();
+        }
+        let needs = request.needs();
+        let request = match request {
+            AnyRequest::Base(request) => request,
+            AnyRequest::Extension(request) => {
+                let Some(reply) = self.admit(needs, timeout, reply) else { return };
+                return self.read_keys(request, (now, timeout), reply, events);
+            }
+        };
+        match request.routed() {
+            Routed::Node(request) => self.answer_for_node(request, reply, events).await,
+            Routed::Leader(request) => {
+                let Some(reply) = self.admit(needs, timeout, reply) else { return };
+                match check(&request) {
+                    Ok(()) => self.send_to_leader(request, now + timeout, reply, events),
+                    Err(refusal) => reply.send(refusal),
+                }
+            }
+            Routed::Data(request) => {
+                let Some(reply) = self.admit(needs, timeout, reply) else { return };
+                self.read_data(request, (now, timeout), reply, events).await;
+            }
+        }
+    }
+
+    /// Refuses a request that this node cannot serve now. Returns the way to answer any other.
+    fn admit(&self, needs: Needs, timeout: Duration, reply: ReplyTo) -> Option<ReplyTo> {
+        let node = &self.clients.node;
+        let is_local = needs == Needs::Nobody;
+        let (code, message) = if node.cluster().is_none() && !is_local {
+            (ErrorCode::NotReady, node.remarks())
+        } else if node.stopping.is_cancelled() {
+            (ErrorCode::ShuttingDown, "this node is shutting down: ask another".to_owned())
+        } else if node.is_drained() && !self.forwarded {
+            (ErrorCode::ShuttingDown, "this node is drained: ask another".to_owned())
+        } else if node.is_outsider() && !is_local {
+            (ErrorCode::NotMember, node.remarks())
+        } else if node.is_quarantined() && is_local {
+            (ErrorCode::NotReady, node.remarks())
+        } else if node.is_cut_off() && timeout > MIN_REDIRECT_TIME && !self.forwarded && !is_local {
+            (ErrorCode::NotReady, CUT_OFF.to_owned())
+        } else {
+            return Some(reply);
+        };
+        reply.fail(code, message);
+        None
+    }
+
+    /// Sends a request to the leader, which may be this node.
+    fn send_to_leader(
+        &self,
+        request: LeaderRequest,
+        deadline: Instant,
+        reply: ReplyTo,
+        events: &mut Vec<Event>,
+    ) {
+        let node = &self.clients.node;
+        match node.leadership() {
+            Leadership::Leading => {
+                events.push(Event::LeaderRequest { request, deadline, reply, retried: false });
+            }
+            leadership if self.forwarded => {
+                let leader = leadership.address().map(ToOwned::to_owned);
+                let message = "this node does not lead".to_owned();
+                reply.send(Response::Failed(Failure {
+                    code: ErrorCode::NotLeader,
+                    message,
+                    leader,
+                    evidence: None,
+                }));
+            }
+            Leadership::Following { .. } | Leadership::Unknown => {
+                // The request may wait for long.
+                let request = match request {
+                    LeaderRequest::Write(write) => LeaderRequest::Write(write.detached()),
+                    request => request,
+                };
+                self.clients.forwarder.forward(Forward::new(request, deadline, reply, &node.forwarded));
+            }
+        }
+    }
+}
+
+/// Refuses at once what no leader would accept.
+fn check(request: &LeaderRequest) -> Result<(), Response> {
+    match request {
+        LeaderRequest::Write(write) => {
+            check_size(write).map_err(|message| failure(ErrorCode::TooLarge, message))
+        }
+        LeaderRequest::Change { request, .. } => match request.change.new_member() {
+            Some(new) if new.address.parse::<HostPort>().is_err() => Err(Response::Refused(Refusal::Unsound)),
+            _ => Ok(()),
+        },
+        LeaderRequest::Members => Ok(()),
+    }
+}
+
+/// Checks that a write is within the limits.
+fn check_size(request: &WriteRequest) -> Result<(), String> {
+    let limits = Limits::DEFAULT;
+    let key = request.write.key();
+    if !is_key(key) {
+        return Err(format!("a key has 1 to {} bytes, and this one has {}", limits.key, key.len()));
+    }
+    match request.write.value() {
+        Some(value) if value.len() > limits.value as usize => {
+            Err(format!("a value has at most {} bytes, and this one has {}", limits.value, value.len()))
+        }
+        Some(_) | None => Ok(()),
+    }
+}

@@ -1,0 +1,193 @@
+//! Serves clients: receives and checks the requests of each connection, and answers them in any order.
+
+mod control;
+mod dispatch;
+mod reads;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use quorumkv_node::budget::{Budget, Charge};
+use quorumkv_node::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
+use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::client::Response;
+use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse};
+use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio_util::sync::CancellationToken;
+
+use super::Forwarder;
+use super::keepalive::Keepalive;
+use super::origin::Origin;
+use crate::metrics::{Kind, Metrics, Received};
+use crate::shared::replies::{CLIENT_MEMORY, Connection, Queued, ReplyTo, RequestSlot};
+use crate::shared::{Event, Node};
+
+/// The most requests that go to the owner in one event. They have come with one read of the socket.
+const MAX_REQUESTS_PER_EVENT: usize = 32;
+
+/// Serves the clients of this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Clients {
+    pub(crate) node: Arc<Node>,
+    forwarder: Forwarder,
+    memory: Budget,
+}
+
+/// The message of a node that reaches too few others.
+pub(crate) const CUT_OFF: &str =
+    "this node does not reach a majority of the members, and did nothing: ask another";
+
+/// One connection of a client.
+struct ClientConnection {
+    clients: Clients,
+    origin: Origin,
+    /// Whether another node forwards the requests. They are never forwarded twice.
+    forwarded: bool,
+}
+
+impl Clients {
+    pub(crate) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
+        Self { node, forwarder, memory: Budget::new(CLIENT_MEMORY) }
+    }
+
+    /// Serves one connection until it ends, or until the node does. Answers that are ready are still sent
+    /// then.
+    pub(crate) async fn serve(
+        &self,
+        mut reader: Reader,
+        writer: OwnedWriteHalf,
+        address: SocketAddr,
+        (forwarded, version): (bool, u16),
+        stop: &CancellationToken,
+    ) -> Result<(), ConnectionError> {
+        reader.open_up(CLIENT_FRAME_LIMIT, Some(self.memory.clone()));
+        #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
+        let (responses, queue) = unbounded_channel();
+        let origin = Origin { peer: address, local: writer.local_addr()? };
+        let client = ClientConnection { clients: self.clone(), origin, forwarded };
+        let connection = Connection::new(self.memory.clone());
+        let keepalive = Keepalive::new(Arc::clone(&connection), version);
+        let written = write(writer, queue, keepalive, &self.node.metrics);
+        tokio::pin!(written);
+        tokio::select! {
+            // Comes first, because the requests that were read may need it.
+            biased;
+            read = client.read(reader, &connection, responses) => {
+                // The answers to the last requests must still be sent.
+                written.await?;
+                read
+            }
+            written = &mut written => written,
+            () = stop.cancelled() => written.await,
+        }
+    }
+}
+
+/// Writes answers as they come, until no more can come.
+async fn write(
+    mut writer: OwnedWriteHalf,
+    mut queue: UnboundedReceiver<Queued>,
+    mut keepalive: Keepalive,
+    metrics: &Metrics,
+) -> Result<(), ConnectionError> {
+    let (mut batch, mut buffer) = (Vec::new(), BytesMut::new());
+    loop {
+        let count = tokio::select! {
+            biased;
+            count = queue.recv_many(&mut batch, COALESCED_MESSAGES) => count,
+            () = keepalive.due() => {
+                keepalive.send(&mut writer).await?;
+                continue;
+            }
+        };
+        if count == 0 {
+            return Ok(());
+        }
+        let now = Instant::now();
+        for Queued { response, received, .. } in &batch {
+            let error = match &response.body {
+                AnyResponse::Base(Response::Failed(failure)) => Some(failure.code),
+                _ => None,
+            };
+            metrics.answered(*received, now, error);
+        }
+        frames::send_all(&mut writer, batch.drain(..).map(|queued: Queued| queued.response), &mut buffer)
+            .await?;
+    }
+}
+
+impl ClientConnection {
+    async fn read(
+        &self,
+        mut reader: Reader,
+        connection: &Arc<Connection>,
+        responses: UnboundedSender<Queued>,
+    ) -> Result<(), ConnectionError> {
+        let mut events = Vec::new();
+        loop {
+            let (slot, received) = self.next(&mut reader, connection, &mut events).await;
+            let (envelope, charge) = match received {
+                Ok(received) => received,
+                Err(error) => {
+                    self.send_events(&mut events).await;
+                    if let ConnectionError::Frame(_) = &error {
+                        // No request can be recognised in this frame, so the answer has the correlation that
+                        // no request has.
+                        let received = Received { at: Instant::now(), kind: Kind::Other };
+                        let reply = ReplyTo::new(responses, 0, received, slot, None);
+                        reply.fail(ErrorCode::Malformed, format!("{error}; the connection is closed"));
+                    }
+                    return Err(error);
+                }
+            };
+            let received = Received { at: Instant::now(), kind: Kind::of(&envelope.body) };
+            let reply = ReplyTo::new(responses.clone(), envelope.correlation, received, slot, charge);
+            // The client's time has run since it began to send.
+            let timeout = Duration::from_millis(u64::from(envelope.timeout_ms)).saturating_sub(reader.took());
+            self.handle(envelope.body, (received.at, timeout), reply, &mut events).await;
+        }
+    }
+
+    /// Receives the next request, and a slot for it. Before this waits for a slot or for the socket, it hands
+    /// the earlier requests to the owner, because their answers may free the slot.
+    async fn next(
+        &self,
+        reader: &mut Reader,
+        connection: &Arc<Connection>,
+        events: &mut Vec<Event>,
+    ) -> (RequestSlot, Result<(AnyRequestEnvelope, Option<Charge>), ConnectionError>) {
+        if events.len() < MAX_REQUESTS_PER_EVENT
+            && let Some(slot) = connection.slot_now()
+            && let Some(received) = frames::receive_ready(reader)
+        {
+            if events.len() == 1 {
+                events.reserve(MAX_REQUESTS_PER_EVENT);
+            }
+            return (slot, received);
+        }
+        self.send_events(events).await;
+        let slot = connection.slot().await;
+        connection.set_awaiting(true);
+        let begun = reader.begin().await;
+        connection.set_awaiting(false);
+        match begun {
+            Ok(()) => (slot, frames::receive_charged(reader).await),
+            Err(error) => (slot, Err(error)),
+        }
+    }
+
+    /// Hands the events to the owner.
+    async fn send_events(&self, events: &mut Vec<Event>) {
+        let event = match events.len() {
+            0 => return,
+            1 => events.remove(0),
+            _ => Event::Batch(std::mem::take(events)),
+        };
+        // The owner has ended only if the process is about to end. The connection ends with it.
+        let _ = self.clients.node.events.send(event).await;
+    }
+}

@@ -1,0 +1,89 @@
+//! The current leader, and whether this node reaches a quorum.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quorumkv_protocol::Epoch;
+use quorumkv_protocol::client::Takeover;
+use quorumkv_replica::Timestamp;
+use tokio::sync::watch;
+
+use super::Node;
+
+/// A node that has reached no majority for this long is cut off.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
+
+/// The present leader, as this node knows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Leadership {
+    /// This node knows no leader.
+    Unknown,
+    /// This node.
+    Leading,
+    /// Another node.
+    Following {
+        /// The epoch of the leader. A node that leads again with a new epoch counts as another leader.
+        epoch: Epoch,
+        /// The address of the leader.
+        address: String,
+    },
+}
+
+impl Leadership {
+    /// The address of the leader, if it is another node.
+    pub(crate) fn address(&self) -> Option<&str> {
+        match self {
+            Self::Following { address, .. } => Some(address),
+            Self::Unknown | Self::Leading => None,
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn leadership(&self) -> Leadership {
+        self.leadership.borrow().clone()
+    }
+
+    pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    /// This node gives up its lead of `epoch`, because it has a problem.
+    pub(crate) fn give_up(&self, epoch: Epoch, why: &str) {
+        self.metrics.gave_up();
+        self.change(|published| {
+            published.unwell = Some(why.to_owned());
+            published.gave_up = Some((epoch, why.to_owned(), Instant::now()));
+        });
+    }
+
+    /// Whether this node gave up the lead by itself within this time.
+    pub(crate) fn gave_up_within(&self, time: Duration) -> bool {
+        self.published().gave_up.is_some_and(|(_, _, at)| at.elapsed() < time)
+    }
+
+    /// There is a leader again, so the problem of the one that gave up no longer matters.
+    pub(crate) fn set_well(&self) {
+        self.change(|published| published.unwell = None);
+    }
+
+    pub(crate) fn set_takeover(&self, takeover: Takeover) {
+        self.change(|published| published.takeover = Some(takeover));
+    }
+
+    /// Records how many voters this node reaches.
+    pub(super) fn note_reach(&self, voters: usize, now: Timestamp) {
+        let reached = Timestamp::from_micros(self.reached.load(Ordering::Relaxed));
+        let is_majority = voters >= self.majority.load(Ordering::Relaxed);
+        if is_majority {
+            self.reached.store(now.as_micros(), Ordering::Relaxed);
+        }
+        self.cut_off.store(!is_majority && now.since(reached) >= CUT_OFF_AFTER, Ordering::Relaxed);
+    }
+
+    /// Whether this node has not reached a majority of the voters for a while. Clients should then ask other
+    /// nodes.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.cut_off.load(Ordering::Relaxed)
+    }
+}

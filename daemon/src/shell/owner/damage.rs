@@ -1,0 +1,75 @@
+//! Handles damage to the state, and computes the digests that detect divergence between replicas.
+
+use quorumkv_protocol::client::DamagedPart;
+use quorumkv_replica::{Damage, DigestTask, Input, Notice};
+
+use super::Owner;
+use crate::shared::Done;
+use crate::state::View;
+
+impl Owner {
+    /// Handles damage that was found in a part of the state, if it is still the present state.
+    pub(super) fn state_damaged(&mut self, database: u64, what: &str) {
+        if database != self.node.state().database() {
+            return;
+        }
+        if self.node.damage_noticed(DamagedPart::State, what) {
+            tracing::error!("the state is damaged: {what}");
+        }
+        self.step_replica(Input::StateDamaged);
+    }
+
+    /// Handles a notice about damage or its repair.
+    pub(super) fn on_damage_notice(&mut self, notice: &Notice) {
+        match notice {
+            Notice::Damaged(damage) => {
+                self.node.damage_noticed(DamagedPart::State, describe(*damage));
+                // Replicas must not continue with copies of the damaged state.
+                self.snapshots.close_all();
+                self.node.snapshots.close_all();
+                if self.replica.status().damaged {
+                    let state = self.node.state().clone();
+                    let database = state.database();
+                    self.node.tasks.spawn_blocking(move || {
+                        if let Err(error) = state.mark_damaged(database) {
+                            tracing::warn!("cannot record on the disk that the state is damaged: {error}");
+                        }
+                    });
+                }
+            }
+            Notice::Repaired { .. } => self.node.damage_repaired(Some(DamagedPart::State)),
+            Notice::Undecided { groups, version } => {
+                let name = |node| self.node.address_of(node).unwrap_or_else(|| node.to_string());
+                let group =
+                    |nodes: &Vec<_>| nodes.iter().map(|&node| name(node)).collect::<Vec<_>>().join(", ");
+                let groups: Vec<String> = groups.iter().map(group).collect();
+                let what = format!(
+                    "the states of {} differ after version {version}, and no majority agrees",
+                    groups.join(" and ")
+                );
+                self.node.set_undecided(what);
+            }
+            _ => {}
+        }
+    }
+
+    /// The state has reached the version of which a digest was asked for.
+    pub(super) fn digest(&self, DigestTask { epoch, compare }: DigestTask, view: View) {
+        let (done, database) = (self.done.clone(), view.database());
+        self.node.tasks.spawn_blocking(move || {
+            let _ = done.send(match view.digest(&compare.begin, compare.bytes as usize) {
+                Ok((digest, next)) => Done::Digested { database, epoch, round: compare.round, digest, next },
+                Err(error) if error.is_damage() => Done::StateDamaged { database, what: error.to_string() },
+                Err(error) => return tracing::warn!("the state cannot be compared: {error}"),
+            });
+        });
+    }
+}
+
+/// The problem with the state, for people.
+pub(super) const fn describe(damage: Damage) -> &'static str {
+    match damage {
+        Damage::Unreadable => "a part of the state cannot be read",
+        Damage::Differs => "the state differs from that of a majority",
+    }
+}

@@ -1,0 +1,165 @@
+//! Translates events and completed tasks into inputs of the replica.
+
+use std::time::Instant;
+
+use quorumkv_node::PeerEvent;
+use quorumkv_protocol::client::{Failure, NodeRole, Response};
+use quorumkv_protocol::request::LeaderRequest;
+use quorumkv_protocol::{ErrorCode, NodeId, Version};
+use quorumkv_replica::{Input, Token};
+use slotmap::{DefaultKey, Key};
+
+use super::Owner;
+use crate::coordination;
+use crate::shared::{Done, Event, ReplyTo};
+use crate::shell::members;
+
+impl Owner {
+    pub(super) fn on_event(&mut self, event: Event) {
+        if let Event::Peer(PeerEvent::Down(node) | PeerEvent::Refused(node)) = event {
+            self.on_link_lost(node);
+        }
+        let input = match event {
+            Event::Batch(_) => unreachable!("the inbox hands them out one by one"),
+            Event::Peer(PeerEvent::Message { from, envelope }) => Input::Message { from, envelope },
+            // The event may come from a link that was closed since.
+            Event::Peer(PeerEvent::Up(node)) if !self.links.include(node) => return,
+            Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
+            Event::Peer(PeerEvent::Heard(node)) => Input::PeerHeard(node),
+            Event::KnownMembers(members) => {
+                self.known_members = members;
+                return self.reconfigured();
+            }
+            Event::Drain { undo } => return self.election.drain(!undo),
+            Event::StateDamaged { database, what } => return self.state_damaged(database, &what),
+            Event::Moved(request) => {
+                // Nobody waits for the answer, because the configuration shows the result.
+                let (token, deadline) = (Token(DefaultKey::null().data().as_ffi()), self.now());
+                Input::Change { token, request, dry_run: false, deadline }
+            }
+            Event::Peer(PeerEvent::Down(node)) => Input::PeerDown(node),
+            Event::Peer(PeerEvent::Refused(node)) => Input::PeerRefused(node),
+            Event::LeaderRequest { request, deadline, reply, retried } => {
+                return self.on_leader_request(request, deadline, reply, retried);
+            }
+            Event::Read { key, evidence, deadline, reply } => {
+                let token = self.pending.add_read(reply);
+                Input::Read { token, key, evidence, deadline: self.timestamp(deadline) }
+            }
+            Event::Scan { scan, deadline, reply } => {
+                let token = self.pending.add_scan(reply, scan);
+                Input::Barrier { token, deadline: self.timestamp(deadline) }
+            }
+        };
+        self.step_replica(input);
+    }
+
+    /// Handles a client's request as the leader.
+    fn on_leader_request(
+        &mut self,
+        request: LeaderRequest,
+        deadline: Instant,
+        reply: ReplyTo,
+        retried: bool,
+    ) {
+        let deadline = self.timestamp(deadline);
+        match request {
+            LeaderRequest::Write(request) => {
+                let token = self.pending.add_write(reply, retried);
+                self.step_replica(Input::Write { token, request, deadline });
+            }
+            LeaderRequest::Change { request, dry_run } => {
+                let token = self.pending.add_write(reply, retried);
+                self.step_replica(Input::Change { token, request, dry_run, deadline });
+            }
+            LeaderRequest::Members => match members::account(self.cluster, &self.replica, &self.snapshots) {
+                Some(members) => reply.send(Response::Members(Box::new(members))),
+                None => reply.send(Response::Failed(Failure {
+                    code: ErrorCode::NotLeader,
+                    message: "this node does not lead".to_owned(),
+                    leader: self.replica.status().leader.and_then(|leader| self.node.address_of(leader)),
+                    evidence: None,
+                })),
+            },
+        }
+    }
+
+    pub(super) fn on_done(&mut self, done: Done) {
+        let input = match done {
+            Done::Persisted(id) => {
+                self.log.push();
+                Input::Persisted(id)
+            }
+            Done::Applied(version) => Input::Applied(version),
+            Done::StatePersisted(persisted) => {
+                let Some(base) =
+                    self.maintenance.on_persisted(persisted, self.slowest_follower(), &mut self.log)
+                else {
+                    return;
+                };
+                Input::Trimmed(base)
+            }
+            Done::StateAt { task, view } => return self.digest(task, view),
+            // The digested state was replaced since.
+            Done::Digested { database, .. } if database != self.node.state().database() => return,
+            Done::Digested { epoch, round, digest, next, .. } => {
+                Input::Digested { epoch, round, digest, next }
+            }
+            Done::StateDamaged { database, what } => return self.state_damaged(database, &what),
+            Done::StateBroken { database, what } => {
+                self.state_damaged(database, &what);
+                self.broken = Some(what);
+                return;
+            }
+            Done::Scrubbed(report) => {
+                let Some((database, what)) = self.maintenance.on_scrubbed(*report, &mut self.log) else {
+                    return;
+                };
+                return self.state_damaged(database, &what);
+            }
+            Done::LogRead { read, entries } => Input::LogRead { read, entries },
+            Done::ChunkWritten { snapshot, next } => Input::ChunkWritten { snapshot, next },
+            Done::ChunkRejected { snapshot } => Input::ChunkRejected { snapshot },
+            Done::Installed { snapshot } => Input::Installed { snapshot },
+            Done::Epoch(counter) => {
+                let action = self.election.on_epoch(counter, &self.replica.status());
+                return self.apply_election_action(action);
+            }
+            Done::Impeached => return self.election.on_impeached(),
+            Done::Resigned(is_done) => return self.election.on_resigned(is_done, &self.replica.status()),
+            Done::DiskChecked(shortage) => {
+                Input::DiskFull(self.maintenance.on_disk_checked(shortage, self.replica.is_disk_full()))
+            }
+        };
+        self.step_replica(input);
+    }
+
+    /// The progress of the slowest replica that gets entries from this node. Without the entries after it,
+    /// that replica would need the whole state. Sending that takes longer than clients take to write as much
+    /// again.
+    fn slowest_follower(&self) -> Option<Version> {
+        let replicas = self.replica.progress().into_iter();
+        replicas.filter(|replica| replica.live && !replica.restoring).map(|replica| replica.matched).min()
+    }
+
+    /// Handles an event from ZooKeeper's election.
+    pub(super) fn on_election(&mut self, event: coordination::Event) {
+        let status = self.replica.status();
+        if event == coordination::Event::Elected
+            && !self.node.is_drained()
+            && status.role == NodeRole::Follower
+        {
+            self.takeover.elected(status.leader_heard, self.now());
+        }
+        let action = self.election.on_event(event, &status);
+        self.apply_election_action(action);
+    }
+
+    /// The link to a member broke. If that member leads, this may be the beginning of a takeover.
+    fn on_link_lost(&mut self, node: NodeId) {
+        let status = self.replica.status();
+        if status.leader == Some(node) {
+            self.takeover.noticed(status.leader_heard, self.now());
+        }
+    }
+}

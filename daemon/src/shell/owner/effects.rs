@@ -1,0 +1,148 @@
+//! Executes the replica's effects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorumkv_protocol::client::NodeRole;
+use quorumkv_protocol::membership::Member;
+use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
+use quorumkv_protocol::{NodeId, Version};
+use quorumkv_replica::{Effects, Input, LogPurpose, LogRead, Notice, Outgoing, Status, Task};
+
+use super::Owner;
+use crate::fatal::die;
+use crate::shared::{Configurations, Done};
+use crate::shell::election::ElectionAction;
+use crate::storage::{Job, read_entries};
+
+impl Owner {
+    /// Carries out the replica's effects, until there are no more.
+    pub(super) fn carry_out(&mut self) {
+        loop {
+            let effects = self.replica.flush(rand::random());
+            let status = self.replica.status();
+            let (applied, actions) = self.carry_out_once(effects, &status);
+            if let Some(what) = self.broken.take().filter(|_| !status.damaged) {
+                die(&format!("entries cannot be applied, and no other node could repair the state: {what}"));
+            }
+            if let Some(version) = applied {
+                self.step_replica(Input::Applied(version));
+            } else if actions.is_empty() {
+                return self.node.publish(status, self.now());
+            }
+            for action in actions {
+                self.apply_election_action(Some(action));
+            }
+        }
+    }
+
+    /// Returns the version up to which entries were applied, and the actions of the election.
+    fn carry_out_once(
+        &mut self,
+        effects: Effects,
+        status: &Status,
+    ) -> (Option<Version>, Vec<ElectionAction>) {
+        self.node.routes.send_all(effects.sends);
+        if effects.persist.is_some() {
+            self.log.submit(&effects.log, effects.persist, effects.when_durable);
+        }
+        if let Some(task) = effects.digest {
+            self.applier.submit(Job::Digest(task));
+        }
+        let applied = self.applier.apply(effects.apply);
+        for (token, reply) in effects.replies {
+            self.pending.answer(token, reply);
+        }
+        for task in effects.tasks {
+            self.start(task);
+        }
+        if status.role == NodeRole::Contender && status.last.epoch == status.promise {
+            self.takeover.opened(self.now());
+        }
+        let mut actions = Vec::new();
+        for notice in effects.notices {
+            self.on_notice(&notice);
+            self.on_damage_notice(&notice);
+            self.report(&notice);
+            if let Some(takeover) = self.takeover.on_notice(&notice, status.leader_heard, self.now()) {
+                self.node.set_takeover(takeover);
+            }
+            actions.extend(self.election.on_notice(&notice, status));
+        }
+        (applied, actions)
+    }
+
+    /// Handles a notice about a change of the members.
+    fn on_notice(&mut self, notice: &Notice) {
+        match notice {
+            Notice::Reconfigured { .. } => self.reconfigured(),
+            Notice::ConfigurationCommitted { .. } | Notice::Established { .. } => {
+                self.reconfigured();
+                if self.replica.status().role == NodeRole::Leader {
+                    self.mirror.show(self.replica.committed_configuration());
+                }
+            }
+            Notice::Removed { since } => {
+                self.removed = Some(*since);
+                self.node.stopping.cancel();
+            }
+            _ => {}
+        }
+    }
+
+    /// Other configurations count from now on, or the commit of the same ones is known.
+    pub(super) fn reconfigured(&mut self) {
+        let latest = self.replica.configuration().clone();
+        let committed = self.replica.committed_configuration().clone();
+        // Links to members that are about to go are kept, because they have to hear of their removal.
+        if latest.member(self.node.id).is_some() {
+            self.known_members.clear();
+        }
+        let members = committed.members().chain(latest.members()).chain(&self.known_members);
+        let members: BTreeMap<NodeId, Member> = members.map(|member| (member.node, member.clone())).collect();
+        for gone in self.links.keep(self.cluster, &members) {
+            self.step_replica(Input::PeerDown(gone));
+        }
+        self.node.set_configurations(Configurations { latest, committed });
+    }
+
+    fn start(&self, task: Task) {
+        match task {
+            Task::ReadLog(read) => self.read_log(read),
+            Task::WriteChunk(chunk) => self.applier.submit(Job::WriteChunk(chunk)),
+            Task::Install { snapshot } => self.applier.submit(Job::Install(snapshot)),
+            Task::ServeChunk { to, correlation, epoch, resume } => {
+                let (snapshots, routes) = (self.snapshots.clone(), Arc::clone(&self.node.routes));
+                let (done, database) = (self.done.clone(), self.node.state().database());
+                self.node.tasks.spawn_blocking(move || {
+                    let reply = match snapshots.chunk(to, resume.as_ref()) {
+                        Ok(chunk) => PropagateReply::Chunk { epoch, chunk },
+                        Err(error) => {
+                            tracing::warn!(%to, "cannot serve a snapshot: {error}");
+                            if error.is_damage() {
+                                let _ = done.send(Done::StateDamaged { database, what: error.to_string() });
+                            }
+                            PropagateReply::Unavailable { epoch }
+                        }
+                    };
+                    routes.send(Outgoing { to, envelope: PeerEnvelope { correlation, body: reply.into() } });
+                });
+            }
+        }
+    }
+
+    fn read_log(&self, read: LogRead) {
+        let (reader, done) = (self.log.reader(), self.done.clone());
+        self.node.tasks.spawn_blocking(move || {
+            let entries = read_entries(&reader, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
+                let purpose = match read.purpose {
+                    LogPurpose::Stream { .. } => "stream",
+                    LogPurpose::Fetch { .. } => "serve",
+                };
+                tracing::debug!(to = %read.to, "cannot {purpose} entries from the log: {error}");
+                Vec::new()
+            });
+            let _ = done.send(Done::LogRead { read, entries });
+        });
+    }
+}

@@ -1,0 +1,236 @@
+//! The owner of the replica: the only task that touches it.
+
+mod damage;
+mod dispatch;
+mod effects;
+mod report;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_node::Links;
+use quorumkv_protocol::membership::Member;
+use quorumkv_protocol::{ClusterId, EntryId};
+use quorumkv_replica::{Input, Keyed, Replica, Timestamp};
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::election::{Election, ElectionAction};
+use super::inbox::{BATCH, Inbox};
+use super::maintenance::Maintenance;
+use super::mirror::Mirror;
+use super::outdated::StartCounter;
+use super::pending::Pending;
+use super::takeover::Stopwatch;
+use crate::coordination;
+use crate::fatal::die;
+use crate::shared::{Done, Event, Node};
+use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
+
+/// How often the replica is told the time.
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// After this long, the effects of the events so far are carried out before the next event is handled,
+/// because others wait for them, above all for a heartbeat.
+const TURN_TIME: Duration = Duration::from_millis(10);
+
+/// How long a stopping node waits for its requests to be answered.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Owns the replica, and everything that carries out its effects.
+pub(super) struct Owner {
+    pub(super) node: Arc<Node>,
+    pub(super) replica: Replica<Keyed<StateHandle>>,
+    pub(super) log: LogWriter,
+    pub(super) applier: Applier,
+    pub(super) snapshots: SnapshotServer,
+    pub(super) pending: Pending,
+    pub(super) election: Election,
+    pub(super) takeover: Stopwatch,
+    pub(super) cluster: ClusterId,
+    pub(super) links: Links<Event>,
+    /// Members that this node knows of while its own log names none. It must reach them to be restored.
+    pub(super) known_members: Vec<Member>,
+    pub(super) mirror: Mirror,
+    pub(super) done: mpsc::UnboundedSender<Done>,
+    /// The moment that timestamps count from.
+    pub(super) origin: Instant,
+    /// The time of the replica's last input.
+    pub(super) told: Timestamp,
+    pub(super) inbox: Inbox,
+    pub(super) maintenance: Maintenance,
+    /// Set if no more entries can be applied: the reason. It is not yet clear whether the state will be
+    /// replaced.
+    pub(super) broken: Option<String>,
+    /// The configuration that removed this node.
+    pub(super) removed: Option<EntryId>,
+    /// Raises the number of the data directory when the node stops; `None` without a directory.
+    pub(super) counter: Option<StartCounter>,
+    /// Cancelled if this node does not know all of its promises. It must then send nothing more.
+    pub(super) doubt: CancellationToken,
+}
+
+/// The parts that the owner hands back when it has ended.
+pub(super) struct Ended {
+    pub(super) log: LogWriter,
+    pub(super) applier: Applier,
+    /// Set if the node was removed from the cluster.
+    pub(super) removed: Option<EntryId>,
+}
+
+/// The queues of events.
+pub(super) struct Sources {
+    /// Messages of other members. They are always taken, because otherwise the members would think that this
+    /// node is gone.
+    pub(super) peers: mpsc::Receiver<Event>,
+    /// Requests of clients. They wait while the log is behind.
+    pub(super) events: mpsc::Receiver<Event>,
+    pub(super) done: mpsc::UnboundedReceiver<Done>,
+    pub(super) election: mpsc::Receiver<coordination::Event>,
+}
+
+impl Owner {
+    /// Runs until the node was told to stop or was removed, and has finished its work.
+    pub(super) async fn run(mut self, mut sources: Sources) -> Ended {
+        self.reconfigured();
+        let mut tick = interval(TICK_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut finished = Vec::with_capacity(BATCH);
+        let stopping = self.node.stopping.clone();
+        let mut drain_until: Option<Instant> = None;
+        loop {
+            tokio::select! {
+                count = sources.done.recv_many(&mut finished, BATCH) => {
+                    assert!(count > 0, "the owner itself holds a sender");
+                }
+                event = sources.peers.recv(), if self.inbox.is_empty() => {
+                    self.take(event.expect("the node itself holds a sender"), &mut sources);
+                }
+                event = sources.events.recv(), if self.inbox.is_empty() && self.log.keeps_up() => {
+                    self.take(event.expect("the node itself holds a sender"), &mut sources);
+                }
+                () = std::future::ready(()), if !self.inbox.is_empty() => {}
+                event = sources.election.recv() => match event {
+                    Some(event) => self.on_election(event),
+                    None if drain_until.is_some() => break,
+                    None => die("the task for ZooKeeper has ended"),
+                },
+                _ = tick.tick() => self.tick(),
+                () = stopping.cancelled(), if drain_until.is_none() => {
+                    drain_until = Some(Instant::now() + STOP_TIMEOUT);
+                    tracing::info!("stopping: leaves the election and finishes what is under way");
+                    // Until another node leads, this one goes on serving, so that nobody waits for the
+                    // number.
+                    let (counter, coordinator) = (self.counter.take(), self.election.coordinator().clone());
+                    self.node.tasks.spawn(async move {
+                        if let Some(counter) = counter {
+                            counter.advance().await;
+                        }
+                        Election::withdraw(coordinator).await;
+                    });
+                }
+            }
+            if self.doubt.is_cancelled() {
+                return self.ended();
+            }
+            self.handle_events(finished.drain(..), &mut sources.done);
+            self.carry_out();
+            if drain_until.is_some_and(|until| until <= Instant::now()) {
+                break;
+            }
+        }
+        let unanswered = |owner: &Self| !owner.pending.is_empty() || !owner.node.forwarded.is_empty();
+        while unanswered(&self) && drain_until.is_some_and(|until| until > Instant::now()) {
+            self.finish(&mut sources).await;
+        }
+        self.ended()
+    }
+
+    fn ended(self) -> Ended {
+        Ended { log: self.log, applier: self.applier, removed: self.removed }
+    }
+
+    /// One round after the node has left the election. Nothing new is begun, and work under way goes on.
+    async fn finish(&mut self, sources: &mut Sources) {
+        tokio::select! {
+            done = sources.done.recv() => self.handle_events(done, &mut sources.done),
+            event = sources.peers.recv() => {
+                self.take(event.expect("the node itself holds a sender"), sources);
+            }
+            event = sources.events.recv() => {
+                self.take(event.expect("the node itself holds a sender"), sources);
+            }
+            () = tokio::time::sleep(TICK_INTERVAL) => self.tick(),
+        }
+        while !self.inbox.is_empty() {
+            self.handle_events(None, &mut sources.done);
+        }
+        self.carry_out();
+    }
+
+    /// Takes an event, and all others that are queued by now.
+    fn take(&mut self, event: Event, sources: &mut Sources) {
+        self.inbox.add(event);
+        self.inbox.add_all(&mut sources.peers);
+        if self.log.keeps_up() {
+            self.inbox.add_all(&mut sources.events);
+        }
+    }
+
+    /// Handles the finished tasks, including all that are in `done` by now, and then events, for one turn.
+    ///
+    /// This order makes reads linearizable. A vote leaves as soon as it is durable. So an event may follow a
+    /// write that was acknowledged with this node's vote, and has to find that write durable here.
+    fn handle_events(
+        &mut self,
+        finished: impl IntoIterator<Item = Done>,
+        done: &mut mpsc::UnboundedReceiver<Done>,
+    ) {
+        for finished in finished {
+            self.on_done(finished);
+        }
+        while let Ok(finished) = done.try_recv() {
+            self.on_done(finished);
+        }
+        let Some(first) = self.inbox.next() else { return };
+        self.on_event(first);
+        let until = self.told + TURN_TIME;
+        while self.told < until
+            && let Some(event) = self.inbox.next()
+        {
+            self.on_event(event);
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        self.timestamp(Instant::now())
+    }
+
+    fn timestamp(&self, instant: Instant) -> Timestamp {
+        let micros = instant.saturating_duration_since(self.origin).as_micros();
+        Timestamp::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+    }
+
+    pub(super) fn step_replica(&mut self, input: Input) {
+        self.told = self.now();
+        self.replica.handle(self.told, input);
+    }
+
+    fn tick(&mut self) {
+        // News of room in the log's queue comes with durable records, but a barrier alone brings none.
+        self.log.push();
+        self.step_replica(Input::Tick);
+        self.election.tick(&self.replica.status(), self.now());
+        self.pending.redirect_reads_if_cut_off();
+        self.maintenance.tick(&self.replica.status(), &mut self.log, &self.applier);
+    }
+
+    fn apply_election_action(&mut self, action: Option<ElectionAction>) {
+        match action {
+            Some(ElectionAction::Lead(counter)) => self.step_replica(Input::Elected { counter }),
+            Some(ElectionAction::StandDown) => self.step_replica(Input::StandDown),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The state's interface for maintenance: disk space and damage.
+
+use std::sync::PoisonError;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::worker::Mode;
+use super::{DiskStatus, ReadError, Scrub, Scrubbed, Shared, State};
+
+impl State {
+    /// Maintains the room on the disk: refills the reserve, and unblocks the database if it had no room.
+    pub fn look_after_room(&self) {
+        let Shared { room, staged, .. } = &*self.shared;
+        room.look();
+        self.store().unblock(room);
+        let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        if let Some(staged) = staged {
+            staged.unblock(room);
+        }
+    }
+
+    /// Measures the disk, on which `least` bytes must be free for puts. The reserve counts as free, but it
+    /// must be complete. While the result has a shortage, space is reclaimed more eagerly.
+    ///
+    /// # Errors
+    /// The file system cannot be measured.
+    pub fn disk_status(&self, least: u64) -> std::io::Result<DiskStatus> {
+        let store = self.store();
+        // A quota may be too small ever to leave `least` free. Deletes must make puts possible all the same.
+        self.shared.room.require_under_quota(if store.has_deleted() { 0 } else { least });
+        self.shared.room.status(least, store.worker().mode() == Mode::Manual)
+    }
+
+    /// Another writer on this disk has run out of space. It gets a part of the reserve.
+    pub fn share_reserve(&self) {
+        self.shared.room.note_exhausted();
+        self.shared.room.suffices();
+    }
+
+    /// Whether the log should give up the entries that it retains, because the disk stays full after deletes.
+    #[must_use]
+    pub fn needs_log_space(&self) -> bool {
+        self.shared.needs_log_space.load(Ordering::Relaxed)
+    }
+
+    /// The size of the state on disk in bytes. It includes databases that are about to be removed, but not
+    /// the reserve.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn disk_bytes(&self) -> std::io::Result<u64> {
+        Ok(self.shared.home.disk_bytes()?.saturating_sub(self.shared.room.held()))
+    }
+
+    /// Looks for ranges in which all keys were deleted, if there may be new ones, so that scans skip them.
+    /// Blocks for as long as a scan would that had to walk through them, or until `stop` is set.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. An error does no harm, except that scans remain slow.
+    pub fn find_gaps(&self, stop: &AtomicBool) -> Result<(), ReadError> {
+        self.store().search(stop)
+    }
+
+    /// Whether the database has to be opened anew, and waits for those who hold a [`View`] of it for long.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.shared.is_awaited.load(Ordering::Relaxed)
+    }
+
+    /// Records durably that the state in this database is damaged. This does not affect other databases.
+    ///
+    /// # Errors
+    /// The disk cannot be written.
+    pub fn mark_damaged(&self, database: u64) -> std::io::Result<()> {
+        self.shared.home.mark_damaged(database)
+    }
+
+    /// Whether this state was recorded as damaged.
+    #[must_use]
+    pub fn is_marked_damaged(&self) -> bool {
+        self.shared.home.is_marked_damaged(self.store().directory().number())
+    }
+
+    /// Reads all tables on disk, and returns a description if one is damaged.
+    ///
+    /// # Errors
+    /// The disk cannot be read, for a reason that has nothing to do with this state.
+    pub fn find_damage(&self) -> std::io::Result<Option<String>> {
+        match Scrub::new(self).step(u64::MAX)? {
+            Scrubbed::Damaged(what) => Ok(Some(what)),
+            Scrubbed::Whole | Scrubbed::Continues => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Settings of the state.
+
+use quorumkv_replica::requests::MAX_RESULTS;
+
+/// Settings of the state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Options {
+    /// The size of the read cache in bytes: three quarters for rows, one quarter for blocks of tables.
+    pub cache_bytes: u64,
+    /// The number of request results to remember. Replicas must agree on it, so only tests change it.
+    pub(super) max_results: usize,
+    /// Applied entries are gathered in memory up to this many bytes, before they go into the database.
+    pub(super) recent_bytes: usize,
+    /// Values of this many bytes are kept in files of their own.
+    pub(super) large_value_bytes: usize,
+    /// The size of the reserve file, which frees room on a full disk.
+    pub(super) reserve_bytes: u64,
+}
+
+/// From this size on, a value costs less in a file than in a table, where it is copied whenever tables are
+/// merged.
+const LARGE_VALUE_BYTES: usize = 8 << 10;
+
+impl Options {
+    /// The settings of a node: a cache of this many bytes, and a reserve.
+    #[must_use]
+    pub fn with_cache(cache_bytes: u64) -> Self {
+        Self { cache_bytes, reserve_bytes: 64 << 20, ..Self::default() }
+    }
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            cache_bytes: 32 << 20,
+            max_results: MAX_RESULTS,
+            recent_bytes: 8 << 20,
+            large_value_bytes: LARGE_VALUE_BYTES,
+            reserve_bytes: 0,
+        }
+    }
+}
