@@ -138,7 +138,7 @@ impl DataDir {
     ///
     /// # Errors
     /// [`DataDirError::Io`]
-    pub fn note_removed(&self) -> Result<(), DataDirError> {
+    pub fn mark_removed(&self) -> Result<(), DataDirError> {
         self.directory.write(REMOVED, &[])
     }
 

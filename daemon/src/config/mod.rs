@@ -83,12 +83,10 @@ pub enum ConfigError {
     #[error("--data-dir cannot be used with --storage memory, which keeps nothing: leave out one of them")]
     DataDirInMemory,
     /// `--data-dir` is missing.
-    #[error(
-        "where should this node keep its data? give --data-dir DIR (kvd dev runs a whole cluster to try out)"
-    )]
+    #[error("--data-dir is required (to try out a whole cluster, run kvd dev)")]
     NoDataDir,
     /// `--port` is 0.
-    #[error("--port must be 1 to 65535: other nodes and restarts need to find this one there")]
+    #[error("--port must be 1 to 65535: other nodes need a fixed port to find this one")]
     NoPort,
     /// `--advertise` is missing and cannot be guessed.
     #[error("other nodes cannot connect to --host {0}: add --advertise HOST:PORT")]

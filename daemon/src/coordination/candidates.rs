@@ -8,7 +8,7 @@ use super::HostPort;
 
 /// A znode of the election: `<host:port>_<sequence>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Contender {
+pub(super) struct Candidate {
     /// The znode's name, without its path.
     pub(super) name: String,
     /// The address of the node that owns the znode.
@@ -22,7 +22,7 @@ pub(super) struct Contender {
     pub(super) sequence: i32,
 }
 
-impl Contender {
+impl Candidate {
     /// Parses a znode's name. Returns `None` if it cannot be that of a contender.
     pub(super) fn parse(name: &str) -> Option<Self> {
         // A host name may contain '_', so the sequence is the part after the last one.
@@ -45,7 +45,7 @@ impl Contender {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing {
     /// Ordered by sequence. The first one leads.
-    contenders: Vec<Contender>,
+    candidates: Vec<Candidate>,
     /// Names that are not of our form, sorted.
     pub(super) foreign: Vec<String>,
 }
@@ -58,7 +58,7 @@ pub(super) enum Rank<'a> {
     /// The znode is the lowest.
     Leads,
     /// Another znode is just below it. This is the only one to watch.
-    Follows(&'a Contender),
+    Follows(&'a Candidate),
 }
 
 impl Listing {
@@ -66,49 +66,49 @@ impl Listing {
     pub(super) fn new(names: Vec<String>) -> Self {
         let mut listing = Self::default();
         for name in names {
-            match Contender::parse(&name) {
-                Some(contender) => listing.contenders.push(contender),
+            match Candidate::parse(&name) {
+                Some(candidate) => listing.candidates.push(candidate),
                 None => listing.foreign.push(name),
             }
         }
-        listing.contenders.sort_by(|a, b| (a.sequence, &a.name).cmp(&(b.sequence, &b.name)));
+        listing.candidates.sort_by(|a, b| (a.sequence, &a.name).cmp(&(b.sequence, &b.name)));
         listing.foreign.sort();
         listing
     }
 
     /// The contender that leads.
-    pub(super) fn lowest(&self) -> Option<&Contender> {
-        self.contenders.first()
+    pub(super) fn lowest(&self) -> Option<&Candidate> {
+        self.candidates.first()
     }
 
     /// The rank of the znode `name`.
     pub(super) fn rank(&self, name: &str) -> Rank<'_> {
-        match self.contenders.iter().position(|contender| contender.name == name) {
+        match self.candidates.iter().position(|candidate| candidate.name == name) {
             None => Rank::Absent,
             Some(0) => Rank::Leads,
-            Some(at) => Rank::Follows(&self.contenders[at - 1]),
+            Some(at) => Rank::Follows(&self.candidates[at - 1]),
         }
     }
 
     /// The znode that the owner of `own` may delete if the node at `leader` is gone: the lowest one, if it
     /// belongs to that node and `own` is the next. If that address has several znodes, they are deleted one
     /// after the other.
-    pub(super) fn impeachable(&self, own: &str, leader: &str) -> Option<&Contender> {
+    pub(super) fn impeachable(&self, own: &str, leader: &str) -> Option<&Candidate> {
         let lowest = self.lowest().filter(|lowest| lowest.address == leader)?;
-        let next = self.contenders.iter().find(|contender| contender.address != leader)?;
+        let next = self.candidates.iter().find(|candidate| candidate.address != leader)?;
         (next.name == own).then_some(lowest)
     }
 
     /// The names of all znodes of one address, lowest first: our own, and those that earlier sessions of ours
     /// left.
     pub(super) fn names_of(&self, address: &str) -> Vec<String> {
-        let of_address = self.contenders.iter().filter(|contender| contender.address == address);
-        of_address.map(|contender| contender.name.clone()).collect()
+        let of_address = self.candidates.iter().filter(|candidate| candidate.address == address);
+        of_address.map(|candidate| candidate.name.clone()).collect()
     }
 
     /// Removes a znode that was just deleted.
     pub(super) fn remove(&mut self, name: &str) {
-        self.contenders.retain(|contender| contender.name != name);
+        self.candidates.retain(|candidate| candidate.name != name);
     }
 }
 
@@ -152,8 +152,8 @@ mod tests {
             ("kv1:5000_-2147483648", "kv1:5000", i32::MIN),
             ("kv1:5000_-000000005", "kv1:5000", -5),
         ] {
-            let contender = Contender::parse(name).expect(name);
-            assert_eq!((contender.address.as_str(), contender.sequence), (address, sequence));
+            let candidate = Candidate::parse(name).expect(name);
+            assert_eq!((candidate.address.as_str(), candidate.sequence), (address, sequence));
         }
     }
 
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn only_the_next_in_line_impeaches_and_nobody_but_the_leader() {
         let listing = listing(&["a:1_0000000001", "b:1_0000000002", "c:1_0000000003"]);
-        let znode = |own, leader| listing.impeachable(own, leader).map(|contender| contender.name.as_str());
+        let znode = |own, leader| listing.impeachable(own, leader).map(|candidate| candidate.name.as_str());
         assert_eq!(znode("b:1_0000000002", "a:1"), Some("a:1_0000000001"));
         assert_eq!(znode("c:1_0000000003", "a:1"), None, "b is the next");
         assert_eq!(znode("b:1_0000000002", "c:1"), None, "c is not the lowest");

@@ -22,7 +22,7 @@ use super::candidates::{Listing, Permit, Rank, permit};
 
 /// How often to look for our place before a pause. Each look after the first means that something has changed
 /// in between.
-const LOOKS_BEFORE_PAUSE: usize = 5;
+const ATTEMPTS_BEFORE_PAUSE: usize = 5;
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's knowledge of the election and of its own znode.
@@ -163,7 +163,7 @@ impl Enrolment {
 
     /// The first step: finds our place, or takes one if the policy allows it. `held_since` is when the policy
     /// began to count. If it does not allow it, returns what to wait for.
-    pub(super) async fn take_place(
+    pub(super) async fn ensure_znode(
         &mut self,
         session: &Session,
         policy: &EnrolPolicy,
@@ -174,7 +174,7 @@ impl Enrolment {
             self.swept = false;
             self.forget();
         }
-        for _ in 0..LOOKS_BEFORE_PAUSE {
+        for _ in 0..ATTEMPTS_BEFORE_PAUSE {
             let (listing, children) = self.list(session).await?;
             self.update(listing);
             if self.own.is_some() {
@@ -183,7 +183,7 @@ impl Enrolment {
             match permit(policy, &self.listing, held_since.elapsed()) {
                 Permit::Enrol => self.enrol(session).await?,
                 Permit::HoldBack(left) => {
-                    self.note_holding_back(policy);
+                    self.log_deferral(policy);
                     let other = children.map(|watch| (watch, None));
                     return Ok(Some(Watches { other, ..Watches::new(left.min(self.audit_interval)) }));
                 }
@@ -220,7 +220,7 @@ impl Enrolment {
                 }
                 return Ok((listing, None));
             }
-            warn!(znode = own, "somebody else has deleted this node's znode");
+            warn!(znode = own, "this node's znode was deleted by another client");
             self.forget();
         }
         // Both requests are sent together, and answered in this order.
@@ -250,13 +250,13 @@ impl Enrolment {
                 None => listing.remove(&name),
                 Some(owner) if owner == session.id() && self.own.is_none() => self.own = Some(name),
                 Some(owner) if owner == session.id() || !self.swept => {
-                    info!(znode = name, "removing a znode that this node left behind earlier");
+                    info!(znode = name, "deleting a stale znode of this node");
                     session.delete(&path).await?;
                     listing.remove(&name);
                 }
                 Some(_) => warn!(
                     znode = name,
-                    "another process contends with this node's address; check the addresses"
+                    "another process is a candidate with this node's address; check the addresses"
                 ),
             }
         }
@@ -277,20 +277,22 @@ impl Enrolment {
         if self.foreign != listing.foreign {
             self.foreign.clone_from(&listing.foreign);
             if !self.foreign.is_empty() {
-                warn!(folder = self.folder, names = ?self.foreign, "ignoring znodes that are not contenders");
+                warn!(folder = self.folder, names = ?self.foreign, "ignoring znodes that are not candidates");
             }
         }
         self.listing = listing;
     }
 
-    fn note_holding_back(&mut self, policy: &EnrolPolicy) {
+    fn log_deferral(&mut self, policy: &EnrolPolicy) {
         if !self.holding_back {
             self.holding_back = true;
             match policy {
                 EnrolPolicy::Wait { incumbent, .. } if !incumbent.is_empty() => {
-                    info!(leader = incumbent, "waits until the present leader has enrolled in the election");
+                    info!(leader = incumbent, "deferring enrolment until the current leader has enrolled");
                 }
-                EnrolPolicy::Wait { .. } | EnrolPolicy::Enrol => debug!("does not enrol in the election yet"),
+                EnrolPolicy::Wait { .. } | EnrolPolicy::Enrol => {
+                    debug!("deferring enrolment in the election")
+                }
             }
         }
     }

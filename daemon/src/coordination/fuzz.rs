@@ -2,7 +2,7 @@
 
 use quorumkv_fuzzing::{Case, fuzz};
 
-use super::candidates::Contender;
+use super::candidates::Candidate;
 use super::epochs::parse_epoch;
 use super::registry::parse_id;
 use crate::fuzz::texts;
@@ -37,10 +37,10 @@ fn contender_name() {
     let samples = texts(&["zk-1:5000_0000000007", "[::1]:1_2147483647", "a_b:80_-2147483648"]);
     fuzz!(samples, |case: &mut Case| {
         let Ok(name) = std::str::from_utf8(&case.bytes) else { return };
-        let Some(contender) = Contender::parse(name) else { return };
-        assert_eq!(contender.name, name);
+        let Some(candidate) = Candidate::parse(name) else { return };
+        assert_eq!(candidate.name, name);
         let (address, digits) = name.rsplit_once('_').expect("there is one");
-        assert_eq!(contender.address, address);
-        assert_eq!(digits.parse(), Ok(contender.sequence));
+        assert_eq!(candidate.address, address);
+        assert_eq!(digits.parse(), Ok(candidate.sequence));
     });
 }

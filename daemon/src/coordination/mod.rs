@@ -166,9 +166,7 @@ pub enum ResignError {
 
 /// The session may still exist after [`Coordinator::withdraw`]. It will expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error(
-    "ZooKeeper could not be told in time that this node leaves; its znode stays until the session expires"
-)]
+#[error("cannot close the ZooKeeper session in time; this node's znode remains until the session expires")]
 pub struct WithdrawError;
 
 /// The handle of the coordination. Clones share it. When the last one is dropped, the node withdraws.
@@ -257,9 +255,9 @@ impl Coordinator {
 
     /// Gives up the session, and our place with it, and begins another one at any server. A stuck server may
     /// show an outdated election.
-    pub fn begin_anew(&self) {
+    pub fn renew_session(&self) {
         // If this many requests wait, ZooKeeper does not answer. There is soon no session to give up.
-        let _ = self.requests.try_send(Request::BeginAnew);
+        let _ = self.requests.try_send(Request::RenewSession);
     }
 
     async fn ask<T>(
@@ -367,7 +365,7 @@ mod tests {
                 let _ = handle.replace_configuration(&[], &|_| false, within).await;
                 let _ = handle.resign(within).await;
                 let _ = handle.impeach(String::new(), within).await;
-                handle.begin_anew();
+                handle.renew_session();
                 let _ = handle.withdraw(within).await;
             });
         }

@@ -100,8 +100,8 @@ impl Coordinator {
     ///
     /// # Errors
     /// ZooKeeper could not be told.
-    pub async fn note_starts(&self, id: u64, starts: Starts, within: Duration) -> Result<(), RegistryError> {
-        self.registry.note_starts(id, starts, self.stretch(within)).await
+    pub async fn store_starts(&self, id: u64, starts: Starts, within: Duration) -> Result<(), RegistryError> {
+        self.registry.store_starts(id, starts, self.stretch(within)).await
     }
 }
 
@@ -131,7 +131,7 @@ impl Registry {
                         return Err(RegistryError::Refused { call, reason: source.to_string() });
                     }
                     Err(error) => {
-                        debug!(call, %error, "trying again");
+                        debug!(call, %error, "retrying");
                         reason = error.to_string();
                     }
                 }
@@ -192,17 +192,17 @@ impl Registry {
             }
             Ok(starts)
         };
-        self.call("read a node's starts", within, attempt).await
+        self.call("read a node's start counter", within, attempt).await
     }
 
-    pub(super) async fn note_starts(
+    pub(super) async fn store_starts(
         &self,
         id: u64,
         starts: Starts,
         within: Duration,
     ) -> Result<(), RegistryError> {
         let path = format!("{}/starts/{id:016x}", self.root);
-        self.write("note a node's starts", &path, &starts.to_string(), within).await
+        self.write("store a node's start counter", &path, &starts.to_string(), within).await
     }
 
     pub(super) async fn deregister(&self, id: u64, within: Duration) -> Result<(), RegistryError> {

@@ -28,14 +28,14 @@ const MAX_UNANSWERED: usize = 2;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often to look at the election in a row while it keeps changing. Then there is a pause.
-const LOOKS_BEFORE_PAUSE: usize = 5;
+const ATTEMPTS_BEFORE_PAUSE: usize = 5;
 
 /// Requests to the task. It skips a request whose caller no longer waits.
 pub(super) enum Request {
     /// Delete our znode, and enrol again at the end.
     Resign(oneshot::Sender<Result<(), ResignError>>),
     /// Give up the session, and begin another.
-    BeginAnew,
+    RenewSession,
     /// Delete the lowest znode, if it belongs to this address and ours is the next.
     Impeach { leader: String, reply: oneshot::Sender<Result<bool, ResignError>> },
 }
@@ -120,7 +120,7 @@ impl CoordinationTask {
             biased;
             told = stop.wait_for(Option::is_some) => told.ok().and_then(|deadline| *deadline),
             // This may be cut short anywhere, because the end of the session undoes what is half done.
-            never = self.serve_for_ever() => match never {},
+            never = self.serve_forever() => match never {},
         };
         let deadline = told.unwrap_or_else(|| Instant::now() + self.config.operation_timeout);
         let session = self.channels.session.send_replace(None);
@@ -131,12 +131,12 @@ impl CoordinationTask {
         if closed {
             info!("left ZooKeeper");
         } else {
-            warn!("left without telling ZooKeeper: this node's session and znode remain until they expire");
+            warn!("cannot close the ZooKeeper session: the session and its znode remain until they expire");
         }
         self.channels.departed.send_replace(Some(closed));
     }
 
-    async fn serve_for_ever(&mut self) -> Infallible {
+    async fn serve_forever(&mut self) -> Infallible {
         self.report_session(SessionState::Connecting).await;
         loop {
             let session = self.connect().await;
@@ -182,7 +182,7 @@ impl CoordinationTask {
                         return session;
                     }
                     Err(Expired) => {
-                        info!("the earlier ZooKeeper session has expired; asking for a new one");
+                        info!("the previous ZooKeeper session has expired; creating a new one");
                         self.earlier = None;
                         if self.lives_until.is_some() {
                             self.session_lost().await;
@@ -225,7 +225,7 @@ impl CoordinationTask {
                     unanswered =
                         if matches!(error, OperationError::TimedOut { .. }) { unanswered + 1 } else { 0 };
                     if unanswered == MAX_UNANSWERED {
-                        warn!(%error, "closing a connection to ZooKeeper that gets no answers");
+                        warn!(%error, "closing an unresponsive connection to ZooKeeper");
                         return End::Broken;
                     }
                     if failed == MAX_FAILED_STEPS {
@@ -233,7 +233,7 @@ impl CoordinationTask {
                         return End::Abandoned;
                     }
                     if reminder.is_due() {
-                        warn!(%error, "cannot take part in the election, will keep trying");
+                        warn!(%error, "cannot join the election; retrying");
                     }
                     tokio::select! {
                         () = session.broken() => Wake::Broken,
@@ -248,8 +248,8 @@ impl CoordinationTask {
                     self.enrolment.remove(&name);
                     self.announce().await;
                 }
-                Wake::Asked(Request::BeginAnew) => return End::Abandoned,
-                Wake::Asked(request) => self.carry_out(session, request).await,
+                Wake::Asked(Request::RenewSession) => return End::Abandoned,
+                Wake::Asked(request) => self.execute(session, request).await,
             }
         }
     }
@@ -257,14 +257,14 @@ impl CoordinationTask {
     /// Finds this node's place in the election, sends the events, and waits for something to do. Requests are
     /// handled at any time if this node has a place: the look is then cut short, and begun anew.
     async fn step(&mut self, session: &Session) -> Result<Wake, OperationError> {
-        for _ in 0..LOOKS_BEFORE_PAUSE {
+        for _ in 0..ATTEMPTS_BEFORE_PAUSE {
             let policy = self.channels.policy.borrow_and_update().clone();
             let held_since = policy.since.max(session.since());
-            let has_place = self.enrolment.own.is_some();
+            let has_znode = self.enrolment.own.is_some();
             let held_back = tokio::select! {
                 biased;
-                held_back = self.enrolment.take_place(session, &policy.policy, held_since) => held_back,
-                Some(request) = self.channels.requests.recv(), if has_place => return Ok(Wake::Asked(request)),
+                held_back = self.enrolment.ensure_znode(session, &policy.policy, held_since) => held_back,
+                Some(request) = self.channels.requests.recv(), if has_znode => return Ok(Wake::Asked(request)),
             };
             self.announce().await;
             if let Some(watches) = held_back? {
@@ -296,7 +296,7 @@ impl CoordinationTask {
     }
 
     /// Carries out a request. A caller that no longer waits learns the outcome from the events.
-    async fn carry_out(&mut self, session: &Session, request: Request) {
+    async fn execute(&mut self, session: &Session, request: Request) {
         let interrupted = |error: OperationError| ResignError::Interrupted(error.to_string());
         match request {
             Request::Resign(caller) if !caller.is_closed() => {
@@ -319,7 +319,7 @@ impl CoordinationTask {
                 }
                 let _ = reply.send(impeached.map_err(interrupted));
             }
-            Request::Resign(_) | Request::Impeach { .. } | Request::BeginAnew => {}
+            Request::Resign(_) | Request::Impeach { .. } | Request::RenewSession => {}
         }
     }
 

@@ -13,13 +13,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Interval, interval_at, sleep, sleep_until, timeout};
 
 use super::DevError;
-use super::cluster_dir::Home;
+use super::cluster_dir::ClusterDir;
 use super::coordination::Coordination;
-use super::events::{Afterwards, Ending, Reminder, Story};
-use super::process::{command, next_end};
+use super::events::{EventReporter, ExitCause, Reminder, RestartPlan};
+use super::process::{command, next_exit};
 use super::process_file::ProcessFile;
 use super::text::{Printer, ReadyMessage};
-use super::watch::{self, Sighting};
+use super::watch::{self, Observation};
 
 /// How long nodes have to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,13 +28,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often to check whether nodes that were started by hand have ended.
-const BY_HAND_INTERVAL: Duration = Duration::from_millis(100);
+const MANUAL_NODES_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often to check whether another program pauses and kills nodes on purpose.
 const FAULTS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The most queued sightings for each node.
-const QUEUED_SIGHTINGS: usize = 16;
+const QUEUED_OBSERVATIONS: usize = 16;
 
 /// The signals that end everything. They are caught as long as this process lives, so that a second one
 /// changes nothing.
@@ -66,19 +66,19 @@ impl Signals {
 
 /// An event to handle.
 enum Event {
-    Seen(Sighting),
-    Ended(usize, Ending),
+    ProbeResult(Observation),
+    Ended(usize, ExitCause),
     RestartDue(usize),
     KeeperFailed(String),
     KeeperDue,
     Reminder,
-    LookForFaults,
+    PollFaultInjection,
     Stop(&'static str),
 }
 
 /// The nodes, and everything that belongs to them.
 pub(super) struct Cluster<'a> {
-    home: &'a Home,
+    cluster_dir: &'a ClusterDir,
     coordination: &'a mut Coordination,
     binary: &'a Path,
     restart: bool,
@@ -88,7 +88,7 @@ pub(super) struct Cluster<'a> {
     keeper_restarts: Restarts,
     /// When to start a failed keeper again.
     keeper_due: Option<Instant>,
-    sightings: Receiver<Sighting>,
+    observations: Receiver<Observation>,
     /// The tasks that watch the nodes. They end with this.
     _watchers: JoinSet<()>,
     turns: Interval,
@@ -97,30 +97,30 @@ pub(super) struct Cluster<'a> {
     has_faults: bool,
     process_file: ProcessFile,
     reminder: Reminder,
-    story: Story,
+    reporter: EventReporter,
     printer: Printer,
 }
 
 impl<'a> Cluster<'a> {
     /// A cluster of these nodes: all run already, or none.
     pub(super) fn new(
-        home: &'a Home,
+        cluster_dir: &'a ClusterDir,
         coordination: &'a mut Coordination,
         processes: Vec<Process>,
         binary: &'a Path,
         restart: bool,
     ) -> Self {
-        let shape = home.shape();
+        let shape = cluster_dir.shape();
         let nodes = 0..shape.nodes;
-        let (told, sightings) = mpsc::channel(QUEUED_SIGHTINGS * shape.nodes);
+        let (view, observations) = mpsc::channel(QUEUED_OBSERVATIONS * shape.nodes);
         let mut watchers = JoinSet::new();
         for i in nodes.clone() {
-            watchers.spawn(watch::watch(i, shape.endpoint(i), told.clone()));
+            watchers.spawn(watch::watch(i, shape.endpoint(i), view.clone()));
         }
         let mut keeper_restarts = Restarts::default();
         keeper_restarts.started(Instant::now());
         Self {
-            home,
+            cluster_dir,
             coordination,
             binary,
             restart,
@@ -128,14 +128,14 @@ impl<'a> Cluster<'a> {
             due: BTreeMap::new(),
             keeper_restarts,
             keeper_due: None,
-            sightings,
+            observations,
             _watchers: watchers,
             turns: interval_at(Instant::now() + REMINDER_INTERVAL, REMINDER_INTERVAL),
             looks: interval_at(Instant::now() + FAULTS_INTERVAL, FAULTS_INTERVAL),
             has_faults: false,
-            process_file: ProcessFile::new(home),
+            process_file: ProcessFile::new(cluster_dir),
             reminder: Reminder::new(),
-            story: Story::new(nodes.map(|i| shape.endpoint(i))),
+            reporter: EventReporter::new(nodes.map(|i| shape.endpoint(i))),
             printer: Printer::new(),
         }
     }
@@ -143,7 +143,7 @@ impl<'a> Cluster<'a> {
     /// Starts the nodes and reports what happens, until a signal comes or the cluster cannot go on.
     pub(super) async fn run(&mut self, mut signals: Signals) -> Result<(), DevError> {
         if !self.processes.iter().any(Process::is_running) {
-            let [what, address, ..] = self.coordination.describe(self.home);
+            let [what, address, ..] = self.coordination.describe(self.cluster_dir);
             self.printer.print(&format!("starting {} nodes; {what} at {address}", self.processes.len()));
             for process in &mut self.processes {
                 process.start().map_err(DevError::Spawn)?;
@@ -152,13 +152,13 @@ impl<'a> Cluster<'a> {
         self.write_process_file();
         loop {
             match self.next(&mut signals).await {
-                Event::Seen(sighting) => self.seen(&sighting),
-                Event::Ended(node, ending) => self.ended(node, &ending)?,
+                Event::ProbeResult(observation) => self.seen(&observation),
+                Event::Ended(node, cause) => self.ended(node, &cause)?,
                 Event::RestartDue(node) => self.start_again(node),
                 Event::KeeperFailed(reason) => self.keeper_failed(reason).await?,
-                Event::KeeperDue => self.start_keeper_again().await,
-                Event::Reminder => self.printer.print_all(&self.reminder.turn(self.story.waits())),
-                Event::LookForFaults => self.look_for_faults(),
+                Event::KeeperDue => self.restart_keeper().await,
+                Event::Reminder => self.printer.print_all(&self.reminder.turn(self.reporter.waits())),
+                Event::PollFaultInjection => self.poll_fault_injection(),
                 Event::Stop(name) => {
                     self.printer.print(&format!("{name}: stopping the nodes"));
                     return Ok(());
@@ -188,76 +188,80 @@ impl<'a> Cluster<'a> {
         tokio::select! {
             name = signals.next() => Event::Stop(name),
             reason = self.coordination.failed() => Event::KeeperFailed(reason),
-            (node, ending) = next_end(&mut self.processes) => Event::Ended(node, ending),
+            (node, cause) = next_exit(&mut self.processes) => Event::Ended(node, cause),
             node = restart_due => Event::RestartDue(node),
             () = keeper_due => Event::KeeperDue,
-            Some(sighting) = self.sightings.recv() => Event::Seen(sighting),
-            _ = self.looks.tick() => Event::LookForFaults,
-            _ = self.turns.tick(), if !self.story.has_begun() => Event::Reminder,
+            Some(observation) = self.observations.recv() => Event::ProbeResult(observation),
+            _ = self.looks.tick() => Event::PollFaultInjection,
+            _ = self.turns.tick(), if !self.reporter.has_started() => Event::Reminder,
         }
     }
 
-    fn seen(&mut self, sighting: &Sighting) {
-        let had_begun = self.story.has_begun();
-        let lines = self.story.seen(sighting);
-        self.greet_if_begun(had_begun);
+    fn seen(&mut self, observation: &Observation) {
+        let had_started = self.reporter.has_started();
+        let lines = self.reporter.seen(observation);
+        self.announce_if_ready(had_started);
         self.printer.print_all(&lines);
     }
 
     /// Says what to do now, if the cluster has just begun to serve.
-    fn greet_if_begun(&self, had_begun: bool) {
-        if self.story.has_begun() && !had_begun {
-            let all_run = self.story.has_all_members();
+    fn announce_if_ready(&self, had_started: bool) {
+        if self.reporter.has_started() && !had_started {
+            let all_run = self.reporter.has_all_members();
             self.printer.print(if all_run { "all nodes serve" } else { "the nodes that run serve" });
-            let coordination = self.coordination.describe(self.home);
-            let greeting =
-                ReadyMessage { home: self.home, coordination, binary: self.binary, restart: self.restart };
+            let coordination = self.coordination.describe(self.cluster_dir);
+            let greeting = ReadyMessage {
+                cluster_dir: self.cluster_dir,
+                coordination,
+                binary: self.binary,
+                restart: self.restart,
+            };
             super::text::say(&greeting.text());
         }
     }
 
-    fn ended(&mut self, node: usize, ending: &Ending) -> Result<(), DevError> {
+    fn ended(&mut self, node: usize, cause: &ExitCause) -> Result<(), DevError> {
         let now = Instant::now();
-        let had_begun = self.story.has_begun();
-        if *ending == Ending::Removed {
-            let lines = self.story.ended(node, now, ending, &Afterwards::Never);
+        let had_started = self.reporter.has_started();
+        if *cause == ExitCause::Removed {
+            let lines = self.reporter.ended(node, now, cause, &RestartPlan::Never);
             self.printer.print_all(&lines);
-            self.greet_if_begun(had_begun);
+            self.announce_if_ready(had_started);
             self.write_process_file();
             return Ok(());
         }
-        if !had_begun && !ending.is_deliberate() {
-            let ending = match ending {
-                Ending::Failed { reason, .. } if self.home.is_temporary() => {
-                    format!("has ended by itself: {reason} (--data-dir DIR keeps its log)")
+        if !had_started && !cause.is_deliberate() {
+            let cause = match cause {
+                ExitCause::Failed { reason, .. } if self.cluster_dir.is_temporary() => {
+                    format!("exited unexpectedly: {reason} (--data-dir DIR keeps its log)")
                 }
                 other => other.describe(),
             };
-            return Err(DevError::Start { node, ending });
+            return Err(DevError::Start { node, cause });
         }
         self.write_process_file();
         // The node may have been killed right after the lock was taken.
-        self.look_for_faults();
-        let afterwards = if self.restart || self.has_faults {
+        self.poll_fault_injection();
+        let restart_plan = if self.restart || self.has_faults {
             let mut pause = self.processes[node].next_pause();
             if self.has_faults {
                 // The other program ends the node this often on purpose.
                 pause = MIN_PAUSE;
             }
             self.due.insert(node, now + pause);
-            Afterwards::Restart(pause)
+            RestartPlan::Restart(pause)
         } else {
-            Afterwards::ByHand(command(&self.processes[node]))
+            RestartPlan::Manual(command(&self.processes[node]))
         };
-        let lines = self.story.ended(node, now, ending, &afterwards);
+        let lines = self.reporter.ended(node, now, cause, &restart_plan);
         self.printer.print_all(&lines);
-        self.greet_if_begun(had_begun);
+        self.announce_if_ready(had_started);
         Ok(())
     }
 
     fn start_again(&mut self, node: usize) {
         // Somebody else has started the node already. When that process ends, this one can start it again.
-        if self.home.is_in_use(node) {
+        if self.cluster_dir.is_in_use(node) {
             self.due.insert(node, Instant::now() + MIN_PAUSE);
             return;
         }
@@ -265,76 +269,74 @@ impl<'a> Cluster<'a> {
         let now = Instant::now();
         match self.processes[node].start() {
             Ok(()) => {
-                let lines = self.story.started(node, now);
+                let lines = self.reporter.started(node, now);
                 self.printer.print_all(lines.as_slice());
                 self.write_process_file();
             }
             Err(error) => {
                 let pause = self.processes[node].next_pause();
                 self.due.insert(node, Instant::now() + pause);
-                self.printer.print(&format!(
-                    "node {node} cannot be started, and is tried again in {pause:?}: {error}"
-                ));
+                self.printer.print(&format!("cannot start node {node}; retrying in {pause:?}: {error}"));
             }
         }
     }
 
     /// Writes the processes of the nodes to a file, for other programs.
     fn write_process_file(&self) {
-        let members = (0..self.processes.len()).filter(|&node| !self.story.is_removed(node));
+        let members = (0..self.processes.len()).filter(|&node| !self.reporter.is_removed(node));
         let processes: Vec<_> = members.map(|node| (node, self.processes[node].id())).collect();
-        if let Err(error) = self.process_file.write(self.home, &processes) {
+        if let Err(error) = self.process_file.write(self.cluster_dir, &processes) {
             self.printer.print(&format!("kvctl verify --chaos cannot find the nodes: {error}"));
         }
     }
 
     /// Handles the moments when another program begins or ends to pause and kill nodes on purpose. Nodes that
     /// had ended before are then started again, and those that are still paused in the end are resumed.
-    fn look_for_faults(&mut self) {
-        let has_faults = self.home.has_faults();
+    fn poll_fault_injection(&mut self) {
+        let has_faults = self.cluster_dir.has_faults();
         if has_faults == self.has_faults {
             return;
         }
         self.has_faults = has_faults;
         if has_faults {
-            self.printer.print("kvctl verify pauses and kills nodes from here on");
+            self.printer.print("kvctl verify started injecting faults");
             for node in 0..self.processes.len() {
-                let is_stopped = self.processes[node].id().is_none() && !self.home.is_in_use(node);
-                if is_stopped && !self.story.is_removed(node) {
+                let is_stopped = self.processes[node].id().is_none() && !self.cluster_dir.is_in_use(node);
+                if is_stopped && !self.reporter.is_removed(node) {
                     self.due.entry(node).or_insert_with(Instant::now);
                 }
             }
         } else {
             self.processes.iter().for_each(|process| process.signal(ProcessSignal::CONT));
-            self.printer.print("kvctl verify no longer pauses and kills nodes");
+            self.printer.print("kvctl verify stopped injecting faults");
         }
     }
 
     /// Reads and writes need no keeper, so the cluster goes on while the keeper is started again.
     async fn keeper_failed(&mut self, reason: String) -> Result<(), DevError> {
-        if !self.story.has_begun() {
+        if !self.reporter.has_started() {
             return Err(DevError::KeeperFailed(reason));
         }
         self.coordination.clear().await;
         let pause = self.keeper_restarts.ended(Instant::now());
         self.keeper_due = Some(Instant::now() + pause);
         self.printer.print(&format!("the keeper has failed: {reason}"));
-        self.printer.print("  reads and writes go on; no other leader can be elected until it is back");
-        self.printer.print(&format!("  it is started again in {pause:?}"));
+        self.printer.print("  reads and writes continue; no new leader can be elected until it is back");
+        self.printer.print(&format!("  restarting it in {pause:?}"));
         Ok(())
     }
 
-    async fn start_keeper_again(&mut self) {
+    async fn restart_keeper(&mut self) {
         self.keeper_due = None;
-        match self.coordination.start_again(self.home).await {
+        match self.coordination.start_again(self.cluster_dir).await {
             Ok(()) => {
                 self.keeper_restarts.started(Instant::now());
-                self.printer.print("the keeper runs again");
+                self.printer.print("the keeper was restarted");
             }
             Err(error) => {
                 let pause = self.keeper_restarts.ended(Instant::now());
                 self.keeper_due = Some(Instant::now() + pause);
-                self.printer.print(&format!("{error}; it is tried again in {pause:?}"));
+                self.printer.print(&format!("{error}; retrying in {pause:?}"));
             }
         }
     }
@@ -343,7 +345,7 @@ impl<'a> Cluster<'a> {
     /// not be stopped.
     pub(super) async fn stop(mut self) -> Option<String> {
         let mut asked = BTreeSet::new();
-        self.ask_by_hand(&mut asked).await;
+        self.stop_manual_nodes(&mut asked).await;
         for node in stop_all(&mut self.processes, STOP_TIMEOUT).await {
             self.printer.print(&format!(
                 "node {node} did not stop within {} s and was killed",
@@ -353,35 +355,36 @@ impl<'a> Cluster<'a> {
         let all_gone = async {
             while !self.by_hand().is_empty() {
                 // A node that was just starting could not receive the request before.
-                self.ask_by_hand(&mut asked).await;
-                sleep(BY_HAND_INTERVAL).await;
+                self.stop_manual_nodes(&mut asked).await;
+                sleep(MANUAL_NODES_INTERVAL).await;
             }
         };
         if timeout(STOP_TIMEOUT, all_gone).await.is_ok() {
             return None;
         }
-        let shape = self.home.shape();
+        let shape = self.cluster_dir.shape();
         let name = |&node: &usize| format!("node {node} ({})", shape.endpoint(node));
         let left: Vec<String> = self.by_hand().iter().map(name).collect();
         for name in &left {
-            self.printer.print(&format!("{name} was started by hand, does not stop, and still runs"));
+            self.printer.print(&format!("{name} was started manually, did not stop, and is still running"));
         }
-        self.printer.print(&format!("the data stays in {}", self.home.path().display()));
+        self.printer.print(&format!("the data stays in {}", self.cluster_dir.path().display()));
         Some(left.join(", "))
     }
 
     /// The nodes whose data is used by a process that `kvd dev` did not start.
     fn by_hand(&self) -> Vec<usize> {
-        let is_by_hand = |node: &usize| !self.processes[*node].is_running() && self.home.is_in_use(*node);
+        let is_by_hand =
+            |node: &usize| !self.processes[*node].is_running() && self.cluster_dir.is_in_use(*node);
         (0..self.processes.len()).filter(is_by_hand).collect()
     }
 
     /// Asks nodes that were started by hand to stop, each until it agrees.
-    async fn ask_by_hand(&self, asked: &mut BTreeSet<usize>) {
+    async fn stop_manual_nodes(&self, asked: &mut BTreeSet<usize>) {
         for node in self.by_hand() {
-            if !asked.contains(&node) && watch::ask_to_stop(&self.home.shape().endpoint(node)).await {
+            if !asked.contains(&node) && watch::request_stop(&self.cluster_dir.shape().endpoint(node)).await {
                 asked.insert(node);
-                self.printer.print(&format!("node {node} was started by hand, and stops as well"));
+                self.printer.print(&format!("node {node} was started manually; stopping it too"));
             }
         }
     }

@@ -42,7 +42,7 @@ const KEEPER_PORT_FILE: &str = "keeper-port";
 
 /// A directory that this process has locked.
 #[derive(Debug)]
-pub(super) struct Home {
+pub(super) struct ClusterDir {
     path: PathBuf,
     shape: Shape,
     keeper_port: Option<u16>,
@@ -72,7 +72,7 @@ struct ShapeFile {
     base_port: u16,
 }
 
-impl Home {
+impl ClusterDir {
     /// Opens the directory of `--data-dir`, created if need be, or a temporary one.
     pub(super) fn open(flags: &DevFlags) -> Result<Self, DevError> {
         let temporary = match &flags.data_dir {
@@ -122,15 +122,16 @@ impl Home {
         let chosen = fs::read_to_string(path.join(KEEPER_PORT_FILE)).ok();
         let keeper_port = flags.keeper_port.or_else(|| chosen?.trim().parse().ok());
         // From here on, dropping `home` removes what was created.
-        let mut home = Self { path, shape: Shape::DEFAULT, keeper_port, id, temporary, _lock: lock, fresh };
-        home.shape = flags.shape(remembered)?;
-        Ok(home)
+        let mut cluster_dir =
+            Self { path, shape: Shape::DEFAULT, keeper_port, id, temporary, _lock: lock, fresh };
+        cluster_dir.shape = flags.shape(remembered)?;
+        Ok(cluster_dir)
     }
 
     /// Writes `dev.json`, so that later starts recognise the directory, even if this one fails.
-    pub(super) fn remember(&self) -> Result<(), DevError> {
+    pub(super) fn save(&self) -> Result<(), DevError> {
         if self.fresh.is_some() {
-            self.remember_shape()?;
+            self.save_shape()?;
         }
         // This file comes after the one by which the directory is recognised.
         let Some(port) = self.keeper_port else { return Ok(()) };
@@ -138,7 +139,7 @@ impl Home {
         fs::write(&file, format!("{port}\n")).map_err(io("write", &file))
     }
 
-    fn remember_shape(&self) -> Result<(), DevError> {
+    fn save_shape(&self) -> Result<(), DevError> {
         let Shape { nodes, base_port } = self.shape;
         let content = ShapeFile { format: FORMAT, id: self.id.clone(), nodes, base_port };
         let text = serde_json::to_string(&content).expect("numbers and text are JSON");
@@ -236,7 +237,7 @@ impl Home {
     }
 }
 
-impl Drop for Home {
+impl Drop for ClusterDir {
     fn drop(&mut self) {
         if let Some(made) = self.fresh.take() {
             // If this fails, the next start handles the remaining files.
@@ -256,11 +257,11 @@ impl Drop for Home {
 pub(super) fn sweep() -> Vec<PathBuf> {
     let entries = fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten();
     let ours = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(TEMPORARY));
-    ours.map(|entry| entry.path()).filter(|path| delete_if_left(path)).collect()
+    ours.map(|entry| entry.path()).filter(|path| delete_if_abandoned(path)).collect()
 }
 
 /// Deletes such a directory, unless it belongs to another user or anything in it is in use.
-fn delete_if_left(path: &Path) -> bool {
+fn delete_if_abandoned(path: &Path) -> bool {
     let is_ours = fs::symlink_metadata(path)
         .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw());
     // A directory that was just created is locked before this file exists.
@@ -326,19 +327,19 @@ mod tests {
         let place = tempfile::tempdir().expect("a directory");
         let path = place.path().join("new");
         let five = DevFlags { nodes: Some(5), keeper_port: Some(7100), ..flags(&path) };
-        let home = Home::open(&five).expect("a new directory");
-        home.remember().expect("written");
-        fs::create_dir(home.keeper()).expect("made");
-        fs::write(home.keeper_log(), "it does not start").expect("written");
-        drop(home);
+        let cluster_dir = ClusterDir::open(&five).expect("a new directory");
+        cluster_dir.save().expect("written");
+        fs::create_dir(cluster_dir.keeper()).expect("made");
+        fs::write(cluster_dir.keeper_log(), "it does not start").expect("written");
+        drop(cluster_dir);
         assert!(!path.exists(), "nothing came of it");
-        let mut home = Home::open(&five).expect("a new directory");
-        home.remember().expect("written");
-        home.keep();
-        let id = home.id().to_owned();
-        assert!(matches!(Home::open(&five), Err(DevError::InUse(_))));
-        home.close().expect("closed");
-        let again = Home::open(&flags(&path)).expect("the directory again");
+        let mut cluster_dir = ClusterDir::open(&five).expect("a new directory");
+        cluster_dir.save().expect("written");
+        cluster_dir.keep();
+        let id = cluster_dir.id().to_owned();
+        assert!(matches!(ClusterDir::open(&five), Err(DevError::InUse(_))));
+        cluster_dir.close().expect("closed");
+        let again = ClusterDir::open(&flags(&path)).expect("the directory again");
         assert_eq!((again.shape().nodes, again.id(), again.keeper_port()), (5, id.as_str(), Some(7100)));
     }
 
@@ -346,9 +347,9 @@ mod tests {
     fn what_is_not_ours_is_left_alone() {
         let place = tempfile::tempdir().expect("a directory");
         fs::write(place.path().join("letter.txt"), "dear").expect("written");
-        assert!(matches!(Home::open(&flags(place.path())), Err(DevError::Foreign(..))));
+        assert!(matches!(ClusterDir::open(&flags(place.path())), Err(DevError::Foreign(..))));
         fs::write(place.path().join("dev.json"), "{\"format\":1").expect("written");
-        assert!(matches!(Home::open(&flags(place.path())), Err(DevError::Unreadable { .. })));
+        assert!(matches!(ClusterDir::open(&flags(place.path())), Err(DevError::Unreadable { .. })));
         for text in ["{}", "[]", r#"{"format":2,"id":"a","nodes":3,"base_port":5000}"#] {
             assert!(parse(text).is_err(), "{text}");
         }
@@ -361,10 +362,10 @@ mod tests {
 
     #[test]
     fn a_temporary_directory_is_deleted() {
-        let home = Home::open(&DevFlags::default()).expect("a directory");
-        let path = home.path().to_owned();
-        assert!(home.is_temporary() && path.exists());
-        home.close().expect("deleted");
+        let cluster_dir = ClusterDir::open(&DevFlags::default()).expect("a directory");
+        let path = cluster_dir.path().to_owned();
+        assert!(cluster_dir.is_temporary() && path.exists());
+        cluster_dir.close().expect("deleted");
         assert!(!path.exists());
     }
 
@@ -373,20 +374,20 @@ mod tests {
         let place = tempfile::tempdir().expect("a directory");
         fs::write(place.path().join(LOCK_FILE), "").expect("written");
         fs::write(place.path().join(NEW_SHAPE_FILE), "{\"form").expect("written");
-        let mut home = Home::open(&flags(place.path())).expect("a new directory");
-        home.remember().expect("written");
-        home.keep();
+        let mut cluster_dir = ClusterDir::open(&flags(place.path())).expect("a new directory");
+        cluster_dir.save().expect("written");
+        cluster_dir.keep();
         assert!(!place.path().join(NEW_SHAPE_FILE).exists());
-        let id = home.id().to_owned();
-        drop(home);
-        assert_eq!(Home::open(&flags(place.path())).expect("the directory again").id(), id);
+        let id = cluster_dir.id().to_owned();
+        drop(cluster_dir);
+        assert_eq!(ClusterDir::open(&flags(place.path())).expect("the directory again").id(), id);
     }
 
     #[test]
     fn only_what_nobody_uses_is_swept() {
         let place = tempfile::tempdir().expect("a directory");
         let path = place.path();
-        assert!(!delete_if_left(path), "one that has just been made");
+        assert!(!delete_if_abandoned(path), "one that has just been made");
         fs::write(path.join(LOCK_FILE), "").expect("written");
         fs::write(path.join(SHAPE_FILE), "").expect("written");
         fs::create_dir(path.join("node-0")).expect("made");
@@ -394,8 +395,8 @@ mod tests {
         for used in [path.to_owned(), path.join("node-0")] {
             let lock = File::open(used.join(LOCK_FILE)).expect("opened");
             lock.lock().expect("locked");
-            assert!(!delete_if_left(path), "{used:?} is used");
+            assert!(!delete_if_abandoned(path), "{used:?} is used");
         }
-        assert!(delete_if_left(path) && !path.exists());
+        assert!(delete_if_abandoned(path) && !path.exists());
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing_subscriber::EnvFilter;
 
 use super::DevError;
-use super::cluster_dir::Home;
+use super::cluster_dir::ClusterDir;
 use super::flags::{Coordination as Wanted, HOST, Keepers};
 use super::text;
 
@@ -36,17 +36,17 @@ pub(super) enum Coordination {
 
 impl Coordination {
     /// Starts the service, unless it runs already.
-    pub(super) async fn start(wanted: Wanted, home: &Home) -> Result<Self, DevError> {
+    pub(super) async fn start(wanted: Wanted, cluster_dir: &ClusterDir) -> Result<Self, DevError> {
         match wanted {
             Wanted::Keepers(keepers) => {
-                log_to(&home.keeper_log())?;
-                Ok(Self::Keepers { keepers, servers: start_keepers(keepers, home).await? })
+                log_to(&cluster_dir.keeper_log())?;
+                Ok(Self::Keepers { keepers, servers: start_keepers(keepers, cluster_dir).await? })
             }
             // Clusters at one ZooKeeper must not share znodes, so each has its own root unless one was given.
             Wanted::ZooKeeper { connect, has_root, is_ours } => {
                 let named = if has_root { connect.root() } else { "" };
                 let root = if is_ours {
-                    format!("{}/quorumkv-dev-{}", named.trim_end_matches('/'), home.id())
+                    format!("{}/quorumkv-dev-{}", named.trim_end_matches('/'), cluster_dir.id())
                 } else {
                     named.to_owned()
                 };
@@ -75,10 +75,10 @@ impl Coordination {
     }
 
     /// Its name, its address, a remark, and its log.
-    pub(super) fn describe(&self, home: &Home) -> [String; 4] {
+    pub(super) fn describe(&self, cluster_dir: &ClusterDir) -> [String; 4] {
         match self {
             Self::Keepers { keepers, .. } => {
-                let log = home.keeper_log().display().to_string();
+                let log = cluster_dir.keeper_log().display().to_string();
                 let name = if keepers.count == 1 { "keeper" } else { "keepers" };
                 [name.to_owned(), self.connect_string(), "in this process".to_owned(), log]
             }
@@ -107,19 +107,19 @@ impl Coordination {
     }
 
     /// Starts cleared keepers again, with the content of their logs.
-    pub(super) async fn start_again(&mut self, home: &Home) -> Result<(), DevError> {
+    pub(super) async fn start_again(&mut self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
         if let Self::Keepers { keepers, servers } = self {
-            *servers = start_keepers(*keepers, home).await?;
+            *servers = start_keepers(*keepers, cluster_dir).await?;
         }
         Ok(())
     }
 
     /// Stops what was started. The nodes that use it must have ended.
-    pub(super) async fn stop(self, home: &Home) -> Result<(), DevError> {
+    pub(super) async fn stop(self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
         match self {
             Self::Keepers { servers, .. } => stop_all(servers).await,
             Self::ZooKeeper { servers, root, is_ours } => {
-                if is_ours && home.is_temporary() {
+                if is_ours && cluster_dir.is_temporary() {
                     let forgotten = timeout(CLEANUP_TIMEOUT, forget(&servers, &root)).await;
                     if forgotten != Ok(Some(())) {
                         text::say(&format!(
@@ -140,9 +140,9 @@ async fn stop_all(servers: Vec<Server>) -> Result<(), DevError> {
 }
 
 /// Starts them all at once, because the first start needs each of them.
-async fn start_keepers(keepers: Keepers, home: &Home) -> Result<Vec<Server>, DevError> {
+async fn start_keepers(keepers: Keepers, cluster_dir: &ClusterDir) -> Result<Vec<Server>, DevError> {
     if keepers.count == 1 {
-        return Ok(vec![start_keeper(keepers.port, home.keeper(), None).await?]);
+        return Ok(vec![start_keeper(keepers.port, cluster_dir.keeper(), None).await?]);
     }
     let ports: Vec<(u8, (u16, u16))> = (1..).zip(keepers.ports().zip(keepers.peer_ports())).collect();
     let address = |(server, (port, peers)): (u8, (u16, u16))| {
@@ -151,7 +151,7 @@ async fn start_keepers(keepers: Keepers, home: &Home) -> Result<Vec<Server>, Dev
     let servers = Servers(ports.iter().copied().map(address).collect());
     let start = |(server, (port, _)): (u8, (u16, u16))| {
         let ensemble = ensemble::Config { server, servers: servers.clone() };
-        start_keeper(port, home.keeper_of(server), Some(ensemble))
+        start_keeper(port, cluster_dir.keeper_of(server), Some(ensemble))
     };
     try_join_all(ports.into_iter().map(start)).await
 }

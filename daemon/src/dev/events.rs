@@ -10,15 +10,15 @@ use quorumkv_protocol::client::{NodeRole, NodeStatus};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
-use super::watch::{Seen, Sighting};
+use super::watch::{Observation, ProbeResult};
 
 /// How a node's process ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Ending {
+pub(super) enum ExitCause {
     /// `kvctl kill-leader` or `kvctl kill` told it to stop.
     KilledByKvctl,
     /// It was told to stop in another way, by SIGTERM.
-    InGoodOrder,
+    Graceful,
     /// By this signal.
     Killed(i32),
     /// It was removed from the cluster, now or before this start.
@@ -32,11 +32,11 @@ pub(super) enum Ending {
     },
 }
 
-impl Ending {
+impl ExitCause {
     /// Whether somebody ended the node on purpose, so that it is no failure to start.
     pub(super) fn is_deliberate(&self) -> bool {
         match self {
-            Self::KilledByKvctl | Self::InGoodOrder | Self::Removed => true,
+            Self::KilledByKvctl | Self::Graceful | Self::Removed => true,
             // A node that does not catch signals yet ends by SIGTERM, too. Others, such as SIGABRT, are crashes.
             Self::Killed(signal) => [Signal::KILL, Signal::TERM].map(Signal::as_raw).contains(signal),
             Self::Failed { .. } => false,
@@ -47,12 +47,12 @@ impl Ending {
     pub(super) fn describe(&self) -> String {
         match self {
             Self::KilledByKvctl => "was killed by kvctl".to_owned(),
-            Self::InGoodOrder => "was told to stop, and has ended in good order".to_owned(),
+            Self::Graceful => "shut down gracefully".to_owned(),
             Self::Killed(9) => "was killed (SIGKILL)".to_owned(),
-            Self::Killed(signal) => format!("was ended by signal {signal}"),
+            Self::Killed(signal) => format!("was terminated by signal {signal}"),
             Self::Removed => "was removed from the cluster, and is left out".to_owned(),
             Self::Failed { reason, log } => {
-                format!("has ended by itself: {reason} (its log: {})", log.display())
+                format!("exited unexpectedly: {reason} (its log: {})", log.display())
             }
         }
     }
@@ -60,18 +60,18 @@ impl Ending {
 
 /// The plan for a node that has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Afterwards {
+pub(super) enum RestartPlan {
     /// It is started again after this time.
     Restart(Duration),
     /// The user can start it again with this command.
-    ByHand(String),
+    Manual(String),
     /// It never runs again.
     Never,
 }
 
 /// The last reported state of a node.
 #[derive(Clone, Debug)]
-struct Told {
+struct NodeView {
     endpoint: String,
     /// Whether `kvd dev` started its process, and the process has not ended.
     ours: bool,
@@ -97,18 +97,18 @@ enum State {
 
 /// The reports about a cluster so far.
 #[derive(Debug)]
-pub(super) struct Story {
-    nodes: Vec<Told>,
+pub(super) struct EventReporter {
+    nodes: Vec<NodeView>,
     /// The last reported leader, and its epoch.
     leader: Option<(usize, Epoch)>,
     /// Whether all nodes that run have served at once.
-    begun: bool,
+    started: bool,
 }
 
-impl Story {
+impl EventReporter {
     /// A cluster whose nodes are being started.
     pub(super) fn new(endpoints: impl IntoIterator<Item = String>) -> Self {
-        let told = |endpoint| Told {
+        let view = |endpoint| NodeView {
             endpoint,
             ours: true,
             ended: None,
@@ -117,19 +117,19 @@ impl Story {
             epoch: Epoch::ZERO,
             remarks: String::new(),
         };
-        Self { nodes: endpoints.into_iter().map(told).collect(), leader: None, begun: false }
+        Self { nodes: endpoints.into_iter().map(view).collect(), leader: None, started: false }
     }
 
     /// Whether all nodes that run have served at once.
-    pub(super) fn has_begun(&self) -> bool {
-        self.begun
+    pub(super) fn has_started(&self) -> bool {
+        self.started
     }
 
     /// The reasons of nodes that do not serve yet, in their own words.
     pub(super) fn waits(&self) -> Vec<String> {
         let mut waits: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for (node, told) in self.nodes.iter().enumerate().filter(|(_, told)| told.state == State::Starting) {
-            let why = if told.remarks.is_empty() { "no answer yet" } else { told.remarks.as_str() };
+        for (node, view) in self.nodes.iter().enumerate().filter(|(_, view)| view.state == State::Starting) {
+            let why = if view.remarks.is_empty() { "no answer yet" } else { view.remarks.as_str() };
             waits.entry(why).or_default().push(node.to_string());
         }
         let line = |(why, nodes): (&str, Vec<String>)| match &nodes[..] {
@@ -140,40 +140,40 @@ impl Story {
     }
 
     /// The lines to report after this sighting.
-    pub(super) fn seen(&mut self, sighting: &Sighting) -> Vec<String> {
-        let begun = self.begun;
-        let told = &mut self.nodes[sighting.node];
-        if told.ended.is_some_and(|ended| sighting.asked <= ended) {
+    pub(super) fn seen(&mut self, observation: &Observation) -> Vec<String> {
+        let started = self.started;
+        let view = &mut self.nodes[observation.node];
+        if view.ended.is_some_and(|ended| observation.asked <= ended) {
             return Vec::new();
         }
-        let mut lines: Vec<String> = match &sighting.seen {
-            Seen::Status(status) => told.answers(status, begun),
-            Seen::Gone => told.is_gone(),
-            Seen::Silent if told.state == State::Serving => {
-                told.state = State::Silent;
-                Some("does not answer, although it runs")
+        let mut lines: Vec<String> = match &observation.seen {
+            ProbeResult::Status(status) => view.answers(status, started),
+            ProbeResult::Gone => view.is_gone(),
+            ProbeResult::Silent if view.state == State::Serving => {
+                view.state = State::Silent;
+                Some("is running but unresponsive")
             }
-            Seen::Silent => None,
+            ProbeResult::Silent => None,
         }
-        .map(|what| format!("{} {what}", told.name(sighting.node)))
+        .map(|what| format!("{} {what}", view.name(observation.node)))
         .into_iter()
         .collect();
-        self.look_whether_all_serve();
-        if self.begun {
+        self.update_readiness();
+        if self.started {
             lines.extend(self.new_leader());
         }
         lines
     }
 
-    fn look_whether_all_serve(&mut self) {
-        let serves = |told: &Told| told.state == State::Serving;
-        let all_serve = self.members().filter(|told| told.is_up()).all(serves);
-        self.begun |= all_serve && (self.has_all_members() || self.members().any(serves));
+    fn update_readiness(&mut self) {
+        let serves = |view: &NodeView| view.state == State::Serving;
+        let all_serve = self.members().filter(|view| view.is_up()).all(serves);
+        self.started |= all_serve && (self.has_all_members() || self.members().any(serves));
     }
 
     /// Whether every member runs.
     pub(super) fn has_all_members(&self) -> bool {
-        self.members().all(Told::is_up)
+        self.members().all(NodeView::is_up)
     }
 
     /// Whether the node is no longer a member.
@@ -182,8 +182,8 @@ impl Story {
     }
 
     /// The nodes that were not removed.
-    fn members(&self) -> impl Iterator<Item = &Told> {
-        self.nodes.iter().filter(|told| told.state != State::Removed)
+    fn members(&self) -> impl Iterator<Item = &NodeView> {
+        self.nodes.iter().filter(|view| view.state != State::Removed)
     }
 
     /// The lines to report when a node's process is found at `now` to have ended.
@@ -191,23 +191,25 @@ impl Story {
         &mut self,
         node: usize,
         now: Instant,
-        ending: &Ending,
-        afterwards: &Afterwards,
+        cause: &ExitCause,
+        restart_plan: &RestartPlan,
     ) -> Vec<String> {
         let led = matches!(self.leader, Some((leader, _)) if leader == node);
-        let told = &mut self.nodes[node];
-        let state = if *ending == Ending::Removed { State::Removed } else { State::Ended };
-        (told.state, told.ours, told.ended) = (state, false, Some(now));
+        let view = &mut self.nodes[node];
+        let state = if *cause == ExitCause::Removed { State::Removed } else { State::Ended };
+        (view.state, view.ours, view.ended) = (state, false, Some(now));
         let role = if led { ", the leader," } else { "" };
-        let mut lines = vec![format!("{}{role} {}", told.name(node), ending.describe())];
-        lines.push(match afterwards {
-            Afterwards::Restart(pause) => {
-                format!("  it is started again in {}", humantime::format_duration(*pause))
+        let mut lines = vec![format!("{}{role} {}", view.name(node), cause.describe())];
+        lines.push(match restart_plan {
+            RestartPlan::Restart(pause) => {
+                format!("  restarting it in {}", humantime::format_duration(*pause))
             }
-            Afterwards::ByHand(command) => format!("  start it again with: {command}"),
-            Afterwards::Never => "  its directory stays, so that the next start knows that".to_owned(),
+            RestartPlan::Manual(command) => format!("  start it again with: {command}"),
+            RestartPlan::Never => {
+                "  its directory is kept, so that the next start knows of the removal".to_owned()
+            }
         });
-        self.look_whether_all_serve();
+        self.update_readiness();
         lines.extend(self.too_few());
         lines
     }
@@ -215,15 +217,15 @@ impl Story {
     /// A node's process was started again at `now`. Returns what to report about the one before, whose end
     /// may not have been seen.
     pub(super) fn started(&mut self, node: usize, now: Instant) -> Option<String> {
-        let told = &mut self.nodes[node];
-        let line = told.is_gone().map(|what| format!("{} {what}", told.name(node)));
-        (told.state, told.ours, told.ended) = (State::Starting, true, Some(now));
-        told.remarks.clear();
+        let view = &mut self.nodes[node];
+        let line = view.is_gone().map(|what| format!("{} {what}", view.name(node)));
+        (view.state, view.ours, view.ended) = (State::Starting, true, Some(now));
+        view.remarks.clear();
         line
     }
 
     fn too_few(&self) -> Option<String> {
-        let (up, all) = (self.members().filter(|told| told.is_up()).count(), self.members().count());
+        let (up, all) = (self.members().filter(|view| view.is_up()).count(), self.members().count());
         let quorum = all / 2 + 1;
         (up < quorum).then(|| {
             format!("{up} of {all} nodes run, and a majority is {quorum}: writes and quorum reads wait for more of them")
@@ -232,8 +234,8 @@ impl Story {
 
     /// Reports the leader if it has changed. Nodes that have not heard of the latest epoch do not count.
     fn new_leader(&mut self) -> Option<String> {
-        let latest = self.nodes.iter().filter(|told| told.is_up()).map(|told| told.epoch).max()?;
-        let leads = |told: &Told| told.is_up() && told.role == NodeRole::Leader && told.epoch == latest;
+        let latest = self.nodes.iter().filter(|view| view.is_up()).map(|view| view.epoch).max()?;
+        let leads = |view: &NodeView| view.is_up() && view.role == NodeRole::Leader && view.epoch == latest;
         let node = self.nodes.iter().position(leads)?;
         if self.leader == Some((node, latest)) {
             return None;
@@ -243,9 +245,9 @@ impl Story {
     }
 }
 
-impl Told {
+impl NodeView {
     /// The node has sent its status.
-    fn answers(&mut self, status: &NodeStatus, begun: bool) -> Option<&'static str> {
+    fn answers(&mut self, status: &NodeStatus, started: bool) -> Option<&'static str> {
         (self.role, self.epoch) = (status.role, status.epoch);
         self.remarks.clone_from(&status.remarks);
         let state = self.state;
@@ -254,9 +256,9 @@ impl Told {
         }
         self.state = State::Serving;
         match state {
-            State::Silent => Some("answers again"),
-            State::Ended | State::Removed => Some("serves again, started by hand"),
-            State::Starting if begun => Some("serves again"),
+            State::Silent => Some("is responsive again"),
+            State::Ended | State::Removed => Some("serves again, started manually"),
+            State::Starting if started => Some("serves again"),
             State::Starting | State::Serving => None,
         }
     }
@@ -267,7 +269,7 @@ impl Told {
         match self.state {
             State::Serving | State::Silent if !self.ours => {
                 self.state = State::Ended;
-                Some("has ended, which was started by hand")
+                Some("exited (it was started manually)")
             }
             State::Starting | State::Serving | State::Silent | State::Ended | State::Removed => None,
         }
@@ -285,7 +287,7 @@ impl Told {
 /// Reports what the cluster waits for: news at once, and the same again less and less often.
 #[derive(Debug)]
 pub(super) struct Reminder {
-    told: Vec<String>,
+    view: Vec<String>,
     /// Turns since the last report, and how many turns to skip before the same is reported again.
     turns: u32,
     quiet: u32,
@@ -296,14 +298,14 @@ impl Reminder {
     const MAX_SILENT_TURNS: u32 = 12;
 
     pub(super) fn new() -> Self {
-        Self { told: Vec::new(), turns: 0, quiet: 1 }
+        Self { view: Vec::new(), turns: 0, quiet: 1 }
     }
 
     /// Takes what there is to report at the next turn, and returns what to report now.
     pub(super) fn turn(&mut self, lines: Vec<String>) -> Vec<String> {
         self.turns += 1;
-        if lines != self.told {
-            *self = Self { told: lines.clone(), turns: 0, quiet: 2 };
+        if lines != self.view {
+            *self = Self { view: lines.clone(), turns: 0, quiet: 2 };
             return lines;
         }
         if self.turns < self.quiet {

@@ -5,21 +5,21 @@ use quorumkv_protocol::client::{NodeRole, NodeStatus};
 use quorumkv_protocol::{Epoch, NodeId, Version};
 use tokio::time::Instant;
 
-use super::super::watch::{Seen, Sighting};
-use super::{Afterwards, Ending, Reminder, Story};
+use super::super::watch::{Observation, ProbeResult};
+use super::{EventReporter, ExitCause, Reminder, RestartPlan};
 
 /// When processes end in these tests. Unless a test says otherwise, sightings come later.
 static END: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-fn seen(node: usize, seen: Seen) -> Sighting {
-    Sighting { node, asked: *END + Duration::from_millis(1), seen }
+fn seen(node: usize, seen: ProbeResult) -> Observation {
+    Observation { node, asked: *END + Duration::from_millis(1), seen }
 }
 
-fn story() -> Story {
-    Story::new((0..3).map(|i| format!("127.0.0.1:500{i}")))
+fn reporter() -> EventReporter {
+    EventReporter::new((0..3).map(|i| format!("127.0.0.1:500{i}")))
 }
 
-fn status(node: usize, role: NodeRole, epoch: u64, leader: u64) -> Sighting {
+fn status(node: usize, role: NodeRole, epoch: u64, leader: u64) -> Observation {
     let status = NodeStatus {
         node: NodeId::new(node as u64),
         address: String::new(),
@@ -43,126 +43,128 @@ fn status(node: usize, role: NodeRole, epoch: u64, leader: u64) -> Sighting {
         gave_up: None,
         damage: None,
     };
-    seen(node, Seen::Status(Box::new(status)))
+    seen(node, ProbeResult::Status(Box::new(status)))
 }
 
-fn gone(node: usize) -> Sighting {
-    seen(node, Seen::Gone)
+fn gone(node: usize) -> Observation {
+    seen(node, ProbeResult::Gone)
 }
 
 /// Three nodes that serve. The first one leads epoch 1.
-fn begun() -> Story {
-    let mut story = story();
-    assert_eq!(story.seen(&status(0, NodeRole::Leader, 1, 0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(1, NodeRole::Follower, 1, 0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(2, NodeRole::Follower, 1, 0)), ["127.0.0.1:5000 leads (epoch 1)"]);
-    assert!(story.has_begun());
-    story
+fn started() -> EventReporter {
+    let mut reporter = reporter();
+    assert_eq!(reporter.seen(&status(0, NodeRole::Leader, 1, 0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(1, NodeRole::Follower, 1, 0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(2, NodeRole::Follower, 1, 0)), ["127.0.0.1:5000 leads (epoch 1)"]);
+    assert!(reporter.has_started());
+    reporter
 }
 
-fn by_hand() -> Afterwards {
-    Afterwards::ByHand("kvd --port 5000".to_owned())
+fn by_hand() -> RestartPlan {
+    RestartPlan::Manual("kvd --port 5000".to_owned())
 }
 
 #[test]
 fn nothing_is_told_before_all_serve_but_what_they_wait_for() {
-    let mut story = story();
-    assert_eq!(story.seen(&gone(0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(1, NodeRole::Forming, 0, 0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(2, NodeRole::Follower, 1, 0)), Vec::<String>::new());
-    assert_eq!(story.waits(), ["node 1 is not ready: 1 of 3 nodes", "node 0 is not ready: no answer yet"]);
-    assert_eq!(story.seen(&status(0, NodeRole::Forming, 0, 0)), Vec::<String>::new());
-    assert_eq!(story.waits(), ["nodes 0, 1 are not ready: 1 of 3 nodes"]);
-    assert!(!story.has_begun());
+    let mut reporter = reporter();
+    assert_eq!(reporter.seen(&gone(0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(1, NodeRole::Forming, 0, 0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(2, NodeRole::Follower, 1, 0)), Vec::<String>::new());
+    assert_eq!(reporter.waits(), ["node 1 is not ready: 1 of 3 nodes", "node 0 is not ready: no answer yet"]);
+    assert_eq!(reporter.seen(&status(0, NodeRole::Forming, 0, 0)), Vec::<String>::new());
+    assert_eq!(reporter.waits(), ["nodes 0, 1 are not ready: 1 of 3 nodes"]);
+    assert!(!reporter.has_started());
 }
 
 #[test]
 fn what_it_waits_for_is_told_at_once_when_it_changes_and_else_ever_more_seldom() {
     let mut reminder = Reminder::new();
-    let told = |reminder: &mut Reminder, why: &str| !reminder.turn(vec![why.to_owned()]).is_empty();
-    let turns: Vec<usize> = (1..=60).filter(|_| told(&mut reminder, "no ZooKeeper")).collect();
+    let view = |reminder: &mut Reminder, why: &str| !reminder.turn(vec![why.to_owned()]).is_empty();
+    let turns: Vec<usize> = (1..=60).filter(|_| view(&mut reminder, "no ZooKeeper")).collect();
     assert_eq!(turns, [1, 3, 7, 15, 27, 39, 51]);
-    assert!(told(&mut reminder, "1 of 3 nodes"), "news");
-    assert!(!told(&mut reminder, "1 of 3 nodes"));
+    assert!(view(&mut reminder, "1 of 3 nodes"), "news");
+    assert!(!view(&mut reminder, "1 of 3 nodes"));
 }
 
 #[test]
 fn a_leader_that_is_killed_is_told_and_so_is_its_successor_and_its_return() {
-    let mut story = begun();
-    let restart = Afterwards::Restart(Duration::from_secs(1));
+    let mut reporter = started();
+    let restart = RestartPlan::Restart(Duration::from_secs(1));
     assert_eq!(
-        story.ended(0, *END, &Ending::Killed(9), &restart),
-        ["node 0 (127.0.0.1:5000), the leader, was killed (SIGKILL)", "  it is started again in 1s"]
+        reporter.ended(0, *END, &ExitCause::Killed(9), &restart),
+        ["node 0 (127.0.0.1:5000), the leader, was killed (SIGKILL)", "  restarting it in 1s"]
     );
-    let late = Sighting { asked: *END, ..status(0, NodeRole::Leader, 1, 0) };
-    assert_eq!(story.seen(&late), Vec::<String>::new(), "it said so before its end");
-    assert_eq!(story.seen(&gone(0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(1, NodeRole::Leader, 2, 1)), ["127.0.0.1:5001 leads (epoch 2)"]);
-    assert_eq!(story.seen(&status(1, NodeRole::Leader, 2, 1)), Vec::<String>::new());
-    assert_eq!(story.started(0, *END), None);
-    assert_eq!(story.seen(&gone(0)), Vec::<String>::new());
-    assert_eq!(story.seen(&status(0, NodeRole::Follower, 2, 1)), ["node 0 (127.0.0.1:5000) serves again"]);
+    let late = Observation { asked: *END, ..status(0, NodeRole::Leader, 1, 0) };
+    assert_eq!(reporter.seen(&late), Vec::<String>::new(), "it said so before its end");
+    assert_eq!(reporter.seen(&gone(0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(1, NodeRole::Leader, 2, 1)), ["127.0.0.1:5001 leads (epoch 2)"]);
+    assert_eq!(reporter.seen(&status(1, NodeRole::Leader, 2, 1)), Vec::<String>::new());
+    assert_eq!(reporter.started(0, *END), None);
+    assert_eq!(reporter.seen(&gone(0)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(0, NodeRole::Follower, 2, 1)), ["node 0 (127.0.0.1:5000) serves again"]);
 }
 
 #[test]
 fn a_node_that_is_started_by_hand_comes_and_goes() {
-    let mut story = begun();
+    let mut reporter = started();
     assert_eq!(
-        story.ended(1, *END, &Ending::InGoodOrder, &by_hand()),
-        [
-            "node 1 (127.0.0.1:5001) was told to stop, and has ended in good order",
-            "  start it again with: kvd --port 5000"
-        ]
+        reporter.ended(1, *END, &ExitCause::Graceful, &by_hand()),
+        ["node 1 (127.0.0.1:5001) shut down gracefully", "  start it again with: kvd --port 5000"]
     );
-    assert_eq!(story.seen(&gone(1)), Vec::<String>::new());
+    assert_eq!(reporter.seen(&gone(1)), Vec::<String>::new());
     assert_eq!(
-        story.seen(&status(1, NodeRole::Follower, 1, 0)),
-        ["node 1 (127.0.0.1:5001) serves again, started by hand"]
+        reporter.seen(&status(1, NodeRole::Follower, 1, 0)),
+        ["node 1 (127.0.0.1:5001) serves again, started manually"]
     );
-    assert_eq!(story.seen(&gone(1)), ["node 1 (127.0.0.1:5001) has ended, which was started by hand"]);
+    assert_eq!(reporter.seen(&gone(1)), ["node 1 (127.0.0.1:5001) exited (it was started manually)"]);
 }
 
 #[test]
 fn a_node_is_started_by_hand_before_its_end_was_seen() {
-    let mut story = begun();
-    story.ended(1, *END, &Ending::Killed(9), &Afterwards::Restart(Duration::from_secs(2)));
+    let mut reporter = started();
+    reporter.ended(1, *END, &ExitCause::Killed(9), &RestartPlan::Restart(Duration::from_secs(2)));
     assert_eq!(
-        story.seen(&status(1, NodeRole::Follower, 1, 0)),
-        ["node 1 (127.0.0.1:5001) serves again, started by hand"]
+        reporter.seen(&status(1, NodeRole::Follower, 1, 0)),
+        ["node 1 (127.0.0.1:5001) serves again, started manually"]
     );
 }
 
 #[test]
 fn a_node_that_was_started_by_hand_is_started_again_before_its_end_was_seen() {
-    let mut story = begun();
-    story.ended(1, *END, &Ending::Killed(9), &Afterwards::Restart(Duration::from_secs(1)));
-    story.seen(&status(1, NodeRole::Follower, 1, 0));
+    let mut reporter = started();
+    reporter.ended(1, *END, &ExitCause::Killed(9), &RestartPlan::Restart(Duration::from_secs(1)));
+    reporter.seen(&status(1, NodeRole::Follower, 1, 0));
     let now = *END + Duration::from_secs(2);
-    let told = story.started(1, now);
-    assert_eq!(told.as_deref(), Some("node 1 (127.0.0.1:5001) has ended, which was started by hand"));
+    let line = reporter.started(1, now);
+    assert_eq!(line.as_deref(), Some("node 1 (127.0.0.1:5001) exited (it was started manually)"));
     assert_eq!(
-        story.seen(&status(1, NodeRole::Follower, 1, 0)),
+        reporter.seen(&status(1, NodeRole::Follower, 1, 0)),
         Vec::<String>::new(),
         "it said so before its end"
     );
-    let later = Sighting { asked: now + Duration::from_secs(1), ..status(1, NodeRole::Follower, 1, 0) };
-    assert_eq!(story.seen(&later), ["node 1 (127.0.0.1:5001) serves again"]);
+    let later = Observation { asked: now + Duration::from_secs(1), ..status(1, NodeRole::Follower, 1, 0) };
+    assert_eq!(reporter.seen(&later), ["node 1 (127.0.0.1:5001) serves again"]);
 }
 
 #[test]
 fn it_is_told_when_too_few_are_left() {
-    let mut story = begun();
+    let mut reporter = started();
     assert_eq!(
-        story
-            .ended(2, *END, &Ending::Failed { reason: "no disk".to_owned(), log: "2.log".into() }, &by_hand())
+        reporter
+            .ended(
+                2,
+                *END,
+                &ExitCause::Failed { reason: "no disk".to_owned(), log: "2.log".into() },
+                &by_hand()
+            )
             .len(),
         2
     );
-    let lines = story.ended(1, *END, &Ending::Killed(15), &by_hand());
+    let lines = reporter.ended(1, *END, &ExitCause::Killed(15), &by_hand());
     assert_eq!(
         lines,
         [
-            "node 1 (127.0.0.1:5001) was ended by signal 15",
+            "node 1 (127.0.0.1:5001) was terminated by signal 15",
             "  start it again with: kvd --port 5000",
             "1 of 3 nodes run, and a majority is 2: writes and quorum reads wait for more of them"
         ]
@@ -171,47 +173,50 @@ fn it_is_told_when_too_few_are_left() {
 
 #[test]
 fn a_leader_that_is_frozen_is_told_and_an_old_one_that_wakes_up_does_not_lead() {
-    let mut story = begun();
-    let silent = seen(0, Seen::Silent);
-    assert_eq!(story.seen(&silent), ["node 0 (127.0.0.1:5000) does not answer, although it runs"]);
-    assert_eq!(story.seen(&silent), Vec::<String>::new());
-    assert_eq!(story.seen(&status(2, NodeRole::Leader, 2, 2)), ["127.0.0.1:5002 leads (epoch 2)"]);
-    assert_eq!(story.seen(&status(0, NodeRole::Leader, 1, 0)), ["node 0 (127.0.0.1:5000) answers again"]);
-    assert_eq!(story.seen(&status(0, NodeRole::Follower, 2, 2)), Vec::<String>::new());
+    let mut reporter = started();
+    let silent = seen(0, ProbeResult::Silent);
+    assert_eq!(reporter.seen(&silent), ["node 0 (127.0.0.1:5000) is running but unresponsive"]);
+    assert_eq!(reporter.seen(&silent), Vec::<String>::new());
+    assert_eq!(reporter.seen(&status(2, NodeRole::Leader, 2, 2)), ["127.0.0.1:5002 leads (epoch 2)"]);
+    assert_eq!(
+        reporter.seen(&status(0, NodeRole::Leader, 1, 0)),
+        ["node 0 (127.0.0.1:5000) is responsive again"]
+    );
+    assert_eq!(reporter.seen(&status(0, NodeRole::Follower, 2, 2)), Vec::<String>::new());
 }
 
 #[test]
 fn a_removed_node_is_not_waited_for_and_does_not_count() {
-    let mut story = story();
-    story.seen(&status(0, NodeRole::Leader, 1, 0));
-    story.seen(&status(1, NodeRole::Follower, 1, 0));
-    assert!(!story.has_begun());
-    let lines = story.ended(2, *END, &Ending::Removed, &Afterwards::Never);
-    assert!(story.has_begun());
+    let mut reporter = reporter();
+    reporter.seen(&status(0, NodeRole::Leader, 1, 0));
+    reporter.seen(&status(1, NodeRole::Follower, 1, 0));
+    assert!(!reporter.has_started());
+    let lines = reporter.ended(2, *END, &ExitCause::Removed, &RestartPlan::Never);
+    assert!(reporter.has_started());
     assert_eq!(
         lines,
         [
             "node 2 (127.0.0.1:5002) was removed from the cluster, and is left out",
-            "  its directory stays, so that the next start knows that"
+            "  its directory is kept, so that the next start knows of the removal"
         ]
     );
-    let lines = story.ended(1, *END, &Ending::Killed(9), &by_hand());
+    let lines = reporter.ended(1, *END, &ExitCause::Killed(9), &by_hand());
     assert!(lines[2].starts_with("1 of 2 nodes run"), "{lines:?}");
 }
 
 #[test]
 fn a_cluster_begins_without_a_node_that_was_killed_first() {
-    let mut story = story();
-    story.seen(&status(1, NodeRole::Follower, 1, 0));
-    story.ended(0, *END, &Ending::KilledByKvctl, &Afterwards::ByHand(String::new()));
-    assert!(!story.has_begun(), "node 2 does not serve yet");
-    assert_eq!(story.seen(&status(2, NodeRole::Leader, 2, 2)), ["127.0.0.1:5002 leads (epoch 2)"]);
-    assert!(story.has_begun() && !story.has_all_members());
+    let mut reporter = reporter();
+    reporter.seen(&status(1, NodeRole::Follower, 1, 0));
+    reporter.ended(0, *END, &ExitCause::KilledByKvctl, &RestartPlan::Manual(String::new()));
+    assert!(!reporter.has_started(), "node 2 does not serve yet");
+    assert_eq!(reporter.seen(&status(2, NodeRole::Leader, 2, 2)), ["127.0.0.1:5002 leads (epoch 2)"]);
+    assert!(reporter.has_started() && !reporter.has_all_members());
 }
 
 #[test]
 fn a_crash_is_a_failure_to_start_and_a_kill_is_none() {
-    let is_deliberate = |signal: rustix::process::Signal| Ending::Killed(signal.as_raw()).is_deliberate();
+    let is_deliberate = |signal: rustix::process::Signal| ExitCause::Killed(signal.as_raw()).is_deliberate();
     assert!(is_deliberate(rustix::process::Signal::KILL));
     assert!(!is_deliberate(rustix::process::Signal::ABORT));
 }

@@ -32,7 +32,7 @@ use quorumkv_server::data_dir::ForeignEntries;
 use thiserror::Error;
 
 use cluster::Cluster;
-use cluster_dir::Home;
+use cluster_dir::ClusterDir;
 use coordination::Coordination;
 use flags::{HOST, Shape};
 
@@ -83,7 +83,7 @@ pub enum DevError {
     #[error(transparent)]
     Spawn(io::Error),
     /// The system refused something else.
-    #[error("the system refuses a signal handler or its own program's path: {0}")]
+    #[error("cannot install a signal handler or find this program's path: {0}")]
     System(io::Error),
     /// A node's port cannot be listened on.
     #[error("cannot listen on {HOST}:{port}: {source} (what runs there? --base-port chooses other ports)")]
@@ -105,21 +105,21 @@ pub enum DevError {
         source: io::Error,
     },
     /// The keeper does not start.
-    #[error("the keeper does not start: {0}")]
+    #[error("cannot start the keeper: {0}")]
     Keeper(String),
     /// The keeper has failed.
     #[error("the keeper has failed, and so the cluster was stopped: {0}")]
     KeeperFailed(String),
     /// Nodes that were started by hand still run.
-    #[error("some nodes were started by hand, still run, and have to be stopped by hand: {0}")]
+    #[error("some manually started nodes are still running, and must be stopped manually: {0}")]
     Left(String),
     /// A node ended before the cluster was ready.
-    #[error("node {node} did not start: it {ending}")]
+    #[error("node {node} did not start: it {cause}")]
     Start {
         /// The node.
         node: usize,
         /// How it ended.
-        ending: String,
+        cause: String,
     },
     /// A step of the demo had a wrong answer, or none.
     #[error("the demo failed: {0}")]
@@ -173,15 +173,15 @@ async fn run_cluster(flags: &DevFlags, plan: Plan) -> Result<(), DevError> {
             text::say(&format!("deleted {}, which was left by a killed kvd dev\n", path.display()));
         }
     }
-    let mut home = Home::open(flags)?;
-    let wanted = flags.coordination(home.shape(), home.keeper_port(), home.keepers())?;
-    check_ports(home.shape(), &wanted)?;
-    home.remember()?;
-    let mut coordination = Coordination::start(wanted, &home).await?;
-    home.keep();
-    let (shape, zookeeper) = (home.shape(), coordination.connect_string());
+    let mut cluster_dir = ClusterDir::open(flags)?;
+    let wanted = flags.coordination(cluster_dir.shape(), cluster_dir.keeper_port(), cluster_dir.keepers())?;
+    check_ports(cluster_dir.shape(), &wanted)?;
+    cluster_dir.save()?;
+    let mut coordination = Coordination::start(wanted, &cluster_dir).await?;
+    cluster_dir.keep();
+    let (shape, zookeeper) = (cluster_dir.shape(), coordination.connect_string());
     let mut processes: Vec<_> =
-        (0..shape.nodes).map(|i| process::node(i, shape, &home, &zookeeper, &binary)).collect();
+        (0..shape.nodes).map(|i| process::node(i, shape, &cluster_dir, &zookeeper, &binary)).collect();
     let mut ended = Ok(());
     if plan != Plan::Serve {
         let service = coordination.title();
@@ -195,20 +195,20 @@ async fn run_cluster(flags: &DevFlags, plan: Plan) -> Result<(), DevError> {
             "The cluster stays up, as one of `kvd dev` does. The flags named below are those of that command.\n\n",
         );
     }
-    let mut cluster = Cluster::new(&home, &mut coordination, processes, &binary, flags.restart);
+    let mut cluster = Cluster::new(&cluster_dir, &mut coordination, processes, &binary, flags.restart);
     if plan != Plan::Tour && ended.is_ok() {
         ended = cluster.run(signals).await;
     }
     let left = cluster.stop().await;
     if left.is_some() {
-        home.leave();
+        cluster_dir.leave();
     }
-    let stopped = coordination.stop(&home).await;
+    let stopped = coordination.stop(&cluster_dir).await;
     if matches!(ended, Err(DevError::Demo(_))) {
-        home.keep_logs();
-        text::say(&format!("the logs of the nodes stay in {}\n", home.path().display()));
+        cluster_dir.keep_logs();
+        text::say(&format!("the logs of the nodes stay in {}\n", cluster_dir.path().display()));
     }
-    let deleted = home.close();
+    let deleted = cluster_dir.close();
     let left = match left {
         Some(nodes) => Err(DevError::Left(nodes)),
         None => {

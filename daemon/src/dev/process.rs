@@ -7,8 +7,8 @@ use std::process::ExitStatus;
 
 use quorumkv_server::dev::{Process, next_exit};
 
-use super::cluster_dir::Home;
-use super::events::Ending;
+use super::cluster_dir::ClusterDir;
+use super::events::ExitCause;
 use super::flags::{HOST, Shape};
 use super::text;
 use crate::shell::REMOVED;
@@ -18,18 +18,24 @@ use crate::shell::REMOVED;
 const SESSION_TIMEOUT: &str = "3s";
 
 /// A node logs this when a client tells it to stop. Its exit code is then the same as after SIGTERM.
-const KILLED: &str = " told to stop from=";
+const KILLED: &str = " shutdown requested from=";
 
 /// Node `i` of the cluster, not started yet.
-pub(super) fn node(i: usize, shape: Shape, home: &Home, zookeeper: &str, binary: &Path) -> Process {
-    Process::new("kvd", binary, home.node_log(i))
+pub(super) fn node(
+    i: usize,
+    shape: Shape,
+    cluster_dir: &ClusterDir,
+    zookeeper: &str,
+    binary: &Path,
+) -> Process {
+    Process::new("kvd", binary, cluster_dir.node_log(i))
         .flag("--host", HOST)
         .flag("--port", shape.port(i).to_string())
         .flag("--admin-port", shape.admin_port(i).to_string())
         .flag("--zookeeper", zookeeper)
         .flag("--session-timeout", SESSION_TIMEOUT)
         .flag("--cluster-size", shape.nodes.to_string())
-        .flag("--data-dir", home.node(i))
+        .flag("--data-dir", cluster_dir.node(i))
 }
 
 /// The command that starts a node in a terminal.
@@ -38,20 +44,20 @@ pub(super) fn command(process: &Process) -> String {
 }
 
 /// Waits until one of the nodes has ended, and returns which and how. Waits for ever if none runs. Cancel safe.
-pub(super) async fn next_end(processes: &mut [Process]) -> (usize, Ending) {
+pub(super) async fn next_exit(processes: &mut [Process]) -> (usize, ExitCause) {
     let (index, status) = next_exit(processes).await;
-    (index, ending(&processes[index], status))
+    (index, cause(&processes[index], status))
 }
 
-fn ending(process: &Process, status: io::Result<ExitStatus>) -> Ending {
+fn cause(process: &Process, status: io::Result<ExitStatus>) -> ExitCause {
     let log = process.log_tail().unwrap_or_default();
-    let failed = |reason| Ending::Failed { reason, log: process.log().to_owned() };
+    let failed = |reason| ExitCause::Failed { reason, log: process.log().to_owned() };
     match status {
-        Ok(status) if status.success() && log.contains(KILLED) => Ending::KilledByKvctl,
-        Ok(status) if status.success() => Ending::InGoodOrder,
-        Ok(status) if status.code() == Some(i32::from(REMOVED)) => Ending::Removed,
+        Ok(status) if status.success() && log.contains(KILLED) => ExitCause::KilledByKvctl,
+        Ok(status) if status.success() => ExitCause::Graceful,
+        Ok(status) if status.code() == Some(i32::from(REMOVED)) => ExitCause::Removed,
         Ok(status) => match status.signal() {
-            Some(signal) => Ending::Killed(signal),
+            Some(signal) => ExitCause::Killed(signal),
             None => failed(exit_reason(&log).map_or_else(|| status.to_string(), str::to_owned)),
         },
         Err(error) => failed(format!("it cannot be waited for: {error}")),

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use super::cluster_dir::Home;
+use super::cluster_dir::ClusterDir;
 
 /// The version of the file's content.
 const FORMAT: u32 = 1;
@@ -39,16 +39,21 @@ struct Node {
 
 impl ProcessFile {
     /// The file of a cluster, not written yet.
-    pub(super) fn new(home: &Home) -> Self {
-        let name = format!("quorumkv-dev-{}.json", home.shape().base_port);
+    pub(super) fn new(cluster_dir: &ClusterDir) -> Self {
+        let name = format!("quorumkv-dev-{}.json", cluster_dir.shape().base_port);
         Self { path: std::env::temp_dir().join(name) }
     }
 
     /// Writes the nodes with their processes. Readers see either the old content or the new one.
-    pub(super) fn write(&self, home: &Home, processes: &[(usize, Option<u32>)]) -> io::Result<()> {
-        let node = |&(i, pid)| Node { endpoint: home.shape().endpoint(i), pid };
+    pub(super) fn write(
+        &self,
+        cluster_dir: &ClusterDir,
+        processes: &[(usize, Option<u32>)],
+    ) -> io::Result<()> {
+        let node = |&(i, pid)| Node { endpoint: cluster_dir.shape().endpoint(i), pid };
         let nodes = processes.iter().map(node).collect();
-        let content = Content { format: FORMAT, pid: std::process::id(), directory: home.path(), nodes };
+        let content =
+            Content { format: FORMAT, pid: std::process::id(), directory: cluster_dir.path(), nodes };
         let directory = self.path.parent().expect("it is in a directory");
         // Only this user may write to it.
         let mut file = tempfile::NamedTempFile::new_in(directory)?;

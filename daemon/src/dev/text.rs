@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use quorumkv_server::logging;
 
-use super::cluster_dir::Home;
+use super::cluster_dir::ClusterDir;
 use super::flags::Shape;
 
 /// The nodes that kvctl uses by default.
@@ -18,16 +18,16 @@ const KVCTL_ENDPOINTS: &str = "KVCTL_ENDPOINTS";
 /// Prints lines, each with the time since the start.
 #[derive(Debug)]
 pub(super) struct Printer {
-    begun: Instant,
+    started: Instant,
 }
 
 impl Printer {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now() }
+        Self { started: Instant::now() }
     }
 
     pub(super) fn print(&self, line: &str) {
-        say(&format!("{:>7.1}s  {line}\n", self.begun.elapsed().as_secs_f64()));
+        say(&format!("{:>7.1}s  {line}\n", self.started.elapsed().as_secs_f64()));
     }
 
     pub(super) fn print_all(&self, lines: &[String]) {
@@ -45,7 +45,7 @@ pub(super) fn say(text: &str) {
 /// The message when the cluster is ready.
 #[derive(Debug)]
 pub(super) struct ReadyMessage<'a> {
-    pub(super) home: &'a Home,
+    pub(super) cluster_dir: &'a ClusterDir,
     /// The row of the coordination service.
     pub(super) coordination: [String; 4],
     pub(super) binary: &'a Path,
@@ -55,34 +55,34 @@ pub(super) struct ReadyMessage<'a> {
 impl ReadyMessage<'_> {
     /// The table of endpoints, the place of the data, and what to do next.
     pub(super) fn text(&self) -> String {
-        let shape = self.home.shape();
+        let shape = self.cluster_dir.shape();
         let mut rows = vec![["NODE", "ENDPOINT", "HEALTH AND METRICS", "LOG"].map(str::to_owned)];
         rows.extend((0..shape.nodes).map(|i| {
             let health = format!("http://127.0.0.1:{}/health/ready", shape.admin_port(i));
-            [i.to_string(), shape.endpoint(i), health, self.home.node_log(i).display().to_string()]
+            [i.to_string(), shape.endpoint(i), health, self.cluster_dir.node_log(i).display().to_string()]
         }));
         rows.push(self.coordination.clone());
-        let keeps = if self.home.is_temporary() {
-            "and is deleted at the end (--data-dir DIR keeps it)"
+        let keeps = if self.cluster_dir.is_temporary() {
+            "and is deleted on exit (--data-dir DIR keeps it)"
         } else {
-            "and is there again at the next start"
+            "and is kept for the next start"
         };
         let killing = if self.restart {
-            "kill-leader ends a node for real; --restart starts it again a moment later."
+            "kill-leader terminates a node's process; --restart restarts it a moment later."
         } else {
-            "kill-leader ends a node for real; kvd dev then prints how to start it again (--restart does it by itself)."
+            "kill-leader terminates a node's process; kvd dev then prints how to restart it (--restart does so automatically)."
         };
         format!(
             "\n{}\nThe data is in {} {keeps}.\n\nTo paste into another terminal:\n\n{}\n{killing}\nCtrl-C stops everything.\n\n",
             table(&rows),
-            self.home.path().display(),
+            self.cluster_dir.path().display(),
             self.kvctl_lines(),
         )
     }
 
     /// Commands that work in any terminal and any directory.
     fn kvctl_lines(&self) -> String {
-        let shape = self.home.shape();
+        let shape = self.cluster_dir.shape();
         let beside = self.binary.with_file_name("kvctl");
         let program =
             if beside.exists() { quoted(&beside.display().to_string()) } else { "kvctl".to_owned() };

@@ -13,19 +13,19 @@ use tokio::time::{Instant, sleep, timeout};
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// A node that has not answered for this long is reported as silent. A busy machine should not cause that.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One observation of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Sighting {
+pub(super) struct Observation {
     pub(super) node: usize,
     /// When the node was asked. A process that ended before then has not answered.
     pub(super) asked: Instant,
-    pub(super) seen: Seen,
+    pub(super) seen: ProbeResult,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Seen {
+pub(super) enum ProbeResult {
     /// The node's status.
     Status(Box<NodeStatus>),
     /// Nobody listens at its endpoint.
@@ -35,15 +35,15 @@ pub(super) enum Seen {
 }
 
 /// Reports what is seen of node `node` until nobody listens any more.
-pub(super) async fn watch(node: usize, endpoint: String, sightings: Sender<Sighting>) {
+pub(super) async fn watch(node: usize, endpoint: String, observations: Sender<Observation>) {
     loop {
         let mut asked = Instant::now();
-        let seen = match follow(node, &endpoint, &mut asked, &sightings).await {
+        let seen = match follow(node, &endpoint, &mut asked, &observations).await {
             Ok(()) => return,
-            Err(ConnectionError::Silent | ConnectionError::Stalled) => Seen::Silent,
-            Err(_) => Seen::Gone,
+            Err(ConnectionError::Silent | ConnectionError::Stalled) => ProbeResult::Silent,
+            Err(_) => ProbeResult::Gone,
         };
-        if sightings.send(Sighting { node, asked, seen }).await.is_err() {
+        if observations.send(Observation { node, asked, seen }).await.is_err() {
             return;
         }
         sleep(POLL_INTERVAL).await;
@@ -56,7 +56,7 @@ async fn follow(
     node: usize,
     endpoint: &str,
     asked: &mut Instant,
-    sightings: &Sender<Sighting>,
+    observations: &Sender<Observation>,
 ) -> Result<(), ConnectionError> {
     let (mut reader, mut writer, _) = frames::connect(endpoint, &hello(), CLIENT_FRAME_LIMIT).await?;
     for correlation in 0.. {
@@ -65,11 +65,15 @@ async fn follow(
             frames::send(&mut writer, &request(correlation, Request::Status)).await?;
             frames::receive::<ResponseEnvelope>(&mut reader).await
         };
-        let answer = timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| ConnectionError::Stalled)??;
+        let answer = timeout(RESPONSE_TIMEOUT, answer).await.map_err(|_| ConnectionError::Stalled)??;
         let Response::Status(status) = answer.body else {
             return Err(ConnectionError::Refused("it sent an unexpected answer".to_owned()));
         };
-        if sightings.send(Sighting { node, asked: *asked, seen: Seen::Status(status) }).await.is_err() {
+        if observations
+            .send(Observation { node, asked: *asked, seen: ProbeResult::Status(status) })
+            .await
+            .is_err()
+        {
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;
@@ -78,13 +82,16 @@ async fn follow(
 }
 
 /// Asks a node to stop. Returns whether it will.
-pub(super) async fn ask_to_stop(endpoint: &str) -> bool {
+pub(super) async fn request_stop(endpoint: &str) -> bool {
     let asked = async {
         let (mut reader, mut writer, _) = frames::connect(endpoint, &hello(), CLIENT_FRAME_LIMIT).await?;
         frames::send(&mut writer, &request(0, Request::Stop { at_once: false })).await?;
         frames::receive::<ResponseEnvelope>(&mut reader).await
     };
-    matches!(timeout(ANSWER_TIMEOUT, asked).await, Ok(Ok(ResponseEnvelope { body: Response::Stopping, .. })))
+    matches!(
+        timeout(RESPONSE_TIMEOUT, asked).await,
+        Ok(Ok(ResponseEnvelope { body: Response::Stopping, .. }))
+    )
 }
 
 fn hello() -> Hello {
@@ -92,6 +99,6 @@ fn hello() -> Hello {
 }
 
 fn request(correlation: u64, body: Request) -> RequestEnvelope {
-    let timeout_ms = u32::try_from(ANSWER_TIMEOUT.as_millis()).expect("a few seconds");
+    let timeout_ms = u32::try_from(RESPONSE_TIMEOUT.as_millis()).expect("a few seconds");
     RequestEnvelope { correlation, timeout_ms, body }
 }

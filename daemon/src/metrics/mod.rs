@@ -21,7 +21,7 @@ use quorumkv_protocol::extension::AnyRequest;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Notice, Status};
 
-use responses::Answers;
+use responses::Responses;
 
 /// The percentile of log syncs in the status covers the last one to two of these windows.
 const SYNC_WINDOW: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub(crate) struct Metrics {
     requests: Family<Operation, Counter>,
     usual: FrequentRequests,
     failures: Family<Code, Counter>,
-    answers: Arc<Answers>,
+    responses: Arc<Responses>,
     connections: Family<Connected, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
@@ -137,7 +137,7 @@ impl Metrics {
             usual: FrequentRequests::of(&requests),
             requests,
             failures: Family::default(),
-            answers: Arc::default(),
+            responses: Arc::default(),
             connections: Family::default(),
             read_conflicts: Counter::default(),
             elections: Counter::default(),
@@ -180,8 +180,12 @@ impl Metrics {
 
     fn register(&mut self) {
         let r = self.registry.sub_registry_with_prefix("kvd");
-        r.register_collector(Box::new(Arc::clone(&self.answers)));
-        r.register("connections", "Connections to this node, by who opened them", self.connections.clone());
+        r.register_collector(Box::new(Arc::clone(&self.responses)));
+        r.register(
+            "connections",
+            "Connections to this node, by the role of the peer",
+            self.connections.clone(),
+        );
         let help = "Free space on the disk with the data directory";
         r.register_with_unit("disk_free", help, Unit::Bytes, self.disk_free.clone());
         r.register(
@@ -191,12 +195,8 @@ impl Metrics {
         );
         r.register_with_unit("data", "Size of the data on the disk", Unit::Bytes, self.data.clone());
         r.register("members", "Members of the cluster, as this node knows them", self.members.clone());
-        r.register("requests", "Requests taken in from clients", self.requests.clone());
-        r.register(
-            "failures",
-            "Requests that were answered with an error, by its code",
-            self.failures.clone(),
-        );
+        r.register("requests", "Requests received from clients", self.requests.clone());
+        r.register("failures", "Failed requests, by error code", self.failures.clone());
         r.register(
             "read_conflicts",
             "Rounds of quorum reads that met a conflict",
@@ -204,12 +204,12 @@ impl Metrics {
         );
         r.register(
             "impeachments",
-            "Times that this node took a leader out of the election that a majority did not hear",
+            "Times that this node deposed a leader that a majority could not reach",
             self.impeachments.clone(),
         );
         r.register(
             "gave_up_the_lead",
-            "Times that this node gave up the lead because of its disk, its log, or members that did not answer",
+            "Times that this node stepped down because of its disk, its log, or unreachable members",
             self.gave_up.clone(),
         );
         r.register("elections_won", "Times that ZooKeeper elected this node", self.elections.clone());
@@ -220,7 +220,7 @@ impl Metrics {
         );
         r.register(
             "stood_down",
-            "Times that this node stopped leading or contending",
+            "Times that this node stopped leading or campaigning",
             self.stood_down.clone(),
         );
         r.register("snapshots_received", "Snapshots installed on this node", self.snapshots_received.clone());
@@ -241,7 +241,7 @@ impl Metrics {
         );
         r.register(
             "replicas_differ",
-            "Times that this node, leading, found the state of a replica to differ from that of a majority",
+            "Times that this node, as leader, found that a replica's state diverged from the majority's",
             self.replicas_differ.clone(),
         );
         r.register(
@@ -261,7 +261,7 @@ impl Metrics {
         r.register("epoch", "Counter of the epoch promised", self.epoch.clone());
         r.register(
             "members_reachable",
-            "Members that requests reach, this one included",
+            "Reachable members, including this node",
             self.members_reachable.clone(),
         );
         r.register("zookeeper_connected", "1 if the ZooKeeper session is connected", self.zookeeper.clone());
@@ -281,7 +281,7 @@ impl Metrics {
 
     /// A request is answered at `now`, with this code if it failed.
     pub(crate) fn answered(&self, received: Received, now: Instant, error: Option<ErrorCode>) {
-        self.answers.add(received, now);
+        self.responses.add(received, now);
         if let Some(code) = error {
             self.failures.get_or_create(&Code { code: code.name() }).inc();
         }

@@ -78,9 +78,9 @@ const fn bucket(us: u64) -> usize {
 
 /// The latencies of all requests.
 #[derive(Debug, Default)]
-pub(crate) struct Answers([Latencies; Kind::ALL.len()]);
+pub(crate) struct Responses([Latencies; Kind::ALL.len()]);
 
-impl Answers {
+impl Responses {
     /// A request is answered at `now`.
     pub(crate) fn add(&self, received: Received, now: Instant) {
         let took = now.saturating_duration_since(received.at);
@@ -91,9 +91,9 @@ impl Answers {
     }
 }
 
-impl Collector for Answers {
+impl Collector for Responses {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Time from the receipt of a client's request to its answer";
+        let help = "Latency of client requests, from receipt to response";
         let mut family =
             encoder.encode_descriptor("request", help, Some(&Unit::Seconds), MetricType::Histogram)?;
         for (kind, operation) in Kind::ALL {

@@ -36,7 +36,7 @@ const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Time-outs are answered this long before the client stops waiting, so that it still gets the answer.
-const ANSWER_MARGIN: Duration = Duration::from_millis(5);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
 
 /// If the leader has been out of reach for this long, clients are told to ask other nodes. With little time
 /// left, they are told sooner.
@@ -111,7 +111,7 @@ impl Forward {
     }
 
     /// Answers that the time is up.
-    fn give_up(self) {
+    fn time_out(self) {
         if self.sent > 0 {
             let message =
                 "the leader did not answer in time: the request may have been carried out, or may still be";
@@ -163,7 +163,7 @@ pub(crate) fn mark_uncertain(response: &mut Response) {
 }
 
 /// The node is about to end, so there are no clients left to forward for.
-struct Ended;
+struct ShuttingDown;
 
 /// The unanswered requests, by the correlation under which they are sent.
 struct Pending {
@@ -204,7 +204,7 @@ impl Pending {
     }
 
     /// Serves the present leader until there is another.
-    async fn serve_leader(&mut self) -> Result<(), Ended> {
+    async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
         let leader = self.leadership.borrow_and_update().clone();
         self.lost = None;
         match leader {
@@ -219,8 +219,8 @@ impl Pending {
 
     /// Connects to the leader and forwards to it. Returns false if there is another leader, and true if this
     /// one has to be tried again.
-    async fn follow(&mut self, leader: &str) -> Result<bool, Ended> {
-        let begun = *self.lost.get_or_insert_with(Instant::now);
+    async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
+        let started = *self.lost.get_or_insert_with(Instant::now);
         let hello = Hello::new(self.node.cluster(), Role::Forwarder { node: self.node.id });
         let error = match self.wait_for(frames::connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
@@ -232,28 +232,28 @@ impl Pending {
                 };
                 self.lost = Some(match &error {
                     // The leader was there, but did not do what it was asked.
-                    ConnectionError::Refused(_) => begun.max(self.heard),
+                    ConnectionError::Refused(_) => started.max(self.heard),
                     ConnectionError::Io(error) if error.kind() == io::ErrorKind::TimedOut => self.heard,
                     _ => Instant::now(),
                 });
                 error
             }
         };
-        tracing::debug!(leader, "forwarding is interrupted: {error}");
+        tracing::debug!(leader, "forwarding interrupted: {error}");
         Ok(self.wait_for(sleep(PAUSE)).await?.is_some())
     }
 
     /// Waits for `something`, and meanwhile accepts requests and answers those that are too late. `None` if
     /// the leadership changed first.
-    async fn wait_for<F: Future>(&mut self, something: F) -> Result<Option<F::Output>, Ended> {
+    async fn wait_for<F: Future>(&mut self, something: F) -> Result<Option<F::Output>, ShuttingDown> {
         tokio::pin!(something);
         let mut expiry = interval(EXPIRY_SCAN);
         loop {
             tokio::select! {
                 output = &mut something => return Ok(Some(output)),
-                changed = self.leadership.changed() => return changed.map(|()| None).map_err(|_| Ended),
+                changed = self.leadership.changed() => return changed.map(|()| None).map_err(|_| ShuttingDown),
                 forward = self.queue.recv() => {
-                    self.add(forward.ok_or(Ended)?);
+                    self.add(forward.ok_or(ShuttingDown)?);
                 }
                 _ = expiry.tick() => self.expire(),
             }
@@ -261,18 +261,18 @@ impl Pending {
     }
 
     /// This node leads itself, so nothing needs to be forwarded.
-    async fn take_over(&mut self) -> Result<(), Ended> {
+    async fn take_over(&mut self) -> Result<(), ShuttingDown> {
         let mut unanswered: VecDeque<Forward> = std::mem::take(&mut self.forwards).into_values().collect();
         loop {
             let Forward { request, deadline, reply, sent, .. } = match unanswered.pop_front() {
                 Some(forward) => forward,
                 None => tokio::select! {
-                    changed = self.leadership.changed() => return changed.map_err(|_| Ended),
-                    forward = self.queue.recv() => forward.ok_or(Ended)?,
+                    changed = self.leadership.changed() => return changed.map_err(|_| ShuttingDown),
+                    forward = self.queue.recv() => forward.ok_or(ShuttingDown)?,
                 },
             };
             let event = Event::LeaderRequest { request, deadline, reply, retried: sent > 0 };
-            self.node.events.send(event).await.map_err(|_| Ended)?;
+            self.node.events.send(event).await.map_err(|_| ShuttingDown)?;
         }
     }
 
@@ -306,7 +306,7 @@ impl Pending {
                 response = frames::receive::<ResponseEnvelope>(&mut reader) => self.answer(response?, leader)?,
                 _ = expiry.tick() => {
                     self.expire();
-                    if self.is_in_doubt()? {
+                    if self.should_probe()? {
                         self.probed = true;
                         let timeout_ms = u32::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
                         let probe = RequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body: Request::Status };
@@ -326,7 +326,7 @@ impl Pending {
 
     /// Whether to ask the leader for a sign of life. Fails if it was asked and is silent. A long silence
     /// alone proves nothing, because a write waits for its quorum.
-    fn is_in_doubt(&mut self) -> Result<bool, ConnectionError> {
+    fn should_probe(&mut self) -> Result<bool, ConnectionError> {
         if self.forwards.is_empty() {
             self.on_sign_of_life();
         }
@@ -339,7 +339,7 @@ impl Pending {
         // On a slow link, everything that was sent before has to arrive first.
         let allowance: Duration = self.forwards.values().map(Forward::allowance).sum();
         if self.probed && quiet >= LEADER_TIMEOUT + allowance {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the leader has fallen silent").into());
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the leader is unresponsive").into());
         }
         Ok(!self.probed)
     }
@@ -360,7 +360,7 @@ impl Pending {
         let envelope = |correlation| {
             let forward = self.forwards.get_mut(&correlation)?;
             forward.sent += 1;
-            let left = forward.deadline.saturating_duration_since(now).saturating_sub(ANSWER_MARGIN);
+            let left = forward.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
             let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
             Some(RequestEnvelope { correlation, timeout_ms, body: forward.request.clone().into() })
         };
@@ -421,7 +421,7 @@ impl Pending {
         };
         for (_, forward) in self.forwards.extract_if(.., |_, forward| is_over(forward)) {
             if forward.deadline <= now {
-                forward.give_up();
+                forward.time_out();
             } else {
                 forward.redirect(self.leadership.borrow().address().map(ToOwned::to_owned));
             }

@@ -45,7 +45,7 @@ impl Keepalive {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let Some(timer) = &mut self.timer else { return Poll::Pending };
         if !self.is_running {
-            if !self.connection.is_at_work() {
+            if !self.connection.has_pending_request() {
                 return Poll::Pending;
             }
             timer.as_mut().reset(Instant::now() + INTERVAL);
@@ -55,7 +55,7 @@ impl Keepalive {
             return Poll::Pending;
         }
         self.is_running = false;
-        if self.connection.is_at_work() { Poll::Ready(()) } else { Poll::Pending }
+        if self.connection.has_pending_request() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Tells the client.

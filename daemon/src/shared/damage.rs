@@ -9,7 +9,7 @@ use super::Node;
 
 /// Damage that was found on the disk.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct DamageRecord {
     pub(super) part: DamagedPart,
     pub(super) what: String,
     pub(super) at: Instant,
@@ -20,18 +20,18 @@ impl Node {
     /// Damage was found on the disk.
     pub(crate) fn damage_found(&self, part: DamagedPart, what: String) {
         self.metrics.damage_found(part);
-        let found = Found { part, what, at: Instant::now(), repaired: None };
+        let found = DamageRecord { part, what, at: Instant::now(), repaired: None };
         self.change(|published| published.damage = Some(found));
     }
 
     /// Records damage, unless it is known already. Returns whether it is new.
     pub(crate) fn damage_noticed(&self, part: DamagedPart, what: &str) -> bool {
-        let is_known = |found: Found| found.part == part && found.repaired.is_none();
-        let is_news = !self.published().damage.is_some_and(is_known);
-        if is_news {
+        let is_known = |found: DamageRecord| found.part == part && found.repaired.is_none();
+        let is_new = !self.published().damage.is_some_and(is_known);
+        if is_new {
             self.damage_found(part, what.to_owned());
         }
-        is_news
+        is_new
     }
 
     /// The states of some replicas differ, and it is impossible to tell which are right.
@@ -41,13 +41,13 @@ impl Node {
 
     /// A part of this node's data was lost before it started, so it begins anew.
     pub(crate) fn lost(&self, part: DamagedPart, what: String) {
-        self.begins_anew.store(true, Ordering::Relaxed);
+        self.is_rejoining.store(true, Ordering::Relaxed);
         self.damage_found(part, what);
     }
 
     /// The damage was repaired: that of this part, or all damage.
     pub(crate) fn damage_repaired(&self, part: Option<DamagedPart>) {
-        let is_of = |found: &&mut Found| part.is_none_or(|part| found.part == part);
+        let is_of = |found: &&mut DamageRecord| part.is_none_or(|part| found.part == part);
         self.change(|published| {
             if let Some(found) = published.damage.as_mut().filter(is_of) {
                 self.metrics.damage_repaired(found.part);

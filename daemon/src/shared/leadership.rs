@@ -49,22 +49,22 @@ impl Node {
     }
 
     /// This node gives up its lead of `epoch`, because it has a problem.
-    pub(crate) fn give_up(&self, epoch: Epoch, why: &str) {
+    pub(crate) fn record_step_down(&self, epoch: Epoch, why: &str) {
         self.metrics.gave_up();
         self.change(|published| {
-            published.unwell = Some(why.to_owned());
+            published.degraded = Some(why.to_owned());
             published.gave_up = Some((epoch, why.to_owned(), Instant::now()));
         });
     }
 
     /// Whether this node gave up the lead by itself within this time.
-    pub(crate) fn gave_up_within(&self, time: Duration) -> bool {
+    pub(crate) fn stepped_down_within(&self, time: Duration) -> bool {
         self.published().gave_up.is_some_and(|(_, _, at)| at.elapsed() < time)
     }
 
     /// There is a leader again, so the problem of the one that gave up no longer matters.
-    pub(crate) fn set_well(&self) {
-        self.change(|published| published.unwell = None);
+    pub(crate) fn clear_degraded(&self) {
+        self.change(|published| published.degraded = None);
     }
 
     pub(crate) fn set_takeover(&self, takeover: Takeover) {
@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// Records how many voters this node reaches.
-    pub(super) fn note_reach(&self, voters: usize, now: Timestamp) {
+    pub(super) fn record_reachable(&self, voters: usize, now: Timestamp) {
         let reached = Timestamp::from_micros(self.reached.load(Ordering::Relaxed));
         let is_majority = voters >= self.majority.load(Ordering::Relaxed);
         if is_majority {

@@ -34,7 +34,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::metrics::Metrics;
 use crate::state::{Shortage, State};
-use damage::Found;
+use damage::DamageRecord;
 use snapshots::ClientSnapshots;
 use status::role;
 
@@ -71,7 +71,7 @@ pub(crate) struct Node {
     /// Whether its state is damaged. It is not used until it is repaired.
     quarantined: AtomicBool,
     /// Whether it has lost its data, and is not a voter again yet.
-    begins_anew: AtomicBool,
+    is_rejoining: AtomicBool,
     /// The number of voters that are a majority; when that many were last reached, in microseconds; and
     /// whether that is long ago.
     majority: AtomicUsize,
@@ -95,14 +95,14 @@ struct Published {
     replica: Option<(Status, Timestamp)>,
     zookeeper: &'static str,
     forming: String,
-    unwell: Option<String>,
+    degraded: Option<String>,
     /// What this node's disk lacks.
     shortage: Option<Shortage>,
     /// Whether this node leads, and refuses writes because of another voter's disk.
     is_other_disk_full: bool,
     takeover: Option<Takeover>,
     gave_up: Option<(Epoch, String, Instant)>,
-    damage: Option<Found>,
+    damage: Option<DamageRecord>,
     /// As long as this node leads: the replicas whose states were found to differ, and when that was last
     /// found.
     undecided: Option<(String, Instant)>,
@@ -127,7 +127,7 @@ impl Node {
             replica: None,
             zookeeper: "connecting",
             forming: "the cluster is being formed: the node has just started".to_owned(),
-            unwell: None,
+            degraded: None,
             shortage: None,
             is_other_disk_full: false,
             takeover: None,
@@ -153,7 +153,7 @@ impl Node {
             lost: Mutex::default(),
             drained: AtomicBool::new(false),
             // The owner sets it.
-            begins_anew: AtomicBool::new(false),
+            is_rejoining: AtomicBool::new(false),
             majority: AtomicUsize::new(0),
             reached: AtomicU64::new(0),
             cut_off: AtomicBool::new(false),
@@ -208,12 +208,12 @@ impl Node {
         self.committed.store(status.committed.get(), Ordering::Relaxed);
         self.quarantined.store(status.damaged, Ordering::Relaxed);
         // A node that lost its data has recovered when it votes again.
-        if self.begins_anew.load(Ordering::Relaxed) && status.membership == Membership::Voter {
-            self.begins_anew.store(false, Ordering::Relaxed);
+        if self.is_rejoining.load(Ordering::Relaxed) && status.membership == Membership::Voter {
+            self.is_rejoining.store(false, Ordering::Relaxed);
             self.damage_repaired(None);
         }
         self.outsider.store(role(&status) == NodeRole::Outsider, Ordering::Relaxed);
-        self.note_reach(status.reachable, now);
+        self.record_reachable(status.reachable, now);
         let leadership = match (status.role, status.leader.and_then(|leader| self.address_of(leader))) {
             (NodeRole::Leader, _) => Leadership::Leading,
             (NodeRole::Follower, Some(address)) => Leadership::Following { epoch: status.promise, address },

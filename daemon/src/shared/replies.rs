@@ -62,7 +62,7 @@ impl Connection {
     }
 
     /// Whether a part of an unanswered request was received.
-    pub(crate) fn is_at_work(&self) -> bool {
+    pub(crate) fn has_pending_request(&self) -> bool {
         // The next request has its slot already.
         let idle = Limits::DEFAULT.in_flight as usize - 1;
         !self.is_awaiting.load(Ordering::Relaxed) || self.in_flight.available_permits() < idle
@@ -96,10 +96,9 @@ impl RequestSlot {
         (self.charge, self.share) = (None, None);
         if bytes > 0 {
             let share = self.connection.shares.try_charge(bytes);
-            self.share = Some(share.ok_or("too many answers on this connection are not read: try again")?);
+            self.share = Some(share.ok_or("too many unread responses on this connection: try again")?);
             let charge = self.connection.memory.try_charge(bytes);
-            self.charge =
-                Some(charge.ok_or("too much memory is taken by answers that are not read: try again")?);
+            self.charge = Some(charge.ok_or("unread responses use too much memory: try again")?);
         }
         Ok(())
     }

@@ -72,10 +72,7 @@ impl Scan {
             Err(Refused::Unreadable(error, database)) => fail_unreadable(&node, &error, database, reply),
             Err(Refused::Gone) => reply.send(Response::SnapshotGone),
             Err(Refused::TooMany) => {
-                reply.fail(
-                    ErrorCode::Overloaded,
-                    "this node keeps as many snapshots as it can: try again later",
-                );
+                reply.fail(ErrorCode::Overloaded, "too many open snapshots on this node: try again later");
             }
             Ok(page) => {
                 debug_assert!(frame::encoded_length(&page) < CLIENT_FRAME_LIMIT as usize);

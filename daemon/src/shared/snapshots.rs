@@ -66,9 +66,9 @@ impl ClientSnapshots {
         }
     }
 
-    /// Drops unused snapshots, or all of them if the database `is_awaited` because it has to be reopened.
-    pub(crate) fn expire(&self, is_awaited: bool) {
-        self.lock().retain(|_, snapshot| !is_awaited && snapshot.is_current());
+    /// Drops unused snapshots, or all of them if the database `is_reopen_pending` because it has to be reopened.
+    pub(crate) fn expire(&self, is_reopen_pending: bool) {
+        self.lock().retain(|_, snapshot| !is_reopen_pending && snapshot.is_current());
     }
 
     /// Drops all snapshots.
@@ -87,7 +87,7 @@ mod tests {
     use crate::state::{Options, State};
 
     #[test]
-    fn a_snapshot_that_was_read_makes_room_for_others() {
+    fn a_snapshot_that_was_read_makes_space_for_others() {
         let folder = tempfile::tempdir().unwrap();
         let state = State::open(folder.path(), Options::default()).unwrap();
         let view = || Arc::new(state.view().unwrap());

@@ -68,7 +68,7 @@ impl Node {
         }
         if let Some(found) = published.damage.filter(|found| found.repaired.is_none()) {
             let remedy = match found.part {
-                _ if self.begins_anew.load(Ordering::Relaxed) => "; it is restored from the other nodes",
+                _ if self.is_rejoining.load(Ordering::Relaxed) => "; it is restored from the other nodes",
                 DamagedPart::State if status.damaged => {
                     "; it is not used, and about to be replaced by the leader's"
                 }
@@ -85,8 +85,8 @@ impl Node {
         if let Some((what, _)) = published.undecided.filter(is_recent) {
             return what;
         }
-        if let Some(unwell) = published.unwell {
-            return unwell;
+        if let Some(degraded) = published.degraded {
+            return degraded;
         }
         if status.leader.is_none() {
             return match published.zookeeper {

@@ -41,17 +41,17 @@ pub(super) async fn check(
 ) -> Result<(), RunError> {
     let registered = registered(coordinator, DUPLICATE_CHECK_TIMEOUT).await.unwrap_or_default();
     let configured = configuration.member(node.id).map(|member| &member.address);
-    let mut places: Vec<&String> = configured.into_iter().chain(registered.get(&node.id)).collect();
-    places.dedup();
-    for place in places {
-        refuse_twin(node, cluster, place).await?;
+    let mut addresses: Vec<&String> = configured.into_iter().chain(registered.get(&node.id)).collect();
+    addresses.dedup();
+    for address in addresses {
+        refuse_duplicate_at(node, cluster, address).await?;
     }
     match configured.filter(|configured| **configured != node.address) {
-        Some(known) if is_anothers(node, cluster).await => {
+        Some(known) if is_address_taken(node, cluster).await => {
             Err(RunError::Moved { known: known.clone(), now: node.address.clone() })
         }
         Some(known) => {
-            tracing::info!(from = known, to = node.address, "has a new address, and tells the other nodes");
+            tracing::info!(from = known, to = node.address, "address changed; notifying the other nodes");
             Ok(())
         }
         None => Ok(()),
@@ -81,18 +81,21 @@ async fn find_others(node: &Node, cluster: ClusterId, coordinator: &Coordinator)
 /// Has the configuration changed if it has another address for this node. Its own log shows that, or the
 /// other members say it if no leader contacts this node.
 async fn update_address(node: &Node, cluster: ClusterId) {
-    let (mut lonely, mut refused, mut told) = (0, 0, None);
+    let (mut leaderless_checks, mut refused, mut logged) = (0, 0, None);
     loop {
         let has_moved = node.has_moved();
-        lonely = if node.leadership() == Leadership::Unknown { lonely + 1 } else { 0 };
-        let why =
-            if has_moved || lonely >= MAX_SILENT_CHECKS { relocate(node, cluster).await.err() } else { None };
+        leaderless_checks = if node.leadership() == Leadership::Unknown { leaderless_checks + 1 } else { 0 };
+        let why = if has_moved || leaderless_checks >= MAX_SILENT_CHECKS {
+            relocate(node, cluster).await.err()
+        } else {
+            None
+        };
         refused = if has_moved && why.is_some() { refused + 1 } else { 0 };
         // The first refusals are usual: other members have moved too, and there is no leader yet.
-        if refused >= MAX_SILENT_CHECKS && why != told {
+        if refused >= MAX_SILENT_CHECKS && why != logged {
             let why = why.as_deref().unwrap_or_default();
             tracing::warn!("the other nodes do not use this node's address {} yet: {why}", node.address);
-            told = Some(why.to_owned());
+            logged = Some(why.to_owned());
         }
         sleep(PAUSE).await;
     }
@@ -111,7 +114,7 @@ async fn register(
         // ZooKeeper may have been unavailable at the first check.
         Some(address) => {
             // If the members know this node here by now, a process at the former address has an older copy.
-            if let Err(error) = refuse_twin(node, cluster, address).await
+            if let Err(error) = refuse_duplicate_at(node, cluster, address).await
                 && node.address_of(node.id).as_ref() != Some(&node.address)
             {
                 end(&error.to_string(), error.exit_code());
@@ -141,7 +144,7 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
         let _ = node.events.send(Event::Moved(change(node.committed(), force))).await;
         return Ok(());
     }
-    let (members, via) = account(node, cluster).await?;
+    let (members, via) = fetch_members(node, cluster).await?;
     let known = members.members.iter().find(|known| known.member.node == node.id);
     let Some(known) = known.filter(|known| known.member.address != node.address) else { return Ok(()) };
     if known.live && node.leadership() == Leadership::Unknown {
@@ -173,7 +176,7 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
 }
 
 /// The leader's list of the members, and the address of the member that answered first.
-async fn account(node: &Node, cluster: ClusterId) -> Result<(Box<Members>, String), String> {
+async fn fetch_members(node: &Node, cluster: ClusterId) -> Result<(Box<Members>, String), String> {
     let asked = |address: String| {
         Box::pin(async move {
             match ask(node, cluster, &address, Request::Members).await {
@@ -188,21 +191,25 @@ async fn account(node: &Node, cluster: ClusterId) -> Result<(Box<Members>, Strin
     if others.is_empty() {
         return Err("there is no other member".to_owned());
     }
-    select_ok(others.into_iter().map(asked)).await.map(|(account, _)| account)
+    select_ok(others.into_iter().map(asked)).await.map(|(fetch_members, _)| fetch_members)
 }
 
 /// Fails if another process with this node's identity answers at `address`.
-async fn refuse_twin(node: &Node, cluster: ClusterId, address: &str) -> Result<(), RunError> {
-    let is_twin = address != node.address
+async fn refuse_duplicate_at(node: &Node, cluster: ClusterId, address: &str) -> Result<(), RunError> {
+    let is_duplicate = address != node.address
         && identity_at(node, cluster, address)
             .await
             // This process itself may be reached there as well, for instance by name instead of number.
             .is_some_and(|(id, its_address)| id == node.id && its_address != node.address);
-    if is_twin { Err(RunError::Duplicate { node: node.id, address: address.to_owned() }) } else { Ok(()) }
+    if is_duplicate {
+        Err(RunError::Duplicate { node: node.id, address: address.to_owned() })
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether another node answers at this node's advertised address.
-async fn is_anothers(node: &Node, cluster: ClusterId) -> bool {
+async fn is_address_taken(node: &Node, cluster: ClusterId) -> bool {
     identity_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id != node.id)
 }
 

@@ -29,11 +29,11 @@ pub(super) async fn find(
     loop {
         let known = decode_membership(&stored).map_err(FormError::Foreign)?;
         let is_new = known.configuration.is_voter(node.id);
-        if is_new || is_anybody_left(node, &known.configuration).await {
+        if is_new || has_surviving_member(node, &known.configuration).await {
             return Ok(stored);
         }
         let registered = retry(|| coordinator.members(ZOOKEEPER_TIMEOUT)).await;
-        let back = newcomers(&known.configuration, &registered);
+        let back = successors(&known.configuration, &registered);
         let voters = known.configuration.voters.len();
         if back.len() == voters {
             let first = Configuration::first(back);
@@ -41,7 +41,7 @@ pub(super) async fn find(
             let (old, new) = (known.cluster, membership.cluster);
             let (text, is_lost) = (encode_membership(&membership), |present: &[u8]| present == stored);
             if retry(|| coordinator.replace_configuration(&text, &is_lost, ZOOKEEPER_TIMEOUT)).await {
-                tracing::warn!(%old, %new, "all nodes of the cluster were restarted without their data, which is lost: begins a new cluster");
+                tracing::warn!(%old, %new, "all nodes of the cluster were restarted without their data, which is lost: forming a new cluster");
             }
         } else {
             node.set_forming(format!(
@@ -55,7 +55,7 @@ pub(super) async fn find(
 }
 
 /// Whether a member other than this node's predecessor answers with its old identity.
-async fn is_anybody_left(node: &Node, configuration: &Configuration) -> bool {
+async fn has_surviving_member(node: &Node, configuration: &Configuration) -> bool {
     let hello = Hello::new(None, Role::Client { name: format!("kvd {}", node.address) });
     for member in configuration.members().filter(|member| member.address != node.address) {
         let asked = frames::connect(&member.address, &hello, CLIENT_FRAME_LIMIT);
@@ -69,15 +69,15 @@ async fn is_anybody_left(node: &Node, configuration: &Configuration) -> bool {
 }
 
 /// The registered nodes at the addresses of the voters that are not those voters.
-fn newcomers(configuration: &Configuration, registered: &Members) -> Vec<Member> {
+fn successors(configuration: &Configuration, registered: &Members) -> Vec<Member> {
     let by_address: BTreeMap<String, NodeId> =
         registered.iter().map(|(&id, address)| (address.to_string(), NodeId::new(id))).collect();
-    let newcomer = |voter: &Member| {
+    let successor = |voter: &Member| {
         let node = *by_address.get(&voter.address)?;
         let is_new = configuration.member(node).is_none();
         is_new.then(|| Member { node, address: voter.address.clone() })
     };
-    configuration.voters.iter().filter_map(newcomer).collect()
+    configuration.voters.iter().filter_map(successor).collect()
 }
 
 #[cfg(test)]
@@ -85,14 +85,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_node_at_a_voters_address_is_a_newcomer() {
+    fn only_a_node_at_a_voters_address_is_a_successor() {
         let voter = |node: u64| Member { node: NodeId::new(node), address: format!("n{node}:1") };
         let configuration = Configuration::first(vec![voter(1), voter(2), voter(3)]);
         let registered = |entries: &[(u64, &str)]| -> Members {
             entries.iter().map(|(id, address)| (*id, address.parse().expect("an address"))).collect()
         };
         let ids = |registered: &Members| {
-            newcomers(&configuration, registered).iter().map(|new| new.node.get()).collect::<Vec<_>>()
+            successors(&configuration, registered).iter().map(|new| new.node.get()).collect::<Vec<_>>()
         };
         assert_eq!(ids(&registered(&[(1, "n1:1"), (2, "n2:1"), (3, "n3:1")])), [0; 0]);
         assert_eq!(ids(&registered(&[(1, "n1:1"), (12, "n2:1"), (14, "n4:1")])), [12]);

@@ -143,16 +143,16 @@ impl Election {
             // While ZooKeeper is away, no successor could be elected, and a leader with a problem is better
             // than none. If this node was elected again after it gave up, the nodes with more room do not
             // take over, and each new attempt would cost an election.
-            Notice::Degraded(Degraded::DiskFull) if self.node.gave_up_within(RESIGN_COOLDOWN) => None,
-            Notice::Degraded(unwell) if self.node.has_zookeeper() => {
-                let why = describe(unwell);
-                tracing::warn!("stands down: {why}");
-                self.node.give_up(status.promise, &why);
+            Notice::Degraded(Degraded::DiskFull) if self.node.stepped_down_within(RESIGN_COOLDOWN) => None,
+            Notice::Degraded(degraded) if self.node.has_zookeeper() => {
+                let why = describe(degraded);
+                tracing::warn!("stepping down: {why}");
+                self.node.record_step_down(status.promise, &why);
                 self.resign();
                 Some(ElectionAction::StandDown)
             }
-            Notice::Degraded(unwell) => {
-                tracing::warn!("{}; ZooKeeper is away, so this node goes on", describe(unwell));
+            Notice::Degraded(degraded) => {
+                tracing::warn!("{}; not stepping down, because ZooKeeper is unavailable", describe(degraded));
                 None
             }
             Notice::Impeach { epoch } => {
@@ -160,7 +160,7 @@ impl Election {
                 None
             }
             Notice::Established { .. } | Notice::Following { .. } => {
-                self.node.set_well();
+                self.node.clear_degraded();
                 None
             }
             _ => None,
@@ -192,9 +192,9 @@ impl Election {
         }
         if self.is_stuck(status, heard.is_some(), now) {
             tracing::warn!(
-                "there is no leader, and ZooKeeper names another node: begins a new session to check that"
+                "there is no leader, and ZooKeeper names another node: renewing the session to verify that"
             );
-            self.coordinator.begin_anew();
+            self.coordinator.renew_session();
         }
     }
 
@@ -279,25 +279,25 @@ impl Election {
             match coordinator.impeach(address.clone(), ZOOKEEPER_TIMEOUT).await {
                 Ok(true) => {
                     node.metrics.impeached();
-                    tracing::warn!(leader = address, "impeached the leader, which a majority does not hear");
+                    tracing::warn!(leader = address, "deposed the leader: a majority cannot reach it");
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(leader = address, "cannot impeach the leader: {error}"),
+                Err(error) => tracing::warn!(leader = address, "cannot depose the leader: {error}"),
             }
             let _ = done.send(Done::Impeached);
         });
     }
 
     fn resign(&mut self) {
-        let has_place = self.is_lowest || self.node.is_drained();
-        if !has_place || std::mem::replace(&mut self.resigning, true) {
+        let has_znode = self.is_lowest || self.node.is_drained();
+        if !has_znode || std::mem::replace(&mut self.resigning, true) {
             return;
         }
         let (coordinator, done) = (self.coordinator.clone(), self.done.clone());
         self.node.tasks.spawn(async move {
             let resigned = coordinator.resign(ZOOKEEPER_TIMEOUT).await;
             match &resigned {
-                Ok(()) => tracing::info!("resigned: this node has given up its place in the election"),
+                Ok(()) => tracing::info!("resigned from the election"),
                 Err(error) => {
                     tracing::warn!("cannot resign yet: {error}");
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -320,12 +320,12 @@ impl Election {
     }
 }
 
-fn describe(unwell: &Degraded) -> String {
-    match unwell {
+fn describe(degraded: &Degraded) -> String {
+    match degraded {
         Degraded::NoQuorum { heard, needed } => {
             format!("only {heard} of the {needed} members needed for a quorum answer")
         }
-        Degraded::DiskFull => "the disk is nearly full, and another node has room".to_owned(),
+        Degraded::DiskFull => "the disk is nearly full, and another node has free space".to_owned(),
         Degraded::LogStalled(time) => format!("the log has not synced for {} ms", time.as_millis()),
     }
 }

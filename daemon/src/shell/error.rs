@@ -35,7 +35,7 @@ pub enum RunError {
     )]
     OnlyCopy(String),
     /// A thread could not be started, or a signal handler not installed.
-    #[error("the system refuses a thread or a signal handler: {0}")]
+    #[error("cannot start a thread or install a signal handler: {0}")]
     System(#[from] io::Error),
     /// This node has no place in the cluster.
     #[error(transparent)]

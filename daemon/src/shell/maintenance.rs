@@ -70,8 +70,8 @@ pub(super) struct Maintenance {
 }
 
 fn timed<T>(read: impl FnOnce() -> T) -> Timed<T> {
-    let begun = Instant::now();
-    (read(), begun.elapsed())
+    let started = Instant::now();
+    (read(), started.elapsed())
 }
 
 /// When to continue after a part that took this long to read.
@@ -123,7 +123,7 @@ impl Maintenance {
             applier.submit(Job::Persist);
         }
         self.snapshots.expire();
-        self.node.snapshots.expire(self.node.state().is_awaited());
+        self.node.snapshots.expire(self.node.state().is_reopen_pending());
         self.check_free_space(log);
         self.scrub(log);
     }
@@ -198,9 +198,9 @@ impl Maintenance {
         match report.state {
             None => {}
             Some((Ok(Scrubbed::Continues), took)) => self.scrub_due = after(took),
-            Some((Ok(Scrubbed::Whole), _)) => self.scrub_due = Instant::now() + SCRUB_PAUSE,
+            Some((Ok(Scrubbed::Intact), _)) => self.scrub_due = Instant::now() + SCRUB_PAUSE,
             Some((Ok(Scrubbed::Damaged(what)), _)) => state_damage = Some((database, what)),
-            Some((Err(error), _)) => tracing::warn!("the state cannot be read back: {error}"),
+            Some((Err(error), _)) => tracing::warn!("cannot scrub the state: {error}"),
         }
         match report.log {
             None => {}
@@ -209,7 +209,7 @@ impl Maintenance {
                 self.verify_due = if verified == 0 { Instant::now() + SCRUB_PAUSE } else { after(took) };
             }
             Some((Err(VerifyError::Damaged(damaged)), _)) => self.log_damaged(damaged, log),
-            Some((Err(VerifyError::Io(error)), _)) => tracing::warn!("the log cannot be read back: {error}"),
+            Some((Err(VerifyError::Io(error)), _)) => tracing::warn!("cannot scrub the log: {error}"),
         }
         state_damage
     }
@@ -258,7 +258,7 @@ impl Maintenance {
         match own {
             _ if own == before => {}
             Some(shortage) => tracing::warn!("{shortage}: writes are refused; deletes and reads are served"),
-            None => tracing::info!("the disk has room again: writes are accepted"),
+            None => tracing::info!("the disk has free space again: writes are accepted"),
         }
         own.is_some()
     }

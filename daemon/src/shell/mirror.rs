@@ -27,9 +27,9 @@ impl Mirror {
     pub(super) fn show(&self, configuration: &Configuration) {
         let membership = Membership { cluster: self.cluster, configuration: configuration.clone() };
         self.latest.send_if_modified(|shown| {
-            let is_news = shown.as_ref() != Some(&membership);
+            let is_new = shown.as_ref() != Some(&membership);
             *shown = Some(membership);
-            is_news
+            is_new
         });
     }
 }

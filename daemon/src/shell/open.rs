@@ -80,7 +80,7 @@ pub(super) fn open(
     };
     if let Some(reason) = outdated {
         let (data_dir, aside) = data_dir.set_aside()?;
-        tracing::warn!(kept = %aside.display(), "begins with a new identity, to be restored from the other nodes");
+        tracing::warn!(kept = %aside.display(), "starting with a new identity, to be restored from the other nodes");
         let (state, log, recovered) = open(&data_dir)?;
         let lost = Some((DamagedPart::Log, format!("{reason}; it is kept in {}", aside.display())));
         return Ok(Opened { data_dir, state, log, recovered, lost });

@@ -42,7 +42,7 @@ const MAX_DELAY: Duration = Duration::from_secs(1);
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirectoryCheck {
     /// The directory holds all of the node's promises.
-    Whole,
+    Intact,
     /// The directory is an older copy, as are those of all voters.
     OnlyCopies,
     /// The directory is an older copy, and others lead. The text is for people.
@@ -75,10 +75,10 @@ pub(super) struct StartCounter {
     pub(super) number: Arc<AtomicU64>,
     /// Whether ZooKeeper has already shown that the directory is an older copy. Then the word of a leader
     /// does not suffice.
-    pub(super) is_doubted: bool,
+    pub(super) is_known_outdated: bool,
     /// Cancelled if ZooKeeper shows that after the node has gone on. The owner then stops at once, and the
     /// node starts again.
-    pub(super) doubt: CancellationToken,
+    pub(super) outdated_signal: CancellationToken,
 }
 
 /// Finds out whether a node may go on with its directory, and counts this start.
@@ -105,16 +105,16 @@ pub(super) async fn check(
         known = counter.count() => match known {
             Count::Latest(count) => {
                 counter.keep_counting(node, count);
-                DirectoryCheck::Whole
+                DirectoryCheck::Intact
             }
-            Count::OnlyCopies(count) => counter.go_on_from_copies(node, count),
+            Count::OnlyCopies(count) => counter.resume_from_copies(node, count),
             Count::Older(known) => counter.wait_for_others(node, known).await,
         },
-        _ = timeout(MAX_WAIT, led), if !counter.is_doubted => {
-            tracing::warn!("ZooKeeper does not say whether the data directory is the latest: goes on, and asks again later");
+        _ = timeout(MAX_WAIT, led), if !counter.is_known_outdated => {
+            tracing::warn!("cannot confirm with ZooKeeper that the data directory is the latest: continuing, and retrying in the background");
             let (node, counter) = (Arc::clone(node), counter.clone());
             node.tasks.clone().spawn(async move { counter.count_late(&node).await });
-            DirectoryCheck::Whole
+            DirectoryCheck::Intact
         }
     }
 }
@@ -154,14 +154,14 @@ impl StartCounter {
         match write_atomic(&self.file, format!("{}\n", starts.count).as_bytes()) {
             Ok(()) => self.store_in_zookeeper(starts).await,
             Err(error) if quorumkv_wal::is_out_of_space(&error) => {
-                tracing::warn!("{} has no room for a number: this start is not counted", self.file.display());
+                tracing::warn!("no space to write {}: this start is not counted", self.file.display());
             }
             Err(error) => die(&format!("cannot write {}: {error}", self.file.display())),
         }
     }
 
     async fn store_in_zookeeper(&self, starts: Starts) {
-        retry(|| self.coordinator.note_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT)).await;
+        retry(|| self.coordinator.store_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT)).await;
     }
 
     /// Describes a directory that knows of fewer starts than ZooKeeper, for people.
@@ -195,7 +195,7 @@ impl StartCounter {
                      and what was written after it is lost"
                 );
                 self.count_start(Starts { count: known.saturating_add(1), with_copy: true }).await;
-                return self.go_on_from_copies(node, known.saturating_add(1));
+                return self.resume_from_copies(node, known.saturating_add(1));
             }
             sleep(PAUSE).await;
         }
@@ -235,7 +235,7 @@ impl StartCounter {
         members.is_voter(self.node)
     }
 
-    fn go_on_from_copies(&self, node: &Node, count: u64) -> DirectoryCheck {
+    fn resume_from_copies(&self, node: &Node, count: u64) -> DirectoryCheck {
         self.keep_counting(node, count);
         DirectoryCheck::OnlyCopies
     }
@@ -275,9 +275,9 @@ impl StartCounter {
             Ok(()) => {
                 self.number.fetch_max(next, Ordering::Relaxed);
                 let starts = Starts { count: next, with_copy: false };
-                let told = self.coordinator.note_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT);
+                let told = self.coordinator.store_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT);
                 if !matches!(timeout(MAX_DELAY, told).await, Ok(Ok(()))) {
-                    tracing::debug!("ZooKeeper was not told the number of the data directory");
+                    tracing::debug!("cannot store the start counter in ZooKeeper");
                 }
             }
             Err(error) => tracing::debug!("cannot write {}: {error}", self.file.display()),
@@ -292,8 +292,8 @@ impl StartCounter {
             Some(Count::Latest(count) | Count::OnlyCopies(count)) => return self.keep_counting(node, count),
             None => return,
         };
-        tracing::error!("{}: starts again", self.describe(known));
-        self.doubt.cancel();
+        tracing::error!("{}: restarting", self.describe(known));
+        self.outdated_signal.cancel();
         node.stopping.cancel();
     }
 }

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Outcome {
     /// No member has this node's address, so somebody has to add it.
-    Stranger,
+    NotMember,
     /// The node is being restored, to replace that member.
     Replacing(NodeId),
     /// The node was added, and is being restored.
@@ -32,7 +32,7 @@ enum Outcome {
     /// The members refuse it now, for this reason.
     Refused(String),
     /// No member answered. The reason is that of the last one.
-    Unheard(String),
+    Unreachable(String),
     /// Nodes without the cluster's data run at the addresses of so many members that no majority is left. The
     /// text says what to do.
     Lost(String),
@@ -41,29 +41,29 @@ enum Outcome {
 /// Runs until this node is a member for good. A configuration that is not committed may be lost with the
 /// leader that proposed it: the next leader does not know this node then, and never speaks to it.
 pub(super) async fn run(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
-    let mut told = None;
+    let mut logged = None;
     while !node.configurations().is_settled(node.id) {
         let outcome = attempt(&node, cluster, &coordinator).await;
         let is_known = node.configurations().member(node.id).is_some()
             && matches!(outcome, Outcome::Joining | Outcome::Replacing(_));
-        if told.as_ref() != Some(&outcome) && !is_known {
+        if logged.as_ref() != Some(&outcome) && !is_known {
             match &outcome {
-                Outcome::Stranger => tracing::warn!(
-                    %cluster, "is not a member of the cluster: waits to be added with `kvctl member add {}`", node.address
+                Outcome::NotMember => tracing::warn!(
+                    %cluster, "not a member of the cluster: waiting to be added with `kvctl member add {}`", node.address
                 ),
                 Outcome::Replacing(old) => {
-                    tracing::info!(%old, "is being restored, and will replace its former identity");
+                    tracing::info!(%old, "restoring, to replace this node's former identity");
                 }
                 Outcome::Joining => {
-                    tracing::info!("was added to the cluster, and is being brought up to date");
+                    tracing::info!("added to the cluster; catching up");
                 }
                 Outcome::Refused(why) => tracing::warn!("cannot replace its former identity yet: {why}"),
-                Outcome::Unheard(why) => tracing::warn!("no member answers: {why}"),
+                Outcome::Unreachable(why) => tracing::warn!("no member answers: {why}"),
                 Outcome::Lost(what) => tracing::warn!(%cluster, "{what}"),
             }
         }
         node.set_lost(if let Outcome::Lost(what) = &outcome { Some(what.clone()) } else { None });
-        told = Some(outcome);
+        logged = Some(outcome);
         sleep(PAUSE).await;
     }
 }
@@ -75,15 +75,15 @@ async fn attempt(node: &Node, cluster: ClusterId, coordinator: &Coordinator) -> 
         _ => Configuration::UNKNOWN,
     };
     match ask_members(node, cluster, &known).await {
-        Ok((members, via)) => take_place(node, &members, &via).await,
-        Err(heard) => {
+        Ok((members, via)) => replace_predecessor(node, &members, &via).await,
+        Err(last_error) => {
             let (lost, all) = (lost(node, &known).await, known.members().count());
             if lost.len() == all && all > 0 {
                 return Outcome::Lost(NO_MEMBER_LEFT.to_owned());
             }
             let left = known.count(|voter| !lost.contains(&voter));
             if left >= known.quorum() || lost.is_empty() {
-                return Outcome::Unheard(heard);
+                return Outcome::Unreachable(last_error);
             }
             Outcome::Lost(quorum_lost(lost.len(), all))
         }
@@ -117,20 +117,20 @@ pub(super) async fn ask_members(
     cluster: ClusterId,
     known: &Configuration,
 ) -> Result<(Box<Members>, String), String> {
-    let mut heard = "ZooKeeper names none".to_owned();
+    let mut last_error = "ZooKeeper names none".to_owned();
     for Member { address, .. } in known.members().filter(|member| member.address != node.address) {
-        heard = match ask(node, cluster, address, Request::Members).await {
+        last_error = match ask(node, cluster, address, Request::Members).await {
             Ok(Response::Members(members)) => return Ok((members, address.clone())),
             Ok(Response::Failed(failure)) => format!("{address}: {}", failure.message),
             Ok(_) => format!("{address} sent an unexpected answer"),
             Err(error) => format!("{address}: {error}"),
         };
     }
-    Err(heard)
+    Err(last_error)
 }
 
 /// Asks, over the member at `via`, to replace the member that has this node's address.
-async fn take_place(node: &Node, members: &Members, via: &str) -> Outcome {
+async fn replace_predecessor(node: &Node, members: &Members, via: &str) -> Outcome {
     let is_this = |member: &Member| member.node == node.id;
     let mut here = members.members.iter().filter(|known| known.member.address == node.address);
     let is_member = members.members.iter().any(|member| is_this(&member.member));
@@ -140,7 +140,7 @@ async fn take_place(node: &Node, members: &Members, via: &str) -> Outcome {
         let _ = node.events.send(Event::KnownMembers(all)).await;
     }
     let Some(known) = here.find(|known| !is_this(&known.member)) else {
-        return if is_member { Outcome::Joining } else { Outcome::Stranger };
+        return if is_member { Outcome::Joining } else { Outcome::NotMember };
     };
     let old = &known.member;
     if is_member {
@@ -168,7 +168,7 @@ async fn take_place(node: &Node, members: &Members, via: &str) -> Outcome {
         Ok(Response::Refused(refusal)) => Outcome::Refused(refusal.to_string()),
         Ok(Response::Failed(failure)) => Outcome::Refused(failure.message),
         Ok(_) => Outcome::Refused(format!("{via} sent an unexpected answer")),
-        Err(error) => Outcome::Unheard(format!("{via}: {error}")),
+        Err(error) => Outcome::Unreachable(format!("{via}: {error}")),
     }
 }
 

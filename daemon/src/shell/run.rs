@@ -25,7 +25,7 @@ use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
 use super::outdated::{self, DirectoryCheck, StartCounter};
-use super::owner::{Ended, Owner, Sources};
+use super::owner::{Owner, Sources, Stopped};
 use super::pending::Pending;
 use super::rejoin;
 use super::takeover::Stopwatch;
@@ -58,9 +58,9 @@ struct Start {
     done: mpsc::UnboundedSender<crate::shared::Done>,
     closing: CancellationToken,
     /// Whether ZooKeeper has shown at the last start that the data directory is an older copy.
-    is_doubted: bool,
+    is_known_outdated: bool,
     /// Cancelled if ZooKeeper shows that after this node has begun to take part in the protocol.
-    doubt: CancellationToken,
+    outdated_signal: CancellationToken,
 }
 
 /// How a node has ended.
@@ -68,11 +68,11 @@ enum End {
     /// It was told to stop.
     Stopped,
     /// It has to start again at once.
-    Again(Doubt),
+    Restart(Staleness),
 }
 
 /// The problem with a node's data on disk, as its last start has shown.
-enum Doubt {
+enum Staleness {
     /// There is none.
     None,
     /// ZooKeeper shows that it is an older copy.
@@ -88,12 +88,12 @@ enum Doubt {
 pub async fn run(config: Config) -> Result<(), RunError> {
     // A signal between two starts counts as well.
     let mut signals = StopSignals::new()?;
-    let mut doubt = Doubt::None;
+    let mut staleness = Staleness::None;
     loop {
-        match run_once(config.clone(), doubt).await? {
+        match run_once(config.clone(), staleness).await? {
             End::Stopped => return Ok(()),
-            End::Again(_) if signals.have_come().await => return Ok(()),
-            End::Again(found) => doubt = found,
+            End::Restart(_) if signals.have_come().await => return Ok(()),
+            End::Restart(found) => staleness = found,
         }
     }
 }
@@ -102,10 +102,10 @@ pub async fn run(config: Config) -> Result<(), RunError> {
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match DataDir::open(path) {
-            Err(DataDirError::Locked(_)) if begun.elapsed() < PREDECESSOR_TIMEOUT => {
+            Err(DataDirError::Locked(_)) if started.elapsed() < PREDECESSOR_TIMEOUT => {
                 sleep(Duration::from_millis(100)).await;
             }
             opened => return opened,
@@ -114,10 +114,10 @@ async fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
 }
 
 /// Runs a node once.
-async fn run_once(config: Config, doubt: Doubt) -> Result<End, RunError> {
+async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError> {
     let signals = StopSignals::new()?;
-    let is_doubted = matches!(doubt, Doubt::Older);
-    let outdated = if let Doubt::Outdated(reason) = doubt { Some(reason) } else { None };
+    let is_known_outdated = matches!(staleness, Staleness::Older);
+    let outdated = if let Staleness::Outdated(reason) = staleness { Some(reason) } else { None };
     let mut data_dir = open_data_dir(&config.data_dir).await?;
     // Older builds refuse unknown files in the data directory, but not in the log's folder.
     quorumkv_connect::persist_in(data_dir.log().join(quorumkv_connect::ADDRESSES_FILE));
@@ -155,15 +155,15 @@ async fn run_once(config: Config, doubt: Doubt) -> Result<End, RunError> {
     }));
     tracing::info!(
         node = %node.id, address = node.address, data_dir = %config.data_dir.display(), version = VERSION, commit = COMMIT,
-        last = %recovered.last, applied = %recovered.applied, "starts"
+        last = %recovered.last, applied = %recovered.applied, "starting"
     );
     // The next start connects to this address, to check that no copy of this node runs there.
     quorumkv_connect::prefetch(&node.address);
     if let Some((part, what)) = lost {
         node.lost(part, what);
     }
-    let (closing, doubt) = (CancellationToken::new(), CancellationToken::new());
-    let start = Start { node, config, data_dir, done: done_in, closing, is_doubted, doubt };
+    let (closing, outdated_signal) = (CancellationToken::new(), CancellationToken::new());
+    let start = Start { node, config, data_dir, done: done_in, closing, is_known_outdated, outdated_signal };
     start.stop_on(signals);
     start.serve(listener, admin_listener);
     start.run(log, &recovered, (events, peers), done).await
@@ -183,7 +183,7 @@ pub(super) async fn refuse_duplicate(node: NodeId, address: &str) -> Result<(), 
 
 /// Waits for something that must be done before the node takes part in the protocol; `None` if the node was
 /// told to stop first.
-async fn attend<T>(
+async fn run_before_joining<T>(
     node: &Node,
     election: &mut mpsc::Receiver<coordination::Event>,
     work: impl Future<Output = T>,
@@ -196,7 +196,7 @@ async fn attend<T>(
             event = election.recv() => match event {
                 Some(coordination::Event::Session(session)) => node.set_zookeeper(Election::session_name(session)),
                 Some(_) => {}
-                None => die("the task for ZooKeeper has ended"),
+                None => die("the coordination task has exited"),
             },
         }
     }
@@ -208,10 +208,10 @@ impl Start {
         let (stopping, closing) = (self.node.stopping.clone(), self.closing.clone());
         self.node.tasks.spawn(async move {
             let Some(name) = closing.run_until_cancelled(signals.next()).await else { return };
-            tracing::info!("got {name}");
+            tracing::info!("received {name}");
             stopping.cancel();
             if let Some(name) = closing.run_until_cancelled(signals.next()).await {
-                die(&format!("got {name} again while stopping"));
+                die(&format!("received {name} again while stopping"));
             }
         });
     }
@@ -256,16 +256,16 @@ impl Start {
         let applier = Applier::start(self.node.state().clone(), self.done.clone())?;
         let (mirror, mirroring) = Mirror::new(cluster, coordinator.clone());
         let mut owner = self.owner(log, recovered, applier, coordinator.clone(), mirror, cluster);
-        if let Some(ended) = self.hindered(&mut owner, &coordinator, &mut election).await {
+        if let Some(stopped) = self.preflight(&mut owner, &coordinator, &mut election).await {
             Election::withdraw(coordinator).await;
             let Owner { log, applier, .. } = owner;
             self.end(log, Some(applier)).await?;
-            return ended;
+            return stopped;
         }
         let configuration = owner.replica.configuration();
         let (members, is_member) =
             (configuration.members().count(), configuration.member(self.node.id).is_some());
-        tracing::info!(%cluster, members, "belongs to");
+        tracing::info!(%cluster, members, "joined cluster");
         self.node.set_cluster(cluster);
         let leaving = coordinator.clone();
         self.until_closing(mirroring);
@@ -280,13 +280,13 @@ impl Start {
             }
         });
         let address = self.node.address.clone();
-        let doubt = self.doubt.clone();
-        let Ended { log, applier, removed } = owner.run(Sources { peers, events, done, election }).await;
-        if doubt.is_cancelled() {
+        let outdated_signal = self.outdated_signal.clone();
+        let Stopped { log, applier, removed } = owner.run(Sources { peers, events, done, election }).await;
+        if outdated_signal.is_cancelled() {
             Election::withdraw(leaving).await;
         }
         if removed.is_some()
-            && let Err(error) = self.data_dir.note_removed()
+            && let Err(error) = self.data_dir.mark_removed()
         {
             tracing::warn!("the next start will not know that this node was removed: {error}");
         }
@@ -294,7 +294,7 @@ impl Start {
         if removed.is_some() {
             return Err(RunError::Removed { cluster, address });
         }
-        Ok(if doubt.is_cancelled() { End::Again(Doubt::Older) } else { End::Stopped })
+        Ok(if outdated_signal.is_cancelled() { End::Restart(Staleness::Older) } else { End::Stopped })
     }
 
     /// Finds this node's cluster; `None` if the node was told to stop first.
@@ -307,12 +307,12 @@ impl Start {
         // A node without a cluster has nothing to lead.
         coordinator.set_enrolment(coordination::EnrolPolicy::NEVER);
         let forming = bootstrap::form(&node, &self.config, coordinator, &mut self.data_dir);
-        Ok(attend(&node, election, forming).await.transpose()?)
+        Ok(run_before_joining(&node, election, forming).await.transpose()?)
     }
 
     /// Why this node cannot take part in the protocol, if there is a reason: its address, its data on disk,
     /// or a signal to stop.
-    async fn hindered(
+    async fn preflight(
         &self,
         owner: &mut Owner,
         coordinator: &Coordinator,
@@ -330,19 +330,19 @@ impl Start {
             cluster: owner.cluster,
             file: self.data_dir.starts(),
             coordinator: coordinator.clone(),
-            is_doubted: self.is_doubted,
+            is_known_outdated: self.is_known_outdated,
             number: Arc::default(),
-            doubt: self.doubt.clone(),
+            outdated_signal: self.outdated_signal.clone(),
         };
         owner.counter = Some(counter.clone());
         let checked = outdated::check(&self.node, counter, configuration);
-        match attend(&self.node, election, checked).await {
-            Some(DirectoryCheck::Whole) => None,
+        match run_before_joining(&self.node, election, checked).await {
+            Some(DirectoryCheck::Intact) => None,
             Some(DirectoryCheck::OnlyCopies) => {
                 owner.step_replica(Input::OnlyCopies);
                 None
             }
-            Some(DirectoryCheck::Outdated(what)) => Some(Ok(End::Again(Doubt::Outdated(what)))),
+            Some(DirectoryCheck::Outdated(what)) => Some(Ok(End::Restart(Staleness::Outdated(what)))),
             Some(DirectoryCheck::RunsAt(address)) => {
                 Some(Err(RunError::Duplicate { node: self.node.id, address }))
             }
@@ -383,7 +383,7 @@ impl Start {
             mirror,
             done: self.done.clone(),
             origin: Instant::now(),
-            told: Timestamp::ZERO,
+            last_input: Timestamp::ZERO,
             inbox: Inbox::default(),
             broken: None,
             maintenance: Maintenance::new(
@@ -395,7 +395,7 @@ impl Start {
             ),
             removed: None,
             counter: None,
-            doubt: self.doubt.clone(),
+            outdated_signal: self.outdated_signal.clone(),
         }
     }
 
@@ -418,7 +418,7 @@ impl Start {
         }
         self.closing.cancel();
         if timeout(SHUTDOWN_GRACE, self.node.tasks.wait()).await.is_err() {
-            tracing::debug!("some connections did not end in time");
+            tracing::debug!("some connections did not close in time");
         }
         tracing::info!("stopped");
         Ok(())

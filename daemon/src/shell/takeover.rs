@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_to_nothing_does_not_count_for_the_next() {
+    fn what_was_abandoned_does_not_count_for_the_next() {
         let mut watch = Stopwatch::default();
         // Another node was faster.
         watch.elected(at(90), at(200));

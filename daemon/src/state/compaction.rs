@@ -16,7 +16,7 @@ use fjall::{AbstractTree, Keyspace};
 use lsm_tree::compaction::{Choice, CompactionStrategy, Input, Leveled, MoveDown, PullDown};
 use lsm_tree::{KeyRange, Table, UserKey};
 
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::garbage::{Estimate, newest_row};
 use super::store::{Store, TABLE_BYTES};
 
@@ -30,7 +30,7 @@ const LAST: u8 = 6;
 const MAX_STEP_BYTES: u64 = 4 * TABLE_BYTES;
 
 /// The most pieces into which a table is split.
-const MAX_PIECES: u64 = 16;
+const MAX_SPLITS: u64 = 16;
 
 /// A table up to this size is split only if it overlaps several tables.
 const SMALL_TABLE_BYTES: u64 = 2 << 20;
@@ -101,20 +101,20 @@ pub(super) fn pending_bytes(keyspace: &Keyspace) -> u64 {
 pub(super) struct Compactor<'a> {
     store: &'a Store,
     keyspace: &'a Keyspace,
-    room: &'a Room,
+    space: &'a DiskSpace,
     _no_flush: std::sync::MutexGuard<'a, ()>,
 }
 
 impl<'a> Compactor<'a> {
     /// The caller has [paused the worker](Store::pause_worker).
-    pub(super) fn new(store: &'a Store, keyspace: &'a Keyspace, room: &'a Room) -> Self {
-        Self { store, keyspace, room, _no_flush: keyspace.tree.get_flush_lock() }
+    pub(super) fn new(store: &'a Store, keyspace: &'a Keyspace, space: &'a DiskSpace) -> Self {
+        Self { store, keyspace, space, _no_flush: keyspace.tree.get_flush_lock() }
     }
 
     /// Does one step. Level 0 waits for the others unless this `is_first`, so that a stream of new tables
     /// does not keep old ones from reaching the last level.
     pub(super) fn step(&self, is_first: bool) -> fjall::Result<Step> {
-        let Some(_claim) = self.room.claim(MANIFEST_BYTES) else { return Ok(Step::NoSpace) };
+        let Some(_claim) = self.space.claim(MANIFEST_BYTES) else { return Ok(Step::NoSpace) };
         let levels = self.levels();
         let middle = levels.middle();
         if !levels.level(0).is_empty() && (is_first || middle.is_empty()) {
@@ -134,7 +134,7 @@ impl<'a> Compactor<'a> {
 
     /// Moves the levels to where fjall keeps them: directly above the last one.
     pub(super) fn pack(&self) -> fjall::Result<()> {
-        let Some(_claim) = self.room.claim(MANIFEST_BYTES) else { return Ok(()) };
+        let Some(_claim) = self.space.claim(MANIFEST_BYTES) else { return Ok(()) };
         let count = self.levels().middle().len();
         self.arrange(&[1, 2, 3, 4, 5][5 - count..])
     }
@@ -195,15 +195,15 @@ impl<'a> Compactor<'a> {
     /// level is directly above another. Returns whether there are more tables than before.
     fn split(&self, table: Table, layout: &[u8]) -> fjall::Result<bool> {
         let estimate = Estimate::of_merge(std::slice::from_ref(&table), false)?;
-        let Some(_claim) = self.room.claim(with_margin(estimate.live_uncompressed, &estimate)) else {
+        let Some(_claim) = self.space.claim(with_margin(estimate.live_uncompressed, &estimate)) else {
             return Ok(false);
         };
         let before = self.keyspace.table_count();
-        let pieces = self.room.spare_inodes().clamp(2, MAX_PIECES);
+        let chunks = self.space.spare_inodes().clamp(2, MAX_SPLITS);
         self.arrange(layout)?;
         self.copy_to_level_0(&table, range(&table).min())?;
         drop(table);
-        self.run(eager(estimate.live_uncompressed / pieces + 1))?;
+        self.run(eager(estimate.live_uncompressed / chunks + 1))?;
         Ok(self.keyspace.table_count() > before)
     }
 
@@ -240,7 +240,7 @@ impl<'a> Compactor<'a> {
         if bytes > max_bytes {
             return Ok(Step::NoSpace);
         }
-        let Some(_claim) = self.room.claim(with_margin(bytes, &estimate)) else { return Ok(Step::NoSpace) };
+        let Some(_claim) = self.space.claim(with_margin(bytes, &estimate)) else { return Ok(Step::NoSpace) };
         self.run(strategy)
     }
 

@@ -68,7 +68,7 @@ impl fmt::Display for Shortage {
 
 /// The space on the disk of one state.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     directory: PathBuf,
     reserve: Mutex<Reserve>,
     /// Whether to probe without a known quota. A state without a reserve does not.
@@ -98,7 +98,7 @@ impl Drop for Claim<'_> {
     }
 }
 
-impl Room {
+impl DiskSpace {
     pub(super) fn new(directory: &Path, reserve_bytes: u64) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -202,8 +202,8 @@ impl Room {
     }
 
     /// Records whether space is short, and refills the reserve if there is enough again.
-    pub(super) fn look(&self) {
-        let free = self.note_if_short();
+    pub(super) fn refresh(&self) {
+        let free = self.detect_shortage();
         let (probe_due, refill_due) = &mut *self.due.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let is_probe_due = now >= *probe_due;
@@ -235,14 +235,14 @@ impl Room {
     /// Whether a lack of space may have caused the error, and not the disk.
     pub(super) fn explains(&self, error: &fjall::Error) -> bool {
         if is_out_of_space(error) {
-            self.note_exhausted();
+            self.record_exhausted();
             return true;
         }
         if !matches!(error, fjall::Error::Poisoned) {
             return false;
         }
         // fjall keeps the cause to itself. What a failed flush or compaction wrote still takes its space.
-        self.note_if_short();
+        self.detect_shortage();
         self.probe(2 * MIN_FREE_BYTES);
         self.was_short()
     }
@@ -253,7 +253,7 @@ impl Room {
     }
 
     /// A write has failed for lack of space, which may be over when somebody looks.
-    pub(super) fn note_exhausted(&self) {
+    pub(super) fn record_exhausted(&self) {
         self.was_short.store(true, Ordering::Relaxed);
         let free = self.free();
         if free.bytes >= 2 * MIN_FREE_BYTES && free.inodes >= MIN_FREE_INODES {
@@ -290,7 +290,7 @@ impl Room {
     }
 
     /// Measures the disk, and records whether space is short.
-    fn note_if_short(&self) -> FreeSpace {
+    fn detect_shortage(&self) -> FreeSpace {
         let free = self.free();
         if free.bytes < MIN_FREE_BYTES || free.inodes < MIN_FREE_INODES {
             self.was_short.store(true, Ordering::Relaxed);
@@ -301,7 +301,7 @@ impl Room {
     /// Notes a lack of space unless so many bytes can be allocated. A disk that reports fewer is not probed.
     fn probe(&self, bytes: u64) {
         if self.free().bytes >= bytes && !self.can_allocate(bytes) {
-            self.note_exhausted();
+            self.record_exhausted();
         }
     }
 
@@ -357,37 +357,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_is_given_up_in_steps_and_made_whole_again() {
+    fn the_reserve_is_aborted_in_steps_and_made_whole_again() {
         let directory = tempfile::tempdir().expect("a directory");
-        let room = Room::new(directory.path(), 40 << 20);
-        assert!(!room.reserve().is_used(), "there is none yet");
-        room.look();
-        assert_eq!((room.held(), room.reserve().is_used()), (40 << 20, false));
+        let space = DiskSpace::new(directory.path(), 40 << 20);
+        assert!(!space.reserve().is_used(), "there is none yet");
+        space.refresh();
+        assert_eq!((space.held(), space.reserve().is_used()), (40 << 20, false));
         let steps = std::iter::from_fn(|| {
-            let is_released = room.reserve().release_bytes().expect("the disk works");
-            is_released.then(|| room.held() >> 20)
+            let is_released = space.reserve().release_bytes().expect("the disk works");
+            is_released.then(|| space.held() >> 20)
         });
         assert_eq!(steps.collect::<Vec<_>>(), [24, 8, 0]);
-        assert!(room.reserve().is_used());
+        assert!(space.reserve().is_used());
         // The next process knows it too.
-        let room = Room::new(directory.path(), 40 << 20);
-        assert!(room.reserve().is_used());
-        room.look();
-        assert_eq!((room.held(), room.reserve().is_used()), (40 << 20, false));
-        assert!(room.suffices() && room.held() == 40 << 20, "nothing is given up while there is room");
+        let space = DiskSpace::new(directory.path(), 40 << 20);
+        assert!(space.reserve().is_used());
+        space.refresh();
+        assert_eq!((space.held(), space.reserve().is_used()), (40 << 20, false));
+        assert!(space.suffices() && space.held() == 40 << 20, "nothing is given up while there is room");
     }
 
     #[test]
     fn a_write_that_hits_a_quota_has_puts_refused_until_a_probe_succeeds() {
         let directory = tempfile::tempdir().expect("a directory");
-        let room = Room::new(directory.path(), 16 << 20);
-        let status = || room.status(0, false).expect("the disk can be measured");
-        assert!(!room.explains(&fjall::Error::Io(rustix::io::Errno::IO.into())));
-        assert!(!room.explains(&fjall::Error::Poisoned) && status().shortage.is_none());
-        assert!(room.explains(&fjall::Error::Io(rustix::io::Errno::DQUOT.into())));
+        let space = DiskSpace::new(directory.path(), 16 << 20);
+        let status = || space.status(0, false).expect("the disk can be measured");
+        assert!(!space.explains(&fjall::Error::Io(rustix::io::Errno::IO.into())));
+        assert!(!space.explains(&fjall::Error::Poisoned) && status().shortage.is_none());
+        assert!(space.explains(&fjall::Error::Io(rustix::io::Errno::DQUOT.into())));
         assert_eq!(status(), DiskStatus { free_bytes: 0, shortage: Some(Shortage::Quota) });
-        assert!(room.explains(&fjall::Error::Poisoned));
-        room.look();
+        assert!(space.explains(&fjall::Error::Poisoned));
+        space.refresh();
         assert_eq!(status().shortage, None);
     }
 
@@ -407,10 +407,10 @@ mod tests {
             let disk =
                 Disk::mount(&directory.path().join("disk")).expect("a disk: that needs root and /dev/fuse");
             File::create(disk.path().join(RESERVE)).expect("what an interrupted process left");
-            let room = Room::new(disk.path(), 40 << 20);
-            assert!(room.reserve().is_used());
-            room.look();
-            assert!(!room.reserve().is_used());
+            let space = DiskSpace::new(disk.path(), 40 << 20);
+            assert!(space.reserve().is_used());
+            space.refresh();
+            assert!(!space.reserve().is_used());
             assert_eq!(fs::read_dir(disk.path()).expect("it can be listed").count(), 0);
         }
     }

@@ -124,7 +124,7 @@ pub enum ApplyError {
     #[error("cannot store applied entries: {0}")]
     Database(#[from] fjall::Error),
     /// The database had no room, and could not be reopened when there was some.
-    #[error("cannot open the state again after the disk was full: {0}")]
+    #[error("cannot reopen the state after the disk was full: {0}")]
     Reopen(#[from] OpenStateError),
 }
 
@@ -132,8 +132,8 @@ pub enum ApplyError {
 #[derive(Debug, Error)]
 pub enum PersistError {
     /// The disk has no room. Nothing is lost, and it can be tried again.
-    #[error("the disk has no room for the state")]
-    NoRoom,
+    #[error("the disk has no space for the state")]
+    NoSpace,
     /// The entries could not be stored. No more entries can be applied to this state.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -155,8 +155,8 @@ pub enum ReadError {
     #[error(transparent)]
     Move(ApplyError),
     /// The latest entries are only in memory, because the disk has no room for them.
-    #[error("the disk has no room for the last of the state")]
-    NoRoom,
+    #[error("the disk has no space for the buffered entries")]
+    NoSpace,
 }
 
 impl ReadError {
@@ -168,7 +168,7 @@ impl ReadError {
             Self::Content(_) => Cause::Damage,
             Self::Database(_) => Cause::Disk,
             Self::Move(error) => error.cause(),
-            Self::NoRoom => Cause::NoRoom,
+            Self::NoSpace => Cause::NoSpace,
         }
     }
 
@@ -193,7 +193,7 @@ pub enum Cause {
     /// An earlier operation in the background had failed, which was not reported then.
     Earlier,
     /// The disk has no room. Nothing is lost.
-    NoRoom,
+    NoSpace,
     /// The disk has failed. It is unknown which of the last writes it has, so the process must end.
     Disk,
 }
@@ -226,7 +226,7 @@ impl PersistError {
     #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
-            Self::NoRoom => Cause::NoRoom,
+            Self::NoSpace => Cause::NoSpace,
             Self::Apply(error) => error.cause(),
             Self::Sync(error) => Cause::of(error),
         }
@@ -296,7 +296,7 @@ impl From<fjall::Error> for ChunkError {
 #[derive(Debug, Error)]
 pub enum RestoreError {
     /// The piece belongs to another snapshot.
-    #[error("a piece of snapshot {found} came for snapshot {expected}")]
+    #[error("received a chunk of snapshot {found} for snapshot {expected}")]
     OtherSnapshot {
         /// The snapshot that is being restored.
         expected: EntryId,
@@ -304,7 +304,7 @@ pub enum RestoreError {
         found: EntryId,
     },
     /// The piece was changed on its way.
-    #[error("the checksum of the piece is {found:08x}, not {expected:08x}")]
+    #[error("the checksum of the chunk is {found:08x}, not {expected:08x}")]
     Checksum {
         /// The checksum that the source computed.
         expected: u32,
@@ -315,8 +315,8 @@ pub enum RestoreError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// The disk has no room for it.
-    #[error("the disk has no room for it")]
-    NoRoom,
+    #[error("the disk has no space for it")]
+    NoSpace,
     /// The storage failed.
     #[error("cannot store the snapshot: {0}")]
     Database(#[from] fjall::Error),

@@ -107,7 +107,7 @@ fn cut_marker(database: &Path) -> PathBuf {
 
 /// The length of the complete batches in a journal, and the sequence number of the last one.
 pub(super) fn whole(reader: impl Read, length: u64) -> io::Result<(u64, Option<u64>)> {
-    let mut scan = Scan { reader, left: length, piece: Vec::new() };
+    let mut scan = Scan { reader, left: length, chunk: Vec::new() };
     let (mut whole, mut last) = (0, None);
     while let Some(sequence) = scan.batch()? {
         whole = length - scan.left;
@@ -132,7 +132,7 @@ struct Scan<R> {
     reader: R,
     /// Bytes until the end of the file.
     left: u64,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
 }
 
 impl<R: Read> Scan<R> {
@@ -180,10 +180,10 @@ impl<R: Read> Scan<R> {
     /// The next bytes; `None` if the file has too few.
     fn take(&mut self, length: usize) -> io::Result<Option<&[u8]>> {
         let Some(left) = self.left.checked_sub(length as u64) else { return Ok(None) };
-        self.piece.resize(length, 0);
-        self.reader.read_exact(&mut self.piece)?;
+        self.chunk.resize(length, 0);
+        self.reader.read_exact(&mut self.chunk)?;
         self.left = left;
-        Ok(Some(&self.piece))
+        Ok(Some(&self.chunk))
     }
 }
 

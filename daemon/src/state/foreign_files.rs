@@ -20,12 +20,12 @@ type Listed = (String, fn(&str) -> bool);
 
 /// The hidden entries of a database. They return when this is dropped.
 #[derive(Debug)]
-pub(super) struct HiddenStrays {
+pub(super) struct HiddenFiles {
     database: PathBuf,
     listed: Vec<Listed>,
 }
 
-impl HiddenStrays {
+impl HiddenFiles {
     /// Hides the entries. It writes nothing if there are none.
     pub(super) fn hide(database: &Path) -> Result<Self, OpenStateError> {
         let hidden = Self { database: database.to_owned(), listed: listed_directories(database) };
@@ -45,7 +45,7 @@ impl HiddenStrays {
     }
 }
 
-impl Drop for HiddenStrays {
+impl Drop for HiddenFiles {
     fn drop(&mut self) {
         for (directory, _) in &self.listed {
             let holding = self.holding(directory);
@@ -100,11 +100,11 @@ mod tests {
         fs::create_dir_all(database.path().join("keyspaces/1/tables")).unwrap();
         own.iter().chain(&strays).for_each(|name| fs::write(database.path().join(name), "").unwrap());
 
-        std::mem::forget(HiddenStrays::hide(database.path()).unwrap());
+        std::mem::forget(HiddenFiles::hide(database.path()).unwrap());
         assert!(own.iter().all(exists) && !strays.iter().any(exists));
         // The program that made one makes it again.
         fs::write(database.path().join(strays[1]), "").unwrap();
-        drop(HiddenStrays::hide(database.path()).unwrap());
+        drop(HiddenFiles::hide(database.path()).unwrap());
         assert!(exists(&"keyspaces/.snapshot~"));
         assert!(own.iter().chain(&strays).all(exists) && !exists(&HOLDING));
     }

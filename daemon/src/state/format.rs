@@ -6,7 +6,7 @@
 //! | keyspace | key | value |
 //! |---|---|---|
 //! | data | user's key | epoch's counter u64, epoch's node u64, version u64, then the user's value |
-//! | data | user's key | the same with the highest bit of the counter set, then the [place](Place) of the value: file u64, offset u64, length there u32, value's length u32, CRC32C u32 |
+//! | data | user's key | the same with the highest bit of the counter set, then the [place](ValuePointer) of the value: file u64, offset u64, length there u32, value's length u32, CRC32C u32 |
 //! | places | file u64, offset u64 | the key for which the value there was written |
 //! | meta | `a` | the last applied entry: counter, node, version |
 //! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that has not been told any |
@@ -45,14 +45,14 @@ const REQUEST: u8 = b'r';
 const NUMBER: usize = size_of::<u64>();
 const ID_LENGTH: usize = 3 * NUMBER;
 const ROW_LENGTH: usize = 3 * NUMBER + 1;
-const PLACE_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
+const POINTER_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
 
 /// Set in the first byte of a row whose value is in a file. No epoch's counter comes near it.
 const IN_VALUE_FILE: u8 = 0x80;
 
 /// Where a [large value](super::values) is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct ValuePointer {
     pub(super) file: u64,
     pub(super) offset: u64,
     /// The bytes in the file. If there are fewer than the value has, they are compressed (LZ4).
@@ -64,16 +64,16 @@ pub(super) struct Place {
 
 /// A row of the keyspace `data`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Stored {
+pub(super) enum DataRow {
     /// The row has the whole record.
     Here(Record),
     /// The value is in a file.
-    Apart(EntryId, Place),
+    InValueFile(EntryId, ValuePointer),
 }
 
 /// Malformed bytes. The text names the part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{0} is not in the format")]
+#[error("{0} is malformed")]
 pub struct Malformed(pub(super) &'static str);
 
 /// A row of the keyspace `meta`.
@@ -176,42 +176,42 @@ fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
 }
 
 /// Encodes a record whose value is in a file.
-pub(super) fn apart_value(id: EntryId, place: &Place) -> Slice {
-    let mut row = Vec::with_capacity(ID_LENGTH + PLACE_LENGTH);
+pub(super) fn pointer_value(id: EntryId, pointer: &ValuePointer) -> Slice {
+    let mut row = Vec::with_capacity(ID_LENGTH + POINTER_LENGTH);
     row.extend(id_bytes(id));
     row[0] |= IN_VALUE_FILE;
-    row.extend(place.file.to_be_bytes());
-    row.extend(place.offset.to_be_bytes());
-    row.extend(place.length.to_be_bytes());
-    row.extend(place.value_length.to_be_bytes());
-    row.extend(place.checksum.to_be_bytes());
+    row.extend(pointer.file.to_be_bytes());
+    row.extend(pointer.offset.to_be_bytes());
+    row.extend(pointer.length.to_be_bytes());
+    row.extend(pointer.value_length.to_be_bytes());
+    row.extend(pointer.checksum.to_be_bytes());
     row.into()
 }
 
 /// Decodes a row of the keyspace `data`. A record shares the memory of the stored bytes.
-pub(super) fn decode_stored(stored: Bytes) -> Result<Stored, Malformed> {
-    Ok(match decode_apart(&stored)? {
-        Some((id, place)) => Stored::Apart(id, place),
-        None => Stored::Here(decode_record(stored)?),
+pub(super) fn decode_stored(stored: Bytes) -> Result<DataRow, Malformed> {
+    Ok(match decode_pointer(&stored)? {
+        Some((id, pointer)) => DataRow::InValueFile(id, pointer),
+        None => DataRow::Here(decode_record(stored)?),
     })
 }
 
 /// Decodes a row of the keyspace `data` if its value is in a file.
-pub(super) fn decode_apart(stored: &[u8]) -> Result<Option<(EntryId, Place)>, Malformed> {
+pub(super) fn decode_pointer(stored: &[u8]) -> Result<Option<(EntryId, ValuePointer)>, Malformed> {
     if stored.first().is_none_or(|first| first & IN_VALUE_FILE == 0) {
         return Ok(None);
     }
-    let mut row = <[u8; ID_LENGTH + PLACE_LENGTH]>::try_from(stored).map_err(|_| Malformed("a place"))?;
+    let mut row = <[u8; ID_LENGTH + POINTER_LENGTH]>::try_from(stored).map_err(|_| Malformed("a place"))?;
     row[0] &= !IN_VALUE_FILE;
-    let (id, mut place) = split_id(&row).ok_or(Malformed("a record"))?;
-    let (file, offset) = (place.get_u64(), place.get_u64());
-    let (length, value_length, checksum) = (place.get_u32(), place.get_u32(), place.get_u32());
-    Ok(Some((id, Place { file, offset, length, value_length, checksum })))
+    let (id, mut pointer) = split_id(&row).ok_or(Malformed("a record"))?;
+    let (file, offset) = (pointer.get_u64(), pointer.get_u64());
+    let (length, value_length, checksum) = (pointer.get_u32(), pointer.get_u32(), pointer.get_u32());
+    Ok(Some((id, ValuePointer { file, offset, length, value_length, checksum })))
 }
 
 /// The length of a whole record with the value at this place.
-pub(super) const fn record_length(place: &Place) -> usize {
-    ID_LENGTH + place.value_length as usize
+pub(super) const fn record_length(pointer: &ValuePointer) -> usize {
+    ID_LENGTH + pointer.value_length as usize
 }
 
 /// The key of a place in the keyspace `places`.

@@ -9,8 +9,8 @@ use fjall::{Guard, Iter, Keyspace, Readable, Snapshot};
 
 use super::Record;
 use super::error::ReadError;
-use super::format::{self, Stored};
-use super::tombstone_ranges::Gaps;
+use super::format::{self, DataRow};
+use super::tombstone_ranges::TombstoneRanges;
 use super::values::Files;
 
 /// Rows in the order of their keys.
@@ -18,7 +18,7 @@ pub(super) struct Live<'a> {
     snapshot: &'a Snapshot,
     data: &'a Keyspace,
     /// The gaps at the time of the snapshot.
-    gaps: &'a Gaps,
+    tombstone_ranges: &'a TombstoneRanges,
     end: Bound<&'a [u8]>,
     /// The rows up to the next gap, or to the end.
     rows: Option<Iter>,
@@ -29,10 +29,10 @@ pub(super) struct Live<'a> {
 impl<'a> Live<'a> {
     /// The rows between two bounds.
     pub(super) fn new(
-        (snapshot, data, gaps): (&'a Snapshot, &'a Keyspace, &'a Gaps),
+        (snapshot, data, tombstone_ranges): (&'a Snapshot, &'a Keyspace, &'a TombstoneRanges),
         (begin, end): (Bound<&[u8]>, Bound<&'a [u8]>),
     ) -> Self {
-        let mut live = Self { snapshot, data, gaps, end, rows: None, resume: None };
+        let mut live = Self { snapshot, data, tombstone_ranges, end, rows: None, resume: None };
         live.enter(begin);
         live
     }
@@ -42,18 +42,20 @@ impl<'a> Live<'a> {
             Bound::Included(key) | Bound::Excluded(key) => key,
             Bound::Unbounded => &[],
         };
-        let (begin, gap) = match self.gaps.next(key) {
-            Some((start, end)) if **start <= *key => (Bound::Included(&**end), self.gaps.next(end)),
-            gap => (begin, gap),
+        let (begin, empty_range) = match self.tombstone_ranges.next(key) {
+            Some((start, end)) if **start <= *key => {
+                (Bound::Included(&**end), self.tombstone_ranges.next(end))
+            }
+            empty_range => (begin, empty_range),
         };
         (self.rows, self.resume) = (None, None);
         if self.is_past_end(begin) {
             return;
         }
-        let gap = gap.filter(|(start, _)| !self.is_past_end(Bound::Included(start)));
-        let end = gap.map_or(self.end, |(start, _)| Bound::Excluded(&**start));
+        let empty_range = empty_range.filter(|(start, _)| !self.is_past_end(Bound::Included(start)));
+        let end = empty_range.map_or(self.end, |(start, _)| Bound::Excluded(&**start));
         self.rows = Some(self.snapshot.range::<&[u8], _>(self.data, (begin, end)));
-        self.resume = gap.map(|(_, end)| end.clone());
+        self.resume = empty_range.map(|(_, end)| end.clone());
     }
 
     /// Whether no key can be between this bound and the end.
@@ -126,7 +128,8 @@ impl<'a> Merged<'a> {
         Ok(Some(match self.values {
             Values::Read => (Bytes::from_owner(key), self.files.record(stored)?),
             Values::Omit => {
-                let (Stored::Here(Record { id, .. }) | Stored::Apart(id, _)) = format::decode_stored(stored)?;
+                let (DataRow::Here(Record { id, .. }) | DataRow::InValueFile(id, _)) =
+                    format::decode_stored(stored)?;
                 // The key is copied, because it would keep its whole block in memory, with the small values.
                 (Bytes::copy_from_slice(&key), Record::new(id, Bytes::new()))
             }

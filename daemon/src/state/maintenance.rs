@@ -8,13 +8,13 @@ use super::{DiskStatus, ReadError, Scrub, Scrubbed, Shared, State};
 
 impl State {
     /// Maintains the room on the disk: refills the reserve, and unblocks the database if it had no room.
-    pub fn look_after_room(&self) {
-        let Shared { room, staged, .. } = &*self.shared;
-        room.look();
-        self.store().unblock(room);
+    pub fn maintain_disk_space(&self) {
+        let Shared { space, staged, .. } = &*self.shared;
+        space.refresh();
+        self.store().unblock(space);
         let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
         if let Some(staged) = staged {
-            staged.unblock(room);
+            staged.unblock(space);
         }
     }
 
@@ -26,14 +26,14 @@ impl State {
     pub fn disk_status(&self, least: u64) -> std::io::Result<DiskStatus> {
         let store = self.store();
         // A quota may be too small ever to leave `least` free. Deletes must make puts possible all the same.
-        self.shared.room.require_under_quota(if store.has_deleted() { 0 } else { least });
-        self.shared.room.status(least, store.worker().mode() == Mode::Manual)
+        self.shared.space.require_under_quota(if store.has_deleted() { 0 } else { least });
+        self.shared.space.status(least, store.worker().mode() == Mode::Manual)
     }
 
     /// Another writer on this disk has run out of space. It gets a part of the reserve.
     pub fn share_reserve(&self) {
-        self.shared.room.note_exhausted();
-        self.shared.room.suffices();
+        self.shared.space.record_exhausted();
+        self.shared.space.suffices();
     }
 
     /// Whether the log should give up the entries that it retains, because the disk stays full after deletes.
@@ -48,7 +48,7 @@ impl State {
     /// # Errors
     /// The directory cannot be read.
     pub fn disk_bytes(&self) -> std::io::Result<u64> {
-        Ok(self.shared.home.disk_bytes()?.saturating_sub(self.shared.room.held()))
+        Ok(self.shared.state_dir.disk_bytes()?.saturating_sub(self.shared.space.held()))
     }
 
     /// Looks for ranges in which all keys were deleted, if there may be new ones, so that scans skip them.
@@ -56,14 +56,14 @@ impl State {
     ///
     /// # Errors
     /// See [`ReadError`]. An error does no harm, except that scans remain slow.
-    pub fn find_gaps(&self, stop: &AtomicBool) -> Result<(), ReadError> {
+    pub fn find_tombstone_ranges(&self, stop: &AtomicBool) -> Result<(), ReadError> {
         self.store().search(stop)
     }
 
     /// Whether the database has to be opened anew, and waits for those who hold a [`View`] of it for long.
     #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        self.shared.is_awaited.load(Ordering::Relaxed)
+    pub fn is_reopen_pending(&self) -> bool {
+        self.shared.is_reopen_pending.load(Ordering::Relaxed)
     }
 
     /// Records durably that the state in this database is damaged. This does not affect other databases.
@@ -71,13 +71,13 @@ impl State {
     /// # Errors
     /// The disk cannot be written.
     pub fn mark_damaged(&self, database: u64) -> std::io::Result<()> {
-        self.shared.home.mark_damaged(database)
+        self.shared.state_dir.mark_damaged(database)
     }
 
     /// Whether this state was recorded as damaged.
     #[must_use]
     pub fn is_marked_damaged(&self) -> bool {
-        self.shared.home.is_marked_damaged(self.store().directory().number())
+        self.shared.state_dir.is_marked_damaged(self.store().directory().number())
     }
 
     /// Reads all tables on disk, and returns a description if one is damaged.
@@ -87,7 +87,7 @@ impl State {
     pub fn find_damage(&self) -> std::io::Result<Option<String>> {
         match Scrub::new(self).step(u64::MAX)? {
             Scrubbed::Damaged(what) => Ok(Some(what)),
-            Scrubbed::Whole | Scrubbed::Continues => Ok(None),
+            Scrubbed::Intact | Scrubbed::Continues => Ok(None),
         }
     }
 }

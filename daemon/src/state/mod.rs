@@ -76,8 +76,8 @@ pub use scrub::{Scrub, Scrubbed};
 pub use snapshot::SnapshotSource;
 pub use view::{Page, View};
 
-use disk_space::Room;
-use state_dir::Home;
+use disk_space::DiskSpace;
+use state_dir::StateDir;
 use store::Store;
 use worker::Mode;
 
@@ -98,7 +98,7 @@ pub struct State {
 
 #[derive(Debug)]
 struct Shared {
-    home: Home,
+    state_dir: StateDir,
     options: Options,
     /// Held while entries are applied or a snapshot is installed.
     writer: Mutex<()>,
@@ -107,11 +107,11 @@ struct Shared {
     store: RwLock<Option<Arc<Store>>>,
     /// The database in which a snapshot is being stored.
     staged: Mutex<Weak<Store>>,
-    room: Room,
+    space: DiskSpace,
     /// When the database was reopened.
     reopened: Mutex<Option<Instant>>,
     /// Whether it has to be reopened, but others still read from it.
-    is_awaited: AtomicBool,
+    is_reopen_pending: AtomicBool,
     /// See [`State::needs_log_space`].
     needs_log_space: AtomicBool,
     /// The number of the next database.
@@ -125,29 +125,29 @@ impl State {
     /// See [`OpenStateError`]. Damage is never repaired here. To repair it, remove the directory, and have
     /// the node restored.
     pub fn open(dir: &Path, options: Options) -> Result<Self, OpenStateError> {
-        let home = Home::open(dir)?;
-        let is_kept = !dir.starts_with(MEMORY);
-        let room = Room::new(dir, if is_kept { options.reserve_bytes } else { 0 });
+        let state_dir = StateDir::open(dir)?;
+        let is_persistent = !dir.starts_with(MEMORY);
+        let space = DiskSpace::new(dir, if is_persistent { options.reserve_bytes } else { 0 });
         // Opening the state writes to it. With too little room, that may fail.
-        room.probe_for_quota();
-        room.suffices();
-        let number = match home.current()? {
+        space.probe_for_quota();
+        space.suffices();
+        let number = match state_dir.current()? {
             Some(number) => number,
-            None => create_first(&home, options)?,
+            None => create_first(&state_dir, options)?,
         };
-        let store = Store::open(home.database(number), options, Mode::for_opening(&room))?;
-        let store = store.with_worker_if_possible(options, &room)?;
-        home.remove_all_but(Some(number))?;
+        let store = Store::open(state_dir.database(number), options, Mode::for_opening(&space))?;
+        let store = store.with_worker_if_possible(options, &space)?;
+        state_dir.remove_all_but(Some(number))?;
         Ok(Self {
             shared: Arc::new(Shared {
-                home,
+                state_dir,
                 options,
                 writer: Mutex::new(()),
                 store: RwLock::new(Some(Arc::new(store))),
-                room,
+                space,
                 staged: Mutex::default(),
                 reopened: Mutex::new(None),
-                is_awaited: AtomicBool::new(false),
+                is_reopen_pending: AtomicBool::new(false),
                 needs_log_space: AtomicBool::new(false),
                 next_number: AtomicU64::new(number + 1),
             }),
@@ -160,7 +160,7 @@ impl State {
     /// # Errors
     /// The directory cannot be written.
     pub fn forget(dir: &Path) -> Result<(), OpenStateError> {
-        Home::open(dir)?.forget_current()
+        StateDir::open(dir)?.forget_current()
     }
 
     /// The last applied entry. Later reads see it and all entries before it, and possibly later ones.
@@ -265,7 +265,7 @@ impl State {
     /// can lose data silently.
     pub fn persist(&self) -> Result<EntryId, PersistError> {
         let applied = self.applied();
-        if self.shared.persist()? { Ok(applied) } else { Err(PersistError::NoRoom) }
+        if self.shared.persist()? { Ok(applied) } else { Err(PersistError::NoSpace) }
     }
 
     /// Like [`persist`](Self::persist), for a disk without space for the entries that are only in memory. Makes
@@ -274,7 +274,7 @@ impl State {
     /// # Errors
     /// As for [`persist`](Self::persist).
     pub fn persist_stored(&self) -> Result<EntryId, PersistError> {
-        self.shared.persist_stored()?.ok_or(PersistError::NoRoom)
+        self.shared.persist_stored()?.ok_or(PersistError::NoSpace)
     }
 
     /// The number of the present database. Each installed snapshot has a new one.
@@ -307,10 +307,10 @@ impl Shared {
 }
 
 /// Creates an empty state like a restored one, so that a crash at any point leaves either a state or nothing.
-fn create_first(home: &Home, options: Options) -> Result<u64, OpenStateError> {
+fn create_first(state_dir: &StateDir, options: Options) -> Result<u64, OpenStateError> {
     const FIRST: u64 = 1;
-    home.remove_all_but(None)?;
-    Store::create(home.database(FIRST), options)?.seal(EntryId::ZERO)?;
-    home.set_current(FIRST)?;
+    state_dir.remove_all_but(None)?;
+    Store::create(state_dir.database(FIRST), options)?.seal(EntryId::ZERO)?;
+    state_dir.set_current(FIRST)?;
     Ok(FIRST)
 }

@@ -16,7 +16,7 @@ use quorumkv_replica::footprint;
 use quorumkv_replica::requests::{Changes, Requests, Row};
 
 use super::Record;
-use super::row_cache::Rows;
+use super::row_cache::RowCache;
 use super::store::is_key;
 
 /// The approximate memory of a key or a result, besides its own bytes.
@@ -100,7 +100,7 @@ impl Recent {
     }
 
     /// The approximate bytes that the database lacks; `None` if it has all entries.
-    pub(super) fn unmoved_bytes(&self) -> Option<usize> {
+    pub(super) fn buffered_bytes(&self) -> Option<usize> {
         let moving = self.moving.as_ref().map(|batch| batch.bytes);
         let is_behind = moving.is_some() || self.open.applied != self.open.before;
         is_behind.then(|| self.open.bytes + moving.unwrap_or(0))
@@ -128,7 +128,7 @@ impl Recent {
     }
 
     /// The database has the batch. `rows` holds some of it in memory.
-    pub(super) fn moved(&mut self, rows: &Rows) {
+    pub(super) fn moved(&mut self, rows: &RowCache) {
         if let Some(batch) = self.moving.take() {
             rows.moved(&batch);
         }

@@ -75,7 +75,7 @@ pub struct Reclaimer {
 /// A compaction of a keyspace into its last level, over several passes.
 #[derive(Clone, Copy, Debug)]
 struct Sweep {
-    has_begun: bool,
+    has_started: bool,
     /// The next step waits until no snapshot is older, because such a snapshot keeps replaced tables.
     barrier: SeqNo,
 }
@@ -148,7 +148,7 @@ impl Reclaimer {
             (self.seen, self.changed_at) = (seen, now);
             self.pending_since.get_or_insert(now);
         }
-        let is_full = self.shared.room.is_full();
+        let is_full = self.shared.space.is_full();
         if is_full != self.peak_bytes.is_some() {
             self.pending_since = Some(now);
         }
@@ -187,7 +187,7 @@ impl Reclaimer {
             return Ok(Pass::Blocked);
         }
         let pass = self.compact(&store, stop).unwrap_or_else(|error| {
-            if !self.shared.room.explains(&error) {
+            if !self.shared.space.explains(&error) {
                 tracing::error!("cannot compact the state: {error}");
             }
             store.worker().fail();
@@ -205,7 +205,7 @@ impl Reclaimer {
         if reopens && (is_compacting || !self.shared.reopen_flushed()?) {
             return Ok(Pass::Blocked);
         }
-        self.shared.is_awaited.store(false, Ordering::Relaxed);
+        self.shared.is_reopen_pending.store(false, Ordering::Relaxed);
         Ok(pass)
     }
 
@@ -225,7 +225,7 @@ impl Reclaimer {
             && self.changed_at.elapsed() >= QUIET
             && store.database().supervisor.snapshot_tracker.open_snapshots() == 0;
         (journals >= SIGNIFICANT_BYTES && (is_needed || is_mostly_journal))
-            || (store.worker().mode() == Mode::Manual && store.can_run_worker(&self.shared.room))
+            || (store.worker().mode() == Mode::Manual && store.can_run_worker(&self.shared.space))
     }
 
     fn compact(&mut self, store: &Store, stop: &AtomicBool) -> fjall::Result<Pass> {
@@ -244,29 +244,29 @@ impl Reclaimer {
         let is_compacting =
             store.database().active_compactions() > 0 || (!is_manual && store.most_sealed_memtables() > 0);
         let mut pass = if is_read || is_compacting { Pass::Blocked } else { Pass::Done };
-        let has_backlog = is_manual && !store.can_run_worker(&shared.room);
+        let has_backlog = is_manual && !store.can_run_worker(&shared.space);
         for (number, keyspace) in [store.data(), store.places()].into_iter().enumerate() {
             let sweep = self.sweeps[number].take();
             let is_crowded = is_manual && keyspace.tree.l0_run_count() >= MAX_LEVEL_0_RUNS;
             if has_backlog || is_crowded || self.has_garbage(keyspace, sweep.is_some()) {
-                let mut sweep = sweep.unwrap_or(Sweep { has_begun: false, barrier: newest });
+                let mut sweep = sweep.unwrap_or(Sweep { has_started: false, barrier: newest });
                 let swept = sweep.advance(store, keyspace, &shared, stop)?;
                 self.sweeps[number] = (swept > Pass::NoSpace).then_some(sweep);
                 pass = pass.max(swept);
             }
         }
         // Space that others free is no change of the database, so it has to be looked for.
-        Ok(if has_backlog && !store.can_run_worker(&shared.room) { pass.max(Pass::NoSpace) } else { pass })
+        Ok(if has_backlog && !store.can_run_worker(&shared.space) { pass.max(Pass::NoSpace) } else { pass })
     }
 
-    /// Whether compacting the keyspace pays. A compaction that `has_begun` continues for half as much.
-    fn has_garbage(&self, keyspace: &Keyspace, has_begun: bool) -> bool {
+    /// Whether compacting the keyspace pays. A compaction that `has_started` continues for half as much.
+    fn has_garbage(&self, keyspace: &Keyspace, has_started: bool) -> bool {
         let Allowance { percent, bytes } = match self.flushed_at {
-            _ if self.shared.room.is_full() => WHILE_FULL,
+            _ if self.shared.space.is_full() => WHILE_FULL,
             Some(at) if at.elapsed() < QUIET => WHILE_BUSY,
             _ => WHILE_IDLE,
         };
-        let factor = if has_begun { 2 } else { 1 };
+        let factor = if has_started { 2 } else { 1 };
         if keyspace.disk_space() * factor < bytes {
             return false;
         }
@@ -299,23 +299,23 @@ impl Sweep {
         // fjall removes an old journal when the tables have a row as new as its last one, and compaction may
         // drop that row. So such journals go first.
         if store.database().journal_count() > 1 && store.worker().mode() == Mode::Background {
-            store.flush_all(&shared.room)?;
+            store.flush_all(&shared.space)?;
         }
-        let is_flushed = self.has_begun || flush_unless_crowded(store, keyspace, shared)?;
-        let Some(_claim) = shared.room.claim(MANIFEST_BYTES) else { return Ok(Pass::NoSpace) };
+        let is_flushed = self.has_started || flush_unless_crowded(store, keyspace, shared)?;
+        let Some(_claim) = shared.space.claim(MANIFEST_BYTES) else { return Ok(Pass::NoSpace) };
         let Some(_paused) = store.pause_worker()? else { return Ok(Pass::Blocked) };
-        let (compactor, begun) = (Compactor::new(store, keyspace, &shared.room), Instant::now());
+        let (compactor, started) = (Compactor::new(store, keyspace, &shared.space), Instant::now());
         let pass = loop {
             store.check()?;
-            let step = compactor.step(!std::mem::replace(&mut self.has_begun, true))?;
+            let step = compactor.step(!std::mem::replace(&mut self.has_started, true))?;
             self.barrier = store.database().seqno().saturating_sub(1);
             match step {
                 Step::Done if is_flushed => break Pass::Done,
                 Step::Done | Step::NoSpace => break Pass::NoSpace,
                 Step::Progress => {}
             }
-            let is_awaited = store.most_sealed_memtables() > 1 || begun.elapsed() > MAX_PAUSE;
-            if is_awaited || stop.load(Ordering::Relaxed) || has_old_versions(store) {
+            let is_reopen_pending = store.most_sealed_memtables() > 1 || started.elapsed() > MAX_PAUSE;
+            if is_reopen_pending || stop.load(Ordering::Relaxed) || has_old_versions(store) {
                 break Pass::Continues;
             }
         };
@@ -326,7 +326,7 @@ impl Sweep {
 
 /// Flushes a keyspace if there is space, and level 0 can take another run. Returns whether it did.
 fn flush_unless_crowded(store: &Store, keyspace: &Keyspace, shared: &Shared) -> fjall::Result<bool> {
-    Ok(keyspace.tree.l0_run_count() < 2 * MAX_LEVEL_0_RUNS && store.flush(keyspace, &shared.room)?)
+    Ok(keyspace.tree.l0_run_count() < 2 * MAX_LEVEL_0_RUNS && store.flush(keyspace, &shared.space)?)
 }
 
 /// Whether replaced tables or memtables are kept for readers.

@@ -27,25 +27,25 @@ impl Shared {
     /// Moves the applied entries from memory into the database. Returns `false` if there is no room for them.
     /// They then stay in memory, and nothing is lost.
     pub(super) fn move_to_database(&self) -> Result<bool, ApplyError> {
-        let Some(bytes) = self.store().unmoved_bytes() else { return Ok(true) };
+        let Some(bytes) = self.store().buffered_bytes() else { return Ok(true) };
         // The rows go to the journal, and then to a table.
-        let has_room = || self.room.permits_writes(2 * bytes as u64 + MANIFEST_BYTES);
+        let has_room = || self.space.permits_writes(2 * bytes as u64 + MANIFEST_BYTES);
         if !has_room() {
             // What a failed compaction has left may be all that takes the space.
-            let has_failed = self.store().check().is_err_and(|error| self.room.explains(&error));
+            let has_failed = self.store().check().is_err_and(|error| self.space.explains(&error));
             if !(has_failed && self.reopen()? && has_room()) {
                 return Ok(false);
             }
         }
         match self.store().move_to_database() {
-            Err(error) if self.room.explains(&error) => {}
+            Err(error) if self.space.explains(&error) => {}
             settled => return Ok(settled.map(|()| true)?),
         }
         if !self.reopen()? {
             return Ok(false);
         }
         match self.store().move_to_database() {
-            Err(error) if self.room.explains(&error) => Ok(false),
+            Err(error) if self.space.explains(&error) => Ok(false),
             settled => Ok(settled.map(|()| true)?),
         }
     }
@@ -55,7 +55,7 @@ impl Shared {
     pub(super) fn recover(&self) -> Result<bool, ApplyError> {
         let checked = self.store().check();
         match checked {
-            Err(error) if self.room.explains(&error) => self.reopen(),
+            Err(error) if self.space.explains(&error) => self.reopen(),
             checked => Ok(checked.map(|()| true)?),
         }
     }
@@ -63,8 +63,8 @@ impl Shared {
     /// Frees space of replaced values, and returns whether there is more to do. If that fails for lack of
     /// space, the next move will tell.
     pub(super) fn clean(&self) -> Result<bool, ApplyError> {
-        match self.store().clean_values(&self.room) {
-            Err(error) if self.room.explains(&error) => Ok(false),
+        match self.store().collect_values(&self.space) {
+            Err(error) if self.space.explains(&error) => Ok(false),
             cleaned => Ok(cleaned?),
         }
     }
@@ -76,14 +76,14 @@ impl Shared {
         }
         // The database may have failed in the background with nothing left to move. Only the sync shows that.
         match self.store().sync() {
-            Err(error) if self.room.explains(&error) => {}
+            Err(error) if self.space.explains(&error) => {}
             synced => return Ok(synced.map(|()| true)?),
         }
         if !self.reopen()? || !self.move_to_database()? {
             return Ok(false);
         }
         match self.store().sync() {
-            Err(error) if self.room.explains(&error) => Ok(false),
+            Err(error) if self.space.explains(&error) => Ok(false),
             synced => Ok(synced.map(|()| true)?),
         }
     }
@@ -94,40 +94,40 @@ impl Shared {
         let store = self.store();
         let stored = store.stored();
         match store.sync() {
-            Err(error) if self.room.explains(&error) => Ok(None),
+            Err(error) if self.space.explains(&error) => Ok(None),
             synced => Ok(synced.map(|()| Some(stored))?),
         }
     }
 
     /// Closes and reopens a database that has failed. Returns `false` if that is not possible now.
     fn reopen(&self) -> Result<bool, ApplyError> {
-        if !self.store().has_leftover_tables() && !self.room.permits_writes(MANIFEST_BYTES) {
+        if !self.store().has_leftover_tables() && !self.space.permits_writes(MANIFEST_BYTES) {
             // Readers need not give way to what cannot be done now.
-            self.is_awaited.store(false, Ordering::Relaxed);
+            self.is_reopen_pending.store(false, Ordering::Relaxed);
             return Ok(false);
         }
         self.replace(|store| {
-            tracing::warn!("the state could not be written for lack of room; reopening it");
+            tracing::warn!("cannot write the state for lack of space; reopening it");
             // Opening writes a little.
-            self.room.suffices();
-            self.room.forget();
-            store.reopen(self.options, Mode::for_opening(&self.room), false)
+            self.space.suffices();
+            self.space.forget();
+            store.reopen(self.options, Mode::for_opening(&self.space), false)
         })
     }
 
     /// Flushes the database, and reopens it with empty journals. Returns `false` if that is not possible now.
     pub(super) fn reopen_flushed(&self) -> Result<bool, ApplyError> {
         self.replace(|store| {
-            let is_flushed = match store.check().and_then(|()| store.flush_all(&self.room)) {
+            let is_flushed = match store.check().and_then(|()| store.flush_all(&self.space)) {
                 Ok(is_flushed) => is_flushed,
                 // The next move finds out why it has failed.
                 Err(error) => {
-                    self.room.explains(&error);
+                    self.space.explains(&error);
                     store.worker().fail();
                     return Ok(store);
                 }
             };
-            let mode = if store.can_run_worker(&self.room) { Mode::Background } else { Mode::Manual };
+            let mode = if store.can_run_worker(&self.space) { Mode::Background } else { Mode::Manual };
             if !is_flushed && mode == store.worker().mode() {
                 return Ok(store);
             }
@@ -143,24 +143,24 @@ impl Shared {
     ) -> Result<bool, ApplyError> {
         let mut reopened = self.reopened.lock().unwrap_or_else(PoisonError::into_inner);
         if reopened.is_some_and(|reopened| reopened.elapsed() < MIN_REOPEN_INTERVAL) {
-            self.is_awaited.store(false, Ordering::Relaxed);
+            self.is_reopen_pending.store(false, Ordering::Relaxed);
             return Ok(false);
         }
         let mut current = self.store.write().unwrap_or_else(PoisonError::into_inner);
-        let begun = Instant::now();
+        let started = Instant::now();
         let store = loop {
             match current.take().map(Arc::try_unwrap) {
                 Some(Ok(store)) => break store,
                 Some(Err(read)) => *current = Some(read),
                 None => return Ok(false),
             }
-            if begun.elapsed() > READER_TIMEOUT {
-                self.is_awaited.store(true, Ordering::Relaxed);
+            if started.elapsed() > READER_TIMEOUT {
+                self.is_reopen_pending.store(true, Ordering::Relaxed);
                 return Ok(false);
             }
             std::thread::sleep(Duration::from_millis(1));
         };
-        self.is_awaited.store(false, Ordering::Relaxed);
+        self.is_reopen_pending.store(false, Ordering::Relaxed);
         *current = Some(Arc::new(reopen(store)?));
         *reopened = Some(Instant::now());
         Ok(true)

@@ -118,7 +118,7 @@ impl Reserve {
         if is_new {
             fs::rename(path, &self.path)?;
         } else if held + bytes == self.whole {
-            tracing::info!("the disk has room again: the reserve file is complete");
+            tracing::info!("the disk has free space again: the reserve file is refilled");
         }
         self.is_gone = false;
         Ok(())

@@ -47,13 +47,13 @@ impl Staging {
     /// Prepares to receive a snapshot: the state of another node after the entry `identity`.
     ///
     /// # Errors
-    /// [`RestoreError::Database`], [`RestoreError::NoRoom`]
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
     pub fn begin(state: &State, identity: EntryId) -> Result<Self, RestoreError> {
         let shared = state.shared.clone();
-        if !shared.room.permits_restore() {
-            return Err(RestoreError::NoRoom);
+        if !shared.space.permits_restore() {
+            return Err(RestoreError::NoSpace);
         }
-        let directory = shared.home.database(shared.next_database());
+        let directory = shared.state_dir.database(shared.next_database());
         directory.remove_on_drop(true);
         let store = Arc::new(Store::create(directory, shared.options)?);
         *shared.staged.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&store);
@@ -90,14 +90,14 @@ impl Staging {
         }
         // Cursors must grow, so that no source can keep a restore going for ever.
         if next.as_ref().is_some_and(|next| *next <= position.cursor) {
-            return Err(Malformed("a cursor that does not lead on").into());
+            return Err(Malformed("a cursor that does not advance").into());
         }
-        if !self.shared.room.permits_restore() {
-            return Err(RestoreError::NoRoom);
+        if !self.shared.space.permits_restore() {
+            return Err(RestoreError::NoSpace);
         }
         match self.store.restore(snapshot::decode(data.clone(), self.identity)?) {
-            Err(RestoreError::Database(error)) if self.shared.room.explains(&error) => {
-                return Err(RestoreError::NoRoom);
+            Err(RestoreError::Database(error)) if self.shared.space.explains(&error) => {
+                return Err(RestoreError::NoSpace);
             }
             restored => restored?,
         }
@@ -126,19 +126,19 @@ impl Staging {
             return Err(InstallError::Behind { snapshot: identity.version, applied: applied.version });
         }
         // Only little is written here, so the reserve is enough.
-        shared.room.suffices();
+        shared.space.suffices();
         store.seal(identity)?;
         after(Step::Sealed);
-        shared.home.prepare_current(store.directory().number()).map_err(InstallError::Switch)?;
+        shared.state_dir.prepare_current(store.directory().number()).map_err(InstallError::Switch)?;
         after(Step::Prepared);
         // From here on, the files may be the state after a restart, even if the switch reports an error.
         store.directory().remove_on_drop(false);
-        shared.home.switch_current().map_err(InstallError::Switch)?;
+        shared.state_dir.switch_current().map_err(InstallError::Switch)?;
         after(Step::Switched);
         let mut current = shared.store.write().unwrap_or_else(PoisonError::into_inner);
         let old = current.replace(store);
         drop(current);
-        shared.is_awaited.store(false, Ordering::Relaxed);
+        shared.is_reopen_pending.store(false, Ordering::Relaxed);
         if let Some(old) = &old {
             old.directory().remove_on_drop(true);
         }

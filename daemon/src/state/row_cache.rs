@@ -13,7 +13,7 @@ use super::recent::Batch;
 const OVERHEAD_BYTES: usize = 128;
 
 /// Cached rows. They are always as in the database after the last batch.
-pub(super) struct Rows {
+pub(super) struct RowCache {
     cache: Cache<Bytes, Record, Weight, RandomState, DefaultLifecycle<Bytes, Record>>,
 }
 
@@ -26,7 +26,7 @@ impl Weighter<Bytes, Record> for Weight {
     }
 }
 
-impl Rows {
+impl RowCache {
     /// An empty cache of this many bytes.
     pub(super) fn new(bytes: u64) -> Self {
         let usual = usize::try_from(bytes).unwrap_or(usize::MAX) / (4 * OVERHEAD_BYTES);

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::error::{ReadError, is_medium_error};
 use super::store::Store;
-use super::value_gc::Checked;
+use super::value_gc::CheckProgress;
 use super::{Shared, State};
 
 /// The bytes to read at once.
@@ -65,7 +65,7 @@ pub enum Scrubbed {
     /// There is more to read.
     Continues,
     /// Everything is undamaged. The next step begins anew.
-    Whole,
+    Intact,
     /// A table or a large value is damaged. The text is for people.
     Damaged(String),
 }
@@ -103,7 +103,8 @@ impl Scrub {
             let damaged = match current.read(&mut buffer) {
                 Ok(0) => {
                     let is_whole = current.hash.digest128() == current.table.checksum;
-                    (!is_whole).then(|| format!("{} is not as it was written", current.table.path.display()))
+                    (!is_whole)
+                        .then(|| format!("{} does not match its checksum", current.table.path.display()))
                 }
                 Ok(read) => {
                     budget = budget.saturating_sub(read as u64);
@@ -126,11 +127,11 @@ impl Scrub {
     fn check_values(&mut self, max_bytes: u64) -> io::Result<Scrubbed> {
         let from = self.next_value.take().unwrap_or_else(|| Slice::new(&[]));
         match self.shared.store().check_values(&from, max_bytes) {
-            Ok(Checked::UpTo(next)) => {
+            Ok(CheckProgress::UpTo(next)) => {
                 self.next_value = Some(next);
                 Ok(Scrubbed::Continues)
             }
-            Ok(Checked::All) => Ok(Scrubbed::Whole),
+            Ok(CheckProgress::All) => Ok(Scrubbed::Intact),
             Err(error) if error.is_damage() => Ok(Scrubbed::Damaged(error.to_string())),
             Err(ReadError::Database(fjall::Error::Io(error))) => Err(error),
             Err(error) => Err(io::Error::other(error)),

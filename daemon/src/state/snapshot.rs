@@ -108,7 +108,7 @@ impl View {
         add: impl FnMut(&[u8; ROW_HEADER], &[u8], &[u8]),
     ) -> Result<Option<Bytes>, ChunkError> {
         if self.has_recent() {
-            return Err(ReadError::NoRoom.into());
+            return Err(ReadError::NoSpace.into());
         }
         let mut walk = Walk { length: 0, last: Bytes::copy_from_slice(cursor), max_bytes, add };
         let is_complete = match cursor.split_first() {
@@ -142,20 +142,21 @@ impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
         for row in view.snapshot().range::<&[u8], _>(handle, (begin, Bound::Unbounded)) {
             let (key, stored) = row.into_inner()?;
             // A large value is read only if the piece has room for it.
-            let apart = match keyspace {
-                DATA => format::decode_apart(&stored).map_err(ReadError::from)?,
+            let in_value_file = match keyspace {
+                DATA => format::decode_pointer(&stored).map_err(ReadError::from)?,
                 _ => None,
             };
-            let value_length = apart.map_or(stored.len(), |(_, place)| format::record_length(&place));
+            let value_length =
+                in_value_file.map_or(stored.len(), |(_, pointer)| format::record_length(&pointer));
             let length = ROW_HEADER + key.len() + value_length;
             if self.length > 0 && self.length + length > self.max_bytes {
                 self.last =
                     last.map_or_else(|| self.last.clone(), |key: Slice| [&[keyspace], &*key].concat().into());
                 return Ok(false);
             }
-            let value = match apart {
-                Some((id, place)) => {
-                    format::record_value(id, &view.files().read(&place).map_err(fjall::Error::Io)?)
+            let value = match in_value_file {
+                Some((id, pointer)) => {
+                    format::record_value(id, &view.files().read(&pointer).map_err(fjall::Error::Io)?)
                 }
                 None => stored,
             };
@@ -195,10 +196,10 @@ pub(super) enum Table {
 }
 
 /// Decodes a piece of the snapshot `identity`. The rows share its memory.
-pub(super) fn decode(mut piece: Bytes, identity: EntryId) -> Result<Vec<StoredRow>, Malformed> {
+pub(super) fn decode(mut chunk: Bytes, identity: EntryId) -> Result<Vec<StoredRow>, Malformed> {
     let mut rows = Vec::new();
-    while !piece.is_empty() {
-        let row = decode_row(&mut piece).ok_or(Malformed("a row of a snapshot"))?;
+    while !chunk.is_empty() {
+        let row = decode_row(&mut chunk).ok_or(Malformed("a row of a snapshot"))?;
         let (keyspace, key, value) = row;
         let (table, version) = match keyspace {
             DATA if is_key(&key) => {
@@ -225,12 +226,12 @@ pub(super) fn decode(mut piece: Bytes, identity: EntryId) -> Result<Vec<StoredRo
     Ok(rows)
 }
 
-fn decode_row(piece: &mut Bytes) -> Option<(u8, Bytes, Bytes)> {
-    let keyspace = piece.try_get_u8().ok()?;
-    let key_length = usize::from(piece.try_get_u16().ok()?);
-    let value_length = usize::try_from(piece.try_get_u32().ok()?).ok()?;
-    if piece.len() < key_length.checked_add(value_length)? {
+fn decode_row(chunk: &mut Bytes) -> Option<(u8, Bytes, Bytes)> {
+    let keyspace = chunk.try_get_u8().ok()?;
+    let key_length = usize::from(chunk.try_get_u16().ok()?);
+    let value_length = usize::try_from(chunk.try_get_u32().ok()?).ok()?;
+    if chunk.len() < key_length.checked_add(value_length)? {
         return None;
     }
-    Some((keyspace, piece.split_to(key_length), piece.split_to(value_length)))
+    Some((keyspace, chunk.split_to(key_length), chunk.split_to(value_length)))
 }

@@ -22,16 +22,16 @@ const NONE: u64 = 0;
 
 /// The directory of the state.
 #[derive(Debug)]
-pub(super) struct Home {
+pub(super) struct StateDir {
     path: PathBuf,
 }
 
-impl Home {
+impl StateDir {
     /// Opens `path`, which is created if need be.
     pub(super) fn open(path: &Path) -> Result<Self, OpenStateError> {
-        let home = Self { path: path.to_owned() };
-        fs::create_dir_all(path).map_err(|source| home.failed("", source))?;
-        Ok(home)
+        let state_dir = Self { path: path.to_owned() };
+        fs::create_dir_all(path).map_err(|source| state_dir.failed("", source))?;
+        Ok(state_dir)
     }
 
     /// The path of a database.
@@ -53,15 +53,17 @@ impl Home {
                     _ => Err(damaged("it is missing, but there are databases")),
                 };
             }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(damaged("it is no text")),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(damaged("it is not text"));
+            }
             Err(source) => return Err(self.failed(CURRENT, source)),
         };
         let (format, number) = parse_current(&text).map_err(|unfit| match unfit {
-            Unfit::Format(found) => OpenStateError::Format { found },
-            Unfit::Damaged(problem) => damaged(problem),
+            InvalidCurrent::Format(found) => OpenStateError::Format { found },
+            InvalidCurrent::Damaged(problem) => damaged(problem),
         })?;
         if number != NONE && !self.database(number).path.is_dir() {
-            return Err(damaged("the database that it names is gone"));
+            return Err(damaged("the database that it names is missing"));
         }
         if format != VERSION {
             // The database is about to get rows that earlier programs would misread.
@@ -186,7 +188,7 @@ fn text_of(format: u32, number: u64) -> String {
 
 /// Why the content of `CURRENT` is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Unfit {
+pub(super) enum InvalidCurrent {
     /// It has another version of the format.
     Format(u32),
     /// It is malformed.
@@ -194,20 +196,20 @@ pub(super) enum Unfit {
 }
 
 /// Parses the content of `CURRENT`: the version of the format, and the number of the database.
-pub(super) fn parse_current(text: &str) -> Result<(u32, u64), Unfit> {
+pub(super) fn parse_current(text: &str) -> Result<(u32, u64), InvalidCurrent> {
     let mut lines = text.lines();
     let format = lines.next().and_then(|line| line.strip_prefix(FORMAT_LINE)?.parse().ok());
     let format = match format {
         Some(known @ (VERSION | VERSION_BEFORE)) => known,
-        Some(found) => return Err(Unfit::Format(found)),
-        None => return Err(Unfit::Damaged("its first line does not name a format")),
+        Some(found) => return Err(InvalidCurrent::Format(found)),
+        None => return Err(InvalidCurrent::Damaged("its first line does not name a format")),
     };
     let number = lines.next().and_then(|line| line.parse().ok());
-    let number = number.ok_or(Unfit::Damaged("its second line does not name a database"))?;
+    let number = number.ok_or(InvalidCurrent::Damaged("its second line does not name a database"))?;
     if text == text_of(format, number) {
         Ok((format, number))
     } else {
-        Err(Unfit::Damaged("it is not as it was written"))
+        Err(InvalidCurrent::Damaged("it is not as it was written"))
     }
 }
 

@@ -10,23 +10,23 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 /// The most gaps to remember.
-const MAX_GAPS: usize = 1000;
+const MAX_RANGES: usize = 1000;
 
 /// Walking through fewer deleted keys than this is cheaper than skipping them.
-pub(super) const MIN_GAP_KEYS: usize = 64;
+pub(super) const MIN_TOMBSTONES: usize = 64;
 
 /// Gaps between longer keys are not kept, so that all gaps take a few megabytes at most.
-pub(super) const MAX_GAP_KEY_LENGTH: usize = 1 << 10;
+pub(super) const MAX_BOUND_LENGTH: usize = 1 << 10;
 
 /// Ranges without keys.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Gaps {
-    by_start: BTreeMap<Bytes, Gap>,
+pub(super) struct TombstoneRanges {
+    by_start: BTreeMap<Bytes, TombstoneRange>,
 }
 
 /// A range without keys, from its start to this end.
 #[derive(Clone, Debug)]
-struct Gap {
+struct TombstoneRange {
     end: Bytes,
     /// The approximate number of keys that were deleted in it.
     deleted: usize,
@@ -34,7 +34,7 @@ struct Gap {
     written: Option<(Bytes, Bytes)>,
 }
 
-impl Gaps {
+impl TombstoneRanges {
     pub(super) fn is_empty(&self) -> bool {
         self.by_start.is_empty()
     }
@@ -42,36 +42,42 @@ impl Gaps {
     /// The first gap that ends after `key`. The key is in it, or before it.
     pub(super) fn next(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
         let after = (Bound::Excluded(key), Bound::Unbounded);
-        let here = self.before(key).filter(|(_, gap)| *gap.end > *key);
-        here.or_else(|| self.by_start.range::<[u8], _>(after).next()).map(|(start, gap)| (start, &gap.end))
+        let here = self.before(key).filter(|(_, empty_range)| *empty_range.end > *key);
+        here.or_else(|| self.by_start.range::<[u8], _>(after).next())
+            .map(|(start, empty_range)| (start, &empty_range.end))
     }
 
     /// The end of the last gap that begins at `key` or before it.
     pub(super) fn last_end(&self, key: &[u8]) -> Option<&Bytes> {
-        self.before(key).map(|(_, gap)| &gap.end)
+        self.before(key).map(|(_, empty_range)| &empty_range.end)
     }
 
-    fn before(&self, key: &[u8]) -> Option<(&Bytes, &Gap)> {
+    fn before(&self, key: &[u8]) -> Option<(&Bytes, &TombstoneRange)> {
         self.by_start.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()
     }
 
     /// Adds a gap from `start` to `end`, in which this many keys were deleted. It is merged with gaps that it
     /// touches.
     pub(super) fn insert(&mut self, start: Bytes, end: Bytes, deleted: usize) {
-        if start >= end || start.len().max(end.len()) > MAX_GAP_KEY_LENGTH {
+        if start >= end || start.len().max(end.len()) > MAX_BOUND_LENGTH {
             return;
         }
-        let mut whole = (start, Gap { end, deleted, written: None });
-        while let Some((start, gap)) = self.before(&whole.1.end).filter(|(_, gap)| gap.end >= whole.0) {
-            let (start, gap) = (start.clone(), gap.clone());
+        let mut whole = (start, TombstoneRange { end, deleted, written: None });
+        while let Some((start, empty_range)) =
+            self.before(&whole.1.end).filter(|(_, empty_range)| empty_range.end >= whole.0)
+        {
+            let (start, empty_range) = (start.clone(), empty_range.clone());
             self.by_start.remove(&start);
             whole.0 = whole.0.min(start);
-            whole.1.end = whole.1.end.max(gap.end);
-            whole.1.deleted += gap.deleted;
+            whole.1.end = whole.1.end.max(empty_range.end);
+            whole.1.deleted += empty_range.deleted;
         }
-        if self.by_start.len() >= MAX_GAPS {
-            let least = self.by_start.iter().min_by_key(|(_, gap)| gap.deleted);
-            let Some((least, _)) = least.filter(|(_, gap)| gap.deleted < whole.1.deleted) else { return };
+        if self.by_start.len() >= MAX_RANGES {
+            let least = self.by_start.iter().min_by_key(|(_, empty_range)| empty_range.deleted);
+            let Some((least, _)) = least.filter(|(_, empty_range)| empty_range.deleted < whole.1.deleted)
+            else {
+                return;
+            };
             let least = least.clone();
             self.by_start.remove(&least);
         }
@@ -80,7 +86,8 @@ impl Gaps {
 
     /// Whether one of these keys is in a gap.
     pub(super) fn include<'a>(&self, mut written: impl Iterator<Item = &'a Bytes>) -> bool {
-        !self.is_empty() && written.any(|key| self.before(key).is_some_and(|(_, gap)| gap.end > *key))
+        !self.is_empty()
+            && written.any(|key| self.before(key).is_some_and(|(_, empty_range)| empty_range.end > *key))
     }
 
     /// Removes written keys from the gaps. The parts of a gap before the first and after the last of them
@@ -89,11 +96,13 @@ impl Gaps {
         let mut cut: Vec<Bytes> = Vec::new();
         for key in written {
             let upto = (Bound::Unbounded, Bound::Included(&**key));
-            let Some((start, gap)) = self.by_start.range_mut::<[u8], _>(upto).next_back() else { continue };
-            if gap.end <= *key {
+            let Some((start, empty_range)) = self.by_start.range_mut::<[u8], _>(upto).next_back() else {
+                continue;
+            };
+            if empty_range.end <= *key {
                 continue;
             }
-            match &mut gap.written {
+            match &mut empty_range.written {
                 Some((first, last)) => {
                     if key < first {
                         first.clone_from(key);
@@ -102,20 +111,21 @@ impl Gaps {
                     }
                 }
                 None => {
-                    gap.written = Some((key.clone(), key.clone()));
+                    empty_range.written = Some((key.clone(), key.clone()));
                     cut.push(start.clone());
                 }
             }
         }
         for start in cut {
-            let Some(Gap { end, deleted, written: Some((first, last)) }) = self.by_start.remove(&start)
+            let Some(TombstoneRange { end, deleted, written: Some((first, last)) }) =
+                self.by_start.remove(&start)
             else {
                 continue;
             };
             // It is unknown how the deleted keys are spread. In this way, a gap that is written to again and
             // again is dropped in time.
             let deleted = deleted / 2;
-            if deleted >= MIN_GAP_KEYS {
+            if deleted >= MIN_TOMBSTONES {
                 self.insert(start, first, deleted);
                 self.insert(after(&last), end, deleted);
             }
@@ -138,9 +148,13 @@ mod tests {
         format!("{number:05}").into()
     }
 
-    fn list(gaps: &Gaps) -> Vec<(String, String)> {
+    fn list(tombstone_ranges: &TombstoneRanges) -> Vec<(String, String)> {
         let text = |key: &Bytes| String::from_utf8_lossy(key).replace('\0', "+");
-        gaps.by_start.iter().map(|(start, gap)| (text(start), text(&gap.end))).collect()
+        tombstone_ranges
+            .by_start
+            .iter()
+            .map(|(start, empty_range)| (text(start), text(&empty_range.end)))
+            .collect()
     }
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -149,57 +163,62 @@ mod tests {
 
     #[test]
     fn gaps_that_touch_become_one_and_writes_cut_them() {
-        let mut gaps = Gaps::default();
-        gaps.insert(key(10), key(20), 1000);
-        gaps.insert(key(40), key(50), 1000);
-        gaps.insert(key(20), key(30), 1000);
-        assert_eq!(list(&gaps), pairs(&[("00010", "00030"), ("00040", "00050")]));
-        assert_eq!(gaps.next(b"00010"), Some((&key(10), &key(30))));
-        assert_eq!(gaps.next(b"00030"), Some((&key(40), &key(50))));
-        assert_eq!(gaps.next(b"00050"), None);
-        assert!(!gaps.include([key(30), key(5)].iter()) && gaps.include([key(10)].iter()));
-        gaps.cut([key(25), key(12), key(14), key(60)].iter());
+        let mut tombstone_ranges = TombstoneRanges::default();
+        tombstone_ranges.insert(key(10), key(20), 1000);
+        tombstone_ranges.insert(key(40), key(50), 1000);
+        tombstone_ranges.insert(key(20), key(30), 1000);
+        assert_eq!(list(&tombstone_ranges), pairs(&[("00010", "00030"), ("00040", "00050")]));
+        assert_eq!(tombstone_ranges.next(b"00010"), Some((&key(10), &key(30))));
+        assert_eq!(tombstone_ranges.next(b"00030"), Some((&key(40), &key(50))));
+        assert_eq!(tombstone_ranges.next(b"00050"), None);
+        assert!(
+            !tombstone_ranges.include([key(30), key(5)].iter()) && tombstone_ranges.include([key(10)].iter())
+        );
+        tombstone_ranges.cut([key(25), key(12), key(14), key(60)].iter());
         let left = [("00010", "00012"), ("00025+", "00030"), ("00040", "00050")];
-        assert_eq!(list(&gaps), pairs(&left));
-        gaps.insert(key(0), key(90), 1);
-        assert_eq!(list(&gaps), pairs(&[("00000", "00090")]));
+        assert_eq!(list(&tombstone_ranges), pairs(&left));
+        tombstone_ranges.insert(key(0), key(90), 1);
+        assert_eq!(list(&tombstone_ranges), pairs(&[("00000", "00090")]));
     }
 
     #[test]
     fn the_gaps_that_are_worth_least_make_way_for_others() {
-        let mut gaps = Gaps::default();
-        let most = u32::try_from(MAX_GAPS).expect("it is small");
+        let mut tombstone_ranges = TombstoneRanges::default();
+        let most = u32::try_from(MAX_RANGES).expect("it is small");
         for number in 0..2 * most {
-            gaps.insert(key(10 * number), key(10 * number + 5), number as usize);
+            tombstone_ranges.insert(key(10 * number), key(10 * number + 5), number as usize);
         }
-        assert_eq!(gaps.by_start.len(), MAX_GAPS);
-        assert_eq!(gaps.next(b"").map(|(start, _)| start.clone()), Some(key(10 * most)));
-        gaps.insert(key(1), key(2), 1);
-        assert_eq!(gaps.by_start.len(), MAX_GAPS);
-        assert!(!gaps.include([key(1)].iter()));
-        gaps.insert(vec![b'x'; MAX_GAP_KEY_LENGTH + 1].into(), "y".into(), usize::MAX / 2);
-        assert!(!gaps.include([Bytes::from("xz")].iter()));
+        assert_eq!(tombstone_ranges.by_start.len(), MAX_RANGES);
+        assert_eq!(tombstone_ranges.next(b"").map(|(start, _)| start.clone()), Some(key(10 * most)));
+        tombstone_ranges.insert(key(1), key(2), 1);
+        assert_eq!(tombstone_ranges.by_start.len(), MAX_RANGES);
+        assert!(!tombstone_ranges.include([key(1)].iter()));
+        tombstone_ranges.insert(vec![b'x'; MAX_BOUND_LENGTH + 1].into(), "y".into(), usize::MAX / 2);
+        assert!(!tombstone_ranges.include([Bytes::from("xz")].iter()));
     }
 
     #[test]
     fn no_key_that_was_written_is_in_a_gap() {
         let mut random = fastrand::Rng::with_seed(7);
-        let (mut gaps, mut keys) = (Gaps::default(), BTreeSet::new());
+        let (mut tombstone_ranges, mut keys) = (TombstoneRanges::default(), BTreeSet::new());
         for _ in 0..20_000 {
             let first = random.u32(..1000);
             let last = first + random.u32(1..60);
             if random.bool() {
                 keys.retain(|key| !(first..last).contains(key));
-                gaps.insert(key(first), key(last), random.usize(..1000));
+                tombstone_ranges.insert(key(first), key(last), random.usize(..1000));
             } else {
                 let written: Vec<u32> = (0..random.u32(1..4)).map(|_| random.u32(first..last)).collect();
                 keys.extend(&written);
                 let written: Vec<Bytes> = written.into_iter().map(key).collect();
-                gaps.cut(written.iter());
+                tombstone_ranges.cut(written.iter());
             }
-            assert!(keys.iter().all(|number| !gaps.include([key(*number)].iter())), "{gaps:?} {keys:?}");
-            let ordered = list(&gaps).is_sorted_by(|one, next| one.1 <= next.0);
-            assert!(ordered, "{gaps:?}");
+            assert!(
+                keys.iter().all(|number| !tombstone_ranges.include([key(*number)].iter())),
+                "{tombstone_ranges:?} {keys:?}"
+            );
+            let ordered = list(&tombstone_ranges).is_sorted_by(|one, next| one.1 <= next.0);
+            assert!(ordered, "{tombstone_ranges:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use super::error::ReadError;
 use super::live::Live;
 use super::recent::Batch;
 use super::store::Store;
-use super::tombstone_ranges::{Gaps, MAX_GAP_KEY_LENGTH, MIN_GAP_KEYS, after};
+use super::tombstone_ranges::{MAX_BOUND_LENGTH, MIN_TOMBSTONES, TombstoneRanges, after};
 
 /// A search begins only after this many deletes, because it would not pay before.
 const MIN_DELETES: usize = 1000;
@@ -31,12 +31,12 @@ const MAX_SLOW_RANGES: usize = 64;
 /// The known gaps, and hints where to find others.
 #[derive(Default)]
 pub(super) struct Search {
-    notes: Mutex<Notes>,
+    hints: Mutex<Hints>,
 }
 
 #[derive(Default)]
-struct Notes {
-    known: Arc<Gaps>,
+struct Hints {
+    known: Arc<TombstoneRanges>,
     /// Keys that were deleted since the last search.
     deleted: Keys,
     /// Ranges in which it took long to find the next key.
@@ -77,33 +77,33 @@ type KeyRange = (Bytes, Bytes);
 const NEARLY_LAST: &[u8] = b"\xff";
 
 impl Search {
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn hints(&self) -> MutexGuard<'_, Hints> {
+        self.hints.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The known gaps. Until the next commit, the database has no key in them.
-    pub(super) fn known(&self) -> Arc<Gaps> {
-        Arc::clone(&self.notes().known)
+    pub(super) fn known(&self) -> Arc<TombstoneRanges> {
+        Arc::clone(&self.hints().known)
     }
 
     /// The database has this batch. Must be called before a snapshot can show it.
     pub(super) fn committed(&self, batch: &Batch) {
         let written = || batch.data().filter(|(_, record)| record.is_some()).map(|(key, _)| key);
         let deleted = batch.data().filter(|(_, record)| record.is_none()).map(|(key, _)| key);
-        let notes = &mut *self.notes();
-        if notes.known.include(written()) {
-            Arc::make_mut(&mut notes.known).cut(written());
+        let hints = &mut *self.hints();
+        if hints.known.include(written()) {
+            Arc::make_mut(&mut hints.known).cut(written());
         }
         // Gaps do not begin or end at longer keys.
-        notes.deleted.add(deleted.filter(|key| key.len() <= MAX_GAP_KEY_LENGTH));
-        if notes.deleted.are_too_many() {
-            notes.deleted = Keys::default();
+        hints.deleted.add(deleted.filter(|key| key.len() <= MAX_BOUND_LENGTH));
+        if hints.deleted.are_too_many() {
+            hints.deleted = Keys::default();
         }
-        if let Some(since) = &mut notes.written {
+        if let Some(since) = &mut hints.written {
             // Long keys count as well, because they can be in a gap.
             since.add(written());
             if since.are_too_many() {
-                notes.written = None;
+                hints.written = None;
             }
         }
     }
@@ -114,7 +114,7 @@ impl Search {
             Bound::Included(end) | Bound::Excluded(end) => end,
             Bound::Unbounded => NEARLY_LAST,
         };
-        let slow = &mut self.notes().slow;
+        let slow = &mut self.hints().slow;
         if slow.len() < MAX_SLOW_RANGES && *begin < *end {
             slow.push((Bytes::copy_from_slice(begin), Bytes::copy_from_slice(end)));
         }
@@ -122,10 +122,10 @@ impl Search {
 }
 
 /// One search, in a snapshot of the state.
-struct Searching<'a> {
+struct SearchRun<'a> {
     store: &'a Store,
     snapshot: Snapshot,
-    gaps: Gaps,
+    tombstone_ranges: TombstoneRanges,
     found: Vec<(Bytes, Bytes, usize)>,
     stop: &'a AtomicBool,
 }
@@ -136,30 +136,30 @@ impl Store {
     pub(super) fn search(&self, stop: &AtomicBool) -> Result<(), ReadError> {
         let (mut searching, mut deleted, slow) = {
             let _no_commit = self.no_commit();
-            let mut notes = self.gaps().notes();
-            if notes.deleted.keys.len() < MIN_DELETES && notes.slow.is_empty() {
+            let mut hints = self.tombstone_ranges().hints();
+            if hints.deleted.keys.len() < MIN_DELETES && hints.slow.is_empty() {
                 return Ok(());
             }
-            notes.written = Some(Keys::default());
-            let (deleted, slow) = (std::mem::take(&mut notes.deleted).keys, std::mem::take(&mut notes.slow));
-            let gaps = Gaps::clone(&notes.known);
+            hints.written = Some(Keys::default());
+            let (deleted, slow) = (std::mem::take(&mut hints.deleted).keys, std::mem::take(&mut hints.slow));
+            let tombstone_ranges = TombstoneRanges::clone(&hints.known);
             let snapshot = self.database().snapshot();
-            (Searching { store: self, snapshot, gaps, found: Vec::new(), stop }, deleted, slow)
+            (SearchRun { store: self, snapshot, tombstone_ranges, found: Vec::new(), stop }, deleted, slow)
         };
         deleted.sort_unstable();
         deleted.dedup();
         searching.among(&deleted)?;
         for (begin, end) in slow {
-            if searching.is_given_up() {
+            if searching.is_cancelled() {
                 break;
             }
             searching.between(begin, end)?;
         }
         let found = searching.found;
         let _no_commit = self.no_commit();
-        let notes = &mut *self.gaps().notes();
-        if let Some(written) = notes.written.take().filter(|_| !found.is_empty()) {
-            let known = Arc::make_mut(&mut notes.known);
+        let hints = &mut *self.tombstone_ranges().hints();
+        if let Some(written) = hints.written.take().filter(|_| !found.is_empty()) {
+            let known = Arc::make_mut(&mut hints.known);
             for (start, end, deleted) in found {
                 known.insert(start, end, deleted);
             }
@@ -169,10 +169,10 @@ impl Store {
     }
 }
 
-impl Searching<'_> {
+impl SearchRun<'_> {
     /// Whether the search was cancelled.
-    fn is_given_up(&self) -> bool {
-        self.stop.load(Ordering::Relaxed) || self.store.gaps().notes().written.is_none()
+    fn is_cancelled(&self) -> bool {
+        self.stop.load(Ordering::Relaxed) || self.store.tombstone_ranges().hints().written.is_none()
     }
 
     /// Looks for sequences of deleted keys without an existing key between them. `deleted` is in order.
@@ -180,24 +180,24 @@ impl Searching<'_> {
         let Some(last) = deleted.last() else { return Ok(()) };
         let limit = after(last);
         let mut at = 0;
-        while at + MIN_GAP_KEYS <= deleted.len() && !self.is_given_up() {
+        while at + MIN_TOMBSTONES <= deleted.len() && !self.is_cancelled() {
             let start = &deleted[at];
             let end = self.first_key(start, &limit)?.unwrap_or_else(|| limit.clone());
             let next = at + deleted[at..].partition_point(|key| *key < end);
-            if next - at >= MIN_GAP_KEYS {
+            if next - at >= MIN_TOMBSTONES {
                 self.found(self.begin(start)?, end, next - at);
             }
-            at = next.max(at + MIN_GAP_KEYS);
+            at = next.max(at + MIN_TOMBSTONES);
         }
         Ok(())
     }
 
     /// Looks in a range where a scan was slow.
     fn between(&mut self, begin: Bytes, end: Bytes) -> Result<(), ReadError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let end = self.first_key(&begin, &end)?.unwrap_or(end);
         // If the search is fast here, the scan was waiting for something else.
-        if begun.elapsed() > SLOW_STEP / 2 {
+        if started.elapsed() > SLOW_STEP / 2 {
             self.found(begin, end, MIN_DELETES);
         }
         Ok(())
@@ -206,21 +206,21 @@ impl Searching<'_> {
     /// The start of the gap that continues at `start`. This is the start of an earlier gap, if no key is
     /// between the two.
     fn begin(&self, start: &Bytes) -> Result<Bytes, ReadError> {
-        match self.gaps.last_end(start).filter(|end| *end < start) {
+        match self.tombstone_ranges.last_end(start).filter(|end| *end < start) {
             Some(end) if self.first_key(end, start)?.is_none() => Ok(end.clone()),
             _ => Ok(start.clone()),
         }
     }
 
     fn found(&mut self, start: Bytes, end: Bytes, deleted: usize) {
-        self.gaps.insert(start.clone(), end.clone(), deleted);
+        self.tombstone_ranges.insert(start.clone(), end.clone(), deleted);
         self.found.push((start, end, deleted));
     }
 
     /// The first key from `begin` on and before `end`.
     fn first_key(&self, begin: &[u8], end: &[u8]) -> Result<Option<Bytes>, ReadError> {
         let bounds = (Bound::Included(begin), Bound::Excluded(end));
-        let row = Live::new((&self.snapshot, self.store.data(), &self.gaps), bounds).next();
+        let row = Live::new((&self.snapshot, self.store.data(), &self.tombstone_ranges), bounds).next();
         Ok(row.map(|row| row.key().map(|key| Bytes::copy_from_slice(&key))).transpose()?)
     }
 }
@@ -246,22 +246,22 @@ mod tests {
             state.apply(&[Entry { id, body }]).expect("apply");
             state.move_to_database().expect("move");
         };
-        let (short, long) = (Bytes::from("short"), Bytes::from(vec![b'x'; MAX_GAP_KEY_LENGTH + 1]));
+        let (short, long) = (Bytes::from("short"), Bytes::from(vec![b'x'; MAX_BOUND_LENGTH + 1]));
         let store = state.store();
-        let notes = || store.gaps().notes();
-        notes().written = Some(Keys::default());
+        let hints = || store.tombstone_ranges().hints();
+        hints().written = Some(Keys::default());
         for key in [&short, &long] {
             commit(Effect::Put { key: key.clone(), value: Bytes::new() });
             commit(Effect::Delete { key: key.clone() });
         }
-        assert_eq!(notes().deleted.keys, std::slice::from_ref(&short));
-        assert_eq!(notes().written.as_ref().map(|written| written.keys.len()), Some(2));
+        assert_eq!(hints().deleted.keys, std::slice::from_ref(&short));
+        assert_eq!(hints().written.as_ref().map(|written| written.keys.len()), Some(2));
 
-        notes().written = Some(Keys { keys: Vec::new(), bytes: MAX_RECORDED_BYTES });
-        notes().deleted.bytes = MAX_RECORDED_BYTES;
+        hints().written = Some(Keys { keys: Vec::new(), bytes: MAX_RECORDED_BYTES });
+        hints().deleted.bytes = MAX_RECORDED_BYTES;
         commit(Effect::Put { key: short.clone(), value: Bytes::new() });
-        assert!(notes().written.is_none());
+        assert!(hints().written.is_none());
         commit(Effect::Delete { key: short });
-        assert!(notes().deleted.keys.is_empty() && notes().deleted.bytes == 0);
+        assert!(hints().deleted.keys.is_empty() && hints().deleted.bytes == 0);
     }
 }

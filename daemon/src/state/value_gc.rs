@@ -11,17 +11,17 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use fjall::{OwnedWriteBatch, PersistMode, Readable, Slice};
 
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::error::ReadError;
-use super::format::{self, Place, Stored};
+use super::format::{self, DataRow, ValuePointer};
 use super::store::Store;
 use super::values::Files;
 
 /// Replaced values may take this part of the room of those in use, and so many bytes more. Less is freed
 /// while values are written, because each copy delays them.
-const SPARE_WHILE_BUSY: (f64, u64) = (0.5, 32 << 20);
-const SPARE_WHILE_IDLE: (f64, u64) = (0.1, 4 << 20);
-const SPARE_WHILE_FULL: (f64, u64) = (0.01, 1 << 20);
+const GARBAGE_WHILE_BUSY: (f64, u64) = (0.5, 32 << 20);
+const GARBAGE_WHILE_IDLE: (f64, u64) = (0.1, 4 << 20);
+const GARBAGE_WHILE_FULL: (f64, u64) = (0.01, 1 << 20);
 
 /// The space that a step needs for its rows, besides the values that it copies.
 const ROW_BYTES: u64 = 1 << 20;
@@ -49,12 +49,12 @@ const MAX_VALUES: usize = 2048;
 
 /// The notes on the files of values.
 #[derive(Default, Debug)]
-pub(super) struct Cleaning {
-    notes: Mutex<Notes>,
+pub(super) struct ValueGc {
+    usage: Mutex<Usage>,
 }
 
 #[derive(Default, Debug)]
-struct Notes {
+struct Usage {
     /// How much of each file is in use, by its samples: from 0 to 1. Files without a sample count as
     /// completely used.
     in_use: BTreeMap<u64, f64>,
@@ -68,7 +68,7 @@ struct Notes {
     emptying: Option<(u64, u64)>,
 }
 
-impl Notes {
+impl Usage {
     /// The files to sample now.
     fn next_sampled(&mut self, files: &Files) -> Vec<(u64, u64)> {
         let after = files.lengths().filter(|(number, _)| *number > self.sampled);
@@ -117,9 +117,9 @@ impl Notes {
 }
 
 /// How far a file was emptied.
-enum Emptied {
+enum Evacuation {
     /// It is removed.
-    Whole,
+    Intact,
     /// Up to this offset, where a value is that was too much to copy.
     UpToValue(u64),
     /// Up to this offset, after [`MAX_VALUES`].
@@ -128,7 +128,7 @@ enum Emptied {
 
 /// How far large values were read back.
 #[derive(Debug)]
-pub(super) enum Checked {
+pub(super) enum CheckProgress {
     /// Up to this row of `places`.
     UpTo(Slice),
     /// To the end.
@@ -150,46 +150,48 @@ impl Store {
     }
 
     /// Frees some space, if there are too many replaced values. Returns whether there is more to do.
-    pub(super) fn clean_values(&self, room: &Room) -> fjall::Result<bool> {
+    pub(super) fn collect_values(&self, space: &DiskSpace) -> fjall::Result<bool> {
         if self.values().files().lengths().len() == 0 {
             return Ok(false);
         }
         // The rows of the values change only here and where entries are moved into the database.
         let _one_at_a_time = self.moving();
-        let mut notes = self.cleaning().notes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.value_gc().usage.lock().unwrap_or_else(PoisonError::into_inner);
         let written = self.values().take_written();
-        for (number, length) in notes.next_sampled(&self.values().files()) {
+        for (number, length) in usage.next_sampled(&self.values().files()) {
             let in_use = self.sample(number, length)?;
-            notes.record_sample(number, in_use);
+            usage.record_sample(number, in_use);
         }
         let (spare, excluded) = match written {
-            1.. => (SPARE_WHILE_BUSY, self.values().current()),
-            0 if room.is_full() => (SPARE_WHILE_FULL, None),
-            0 => (SPARE_WHILE_IDLE, None),
+            1.. => (GARBAGE_WHILE_BUSY, self.values().current()),
+            0 if space.is_full() => (GARBAGE_WHILE_FULL, None),
+            0 => (GARBAGE_WHILE_IDLE, None),
         };
         let mut left = (IDLE_BYTES + 2 * written).min(MAX_BYTES);
         while left > 0 {
             let files = self.values().files();
-            let chosen = notes.emptying.take().or_else(|| Some((notes.choose(&files, excluded, spare)?, 0)));
-            let Some((file, offset)) = chosen else { return Ok(notes.due > 0) };
-            let claim = room.claim(notes.bytes_in_use(&files, file, offset) + ROW_BYTES);
+            let chosen = usage.emptying.take().or_else(|| Some((usage.choose(&files, excluded, spare)?, 0)));
+            let Some((file, offset)) = chosen else { return Ok(usage.due > 0) };
+            let claim = space.claim(usage.bytes_in_use(&files, file, offset) + ROW_BYTES);
             // A file frees its space only when it is empty, so nothing is copied unless all of it fits.
-            if claim.is_none() && !(notes.is_unused(file) && room.permits_writes(ROW_BYTES)) {
-                return Ok(notes.due > 0);
+            if claim.is_none() && !(usage.is_unused(file) && space.permits_writes(ROW_BYTES)) {
+                return Ok(usage.due > 0);
             }
             drop(files);
             if self.values().current() == Some(file) {
                 self.values().seal()?;
             }
             match self.empty(file, offset, if claim.is_some() { left } else { 0 })? {
-                (Emptied::Whole, copied) => {
-                    notes.in_use.remove(&file);
+                (Evacuation::Intact, copied) => {
+                    usage.in_use.remove(&file);
                     left = left.saturating_sub(copied);
                 }
                 // The sample has missed something.
-                (Emptied::UpToValue(_), _) if claim.is_none() => drop(notes.in_use.insert(file, MIN_IN_USE)),
-                (Emptied::UpToValue(offset) | Emptied::UpToLimit(offset), _) => {
-                    notes.emptying = Some((file, offset));
+                (Evacuation::UpToValue(_), _) if claim.is_none() => {
+                    drop(usage.in_use.insert(file, MIN_IN_USE))
+                }
+                (Evacuation::UpToValue(offset) | Evacuation::UpToLimit(offset), _) => {
+                    usage.emptying = Some((file, offset));
                     break;
                 }
             }
@@ -199,9 +201,9 @@ impl Store {
 
     /// Entries were moved into the database, so other values may have been replaced.
     pub(super) fn values_changed(&self) {
-        let mut notes = self.cleaning().notes.lock().unwrap_or_else(PoisonError::into_inner);
-        notes.samples.clear();
-        notes.due = SAMPLES_WHILE_IDLE * self.values().files().lengths().len();
+        let mut usage = self.value_gc().usage.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.samples.clear();
+        usage.due = SAMPLES_WHILE_IDLE * self.values().files().lengths().len();
     }
 
     /// How much of a file is in use: what a few of its bytes belong to.
@@ -213,53 +215,56 @@ impl Store {
             let offset = rand::random_range(0..length.max(1));
             let row = snapshot.range(self.places(), first..=format::place_key(file, offset)).next_back();
             let Some(row) = row else { continue };
-            let (place, key) = row.into_inner()?;
+            let (pointer, key) = row.into_inner()?;
             // The leftovers of a failed batch belong to no value.
-            let value = self.place_in_use(&place, &key)?;
+            let value = self.live_pointer(&pointer, &key)?;
             in_use += u32::from(value.is_some_and(|(_, at)| offset < at.offset + u64::from(at.length)));
         }
         Ok(f64::from(in_use) / SAMPLED_VALUES as f64)
     }
 
     /// The record's id and the place, if the value at this place is still that of its key.
-    fn place_in_use(
+    fn live_pointer(
         &self,
-        place: &[u8],
+        pointer: &[u8],
         key: &[u8],
-    ) -> fjall::Result<Option<(quorumkv_protocol::EntryId, Place)>> {
+    ) -> fjall::Result<Option<(quorumkv_protocol::EntryId, ValuePointer)>> {
         let Some(stored) = self.data().get(key)? else { return Ok(None) };
         Ok(match format::decode_stored(Bytes::from_owner(stored)) {
-            Ok(Stored::Apart(id, at)) if format::place_key(at.file, at.offset) == place => Some((id, at)),
+            Ok(DataRow::InValueFile(id, at)) if format::place_key(at.file, at.offset) == pointer => {
+                Some((id, at))
+            }
             _ => None,
         })
     }
 
     /// Copies values out of a file, from this offset on, up to so many bytes. Returns how far it got
     /// and the copied bytes. If nothing is left in the file, it is removed.
-    fn empty(&self, file: u64, offset: u64, max_bytes: u64) -> fjall::Result<(Emptied, u64)> {
+    fn empty(&self, file: u64, offset: u64, max_bytes: u64) -> fjall::Result<(Evacuation, u64)> {
         let (snapshot, files) = (self.database().snapshot(), self.values().files());
         let mut batch =
             OwnedWriteBatch::with_capacity(self.database().clone(), 64).durability(Some(PersistMode::Buffer));
-        let (mut copied, mut next) = (0, Emptied::Whole);
+        let (mut copied, mut next) = (0, Evacuation::Intact);
         let range = format::place_key(file, offset)..format::place_key(file + 1, 0);
         for (number, row) in snapshot.range(self.places(), range).enumerate() {
-            let (place, key) = row.into_inner()?;
-            let in_use = self.place_in_use(&place, &key)?;
-            let length = in_use.as_ref().map_or(0, |(_, place)| u64::from(place.length));
+            let (pointer, key) = row.into_inner()?;
+            let in_use = self.live_pointer(&pointer, &key)?;
+            let length = in_use.as_ref().map_or(0, |(_, pointer)| u64::from(pointer.length));
             // One is always copied if any may be: it can be longer than what is copied at a time.
             let is_too_much = length > 0 && (max_bytes == 0 || copied > 0 && copied + length > max_bytes);
             if number == MAX_VALUES || is_too_much {
-                let (_, offset) = format::decode_place_key(&place).unwrap_or((file, offset));
-                next = if is_too_much { Emptied::UpToValue(offset) } else { Emptied::UpToLimit(offset) };
+                let (_, offset) = format::decode_place_key(&pointer).unwrap_or((file, offset));
+                next =
+                    if is_too_much { Evacuation::UpToValue(offset) } else { Evacuation::UpToLimit(offset) };
                 break;
             }
             copied += length;
             if let Some((id, at)) = in_use {
                 let at = self.values().copy(&files, &at)?;
-                batch.insert(self.data(), key.clone(), format::apart_value(id, &at));
+                batch.insert(self.data(), key.clone(), format::pointer_value(id, &at));
                 batch.insert(self.places(), format::place_key(at.file, at.offset), key);
             }
-            batch.remove(self.places(), place);
+            batch.remove(self.places(), pointer);
         }
         if !batch.is_empty() {
             self.values().sync()?;
@@ -268,7 +273,7 @@ impl Store {
             self.write(batch, || ())?;
             self.count_commit();
         }
-        if matches!(next, Emptied::Whole) {
+        if matches!(next, Evacuation::Intact) {
             // After a loss of power, the disk may have an earlier state, which still needs the file.
             self.database().persist(PersistMode::SyncData)?;
             self.values().remove(file);
@@ -278,22 +283,24 @@ impl Store {
 
     /// Reads large values back, from this row of `places` on, up to so many bytes. An error may say that one
     /// is damaged.
-    pub(super) fn check_values(&self, from: &[u8], max_bytes: u64) -> Result<Checked, ReadError> {
+    pub(super) fn check_values(&self, from: &[u8], max_bytes: u64) -> Result<CheckProgress, ReadError> {
         let (snapshot, _, files) = self.snapshot();
         let mut read = 0;
         for row in snapshot.range(self.places(), from..) {
-            let (place, key) = row.into_inner()?;
+            let (pointer, key) = row.into_inner()?;
             if read >= max_bytes {
-                return Ok(Checked::UpTo(place));
+                return Ok(CheckProgress::UpTo(pointer));
             }
             let Some(stored) = snapshot.get(self.data(), &key)? else { continue };
-            let Ok(Stored::Apart(_, at)) = format::decode_stored(Bytes::from_owner(stored)) else { continue };
-            if format::place_key(at.file, at.offset) != *place {
+            let Ok(DataRow::InValueFile(_, at)) = format::decode_stored(Bytes::from_owner(stored)) else {
+                continue;
+            };
+            if format::place_key(at.file, at.offset) != *pointer {
                 continue;
             }
             read += u64::from(at.length);
             files.read(&at).map_err(fjall::Error::Io)?;
         }
-        Ok(Checked::All)
+        Ok(CheckProgress::All)
     }
 }

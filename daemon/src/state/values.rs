@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use super::Record;
 use super::error::{ReadError, is_medium_error};
-use super::format::{self, Place, Stored};
+use super::format::{self, DataRow, ValuePointer};
 
 /// The directory of the files, in that of the database.
 const DIRECTORY: &str = "values";
@@ -37,7 +37,7 @@ const PROBE_BYTES: usize = 4 << 10;
 pub(super) struct Values {
     directory: PathBuf,
     files: Mutex<Files>,
-    writing: Mutex<Writing>,
+    writing: Mutex<WriterState>,
     /// The bytes that were written since [`take_written`](Self::take_written) was last called.
     written: AtomicU64,
 }
@@ -57,7 +57,7 @@ struct ValueFile {
 }
 
 #[derive(Default, Debug)]
-struct Writing {
+struct WriterState {
     /// The number of the next file.
     next: u64,
     /// The file that the next value goes to.
@@ -126,7 +126,7 @@ impl Values {
     }
 
     /// Writes a value. No row may refer to it before the next [`sync`](Self::sync).
-    pub(super) fn append(&self, value: &[u8]) -> io::Result<Place> {
+    pub(super) fn append(&self, value: &[u8]) -> io::Result<ValuePointer> {
         let length = u32::try_from(value.len()).expect("the log has no longer values");
         match compressed(value) {
             Some(bytes) => self.write(&bytes, length),
@@ -135,16 +135,16 @@ impl Values {
     }
 
     /// Writes a value again, which is in one of these files, as it is there.
-    pub(super) fn copy(&self, files: &Files, place: &Place) -> io::Result<Place> {
-        let bytes = files.stored(place).map_err(|error| match is_medium_error(&error) {
+    pub(super) fn copy(&self, files: &Files, pointer: &ValuePointer) -> io::Result<ValuePointer> {
+        let bytes = files.stored(pointer).map_err(|error| match is_medium_error(&error) {
             // An error of the medium would look like a failed write.
             true => io::Error::new(io::ErrorKind::InvalidData, error),
             false => error,
         })?;
-        self.write(&bytes, place.value_length)
+        self.write(&bytes, pointer.value_length)
     }
 
-    fn write(&self, bytes: &[u8], value_length: u32) -> io::Result<Place> {
+    fn write(&self, bytes: &[u8], value_length: u32) -> io::Result<ValuePointer> {
         let mut writing = self.writing();
         let current = match writing.current.take() {
             Some(current) if current.shared.length() < FILE_BYTES => current,
@@ -164,7 +164,7 @@ impl Values {
         // After an error, there is no current file: the next value goes to another one.
         writing.current = Some(current);
         let length = u32::try_from(bytes.len()).expect("it is no longer than the value");
-        Ok(Place { file: number, offset, length, value_length, checksum: crc32c::crc32c(bytes) })
+        Ok(ValuePointer { file: number, offset, length, value_length, checksum: crc32c::crc32c(bytes) })
     }
 
     fn create(&self, number: u64) -> io::Result<Current> {
@@ -228,7 +228,7 @@ impl Values {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn writing(&self) -> MutexGuard<'_, Writing> {
+    fn writing(&self) -> MutexGuard<'_, WriterState> {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -267,30 +267,30 @@ impl Files {
     /// The record that a row of the keyspace `data` stands for.
     pub(super) fn record(&self, stored: Bytes) -> Result<Record, ReadError> {
         match format::decode_stored(stored)? {
-            Stored::Here(record) => Ok(record),
-            Stored::Apart(id, place) => {
-                let value = self.read(&place).map_err(fjall::Error::Io)?;
+            DataRow::Here(record) => Ok(record),
+            DataRow::InValueFile(id, pointer) => {
+                let value = self.read(&pointer).map_err(fjall::Error::Io)?;
                 Ok(Record::new(id, value))
             }
         }
     }
 
     /// Reads a value.
-    pub(super) fn read(&self, place: &Place) -> io::Result<Bytes> {
-        let bytes = self.stored(place)?;
-        if place.length == place.value_length {
+    pub(super) fn read(&self, pointer: &ValuePointer) -> io::Result<Bytes> {
+        let bytes = self.stored(pointer)?;
+        if pointer.length == pointer.value_length {
             return Ok(bytes.into());
         }
-        let value = lz4_flex::block::decompress(&bytes, place.value_length as usize);
-        value.map(Bytes::from).map_err(|_| damaged(place))
+        let value = lz4_flex::block::decompress(&bytes, pointer.value_length as usize);
+        value.map(Bytes::from).map_err(|_| damaged(pointer))
     }
 
     /// Reads the bytes of a value in its file, and compares them with their checksum.
-    fn stored(&self, place: &Place) -> io::Result<Vec<u8>> {
-        let file = self.0.get(&place.file).ok_or_else(|| missing_file(place.file))?;
-        let mut bytes = vec![0; place.length as usize];
-        File::open(&file.path)?.read_exact_at(&mut bytes, place.offset)?;
-        if crc32c::crc32c(&bytes) == place.checksum { Ok(bytes) } else { Err(damaged(place)) }
+    fn stored(&self, pointer: &ValuePointer) -> io::Result<Vec<u8>> {
+        let file = self.0.get(&pointer.file).ok_or_else(|| missing_file(pointer.file))?;
+        let mut bytes = vec![0; pointer.length as usize];
+        File::open(&file.path)?.read_exact_at(&mut bytes, pointer.offset)?;
+        if crc32c::crc32c(&bytes) == pointer.checksum { Ok(bytes) } else { Err(damaged(pointer)) }
     }
 }
 
@@ -306,8 +306,8 @@ fn compressed(value: &[u8]) -> Option<Vec<u8>> {
     is_smaller(value)
 }
 
-fn damaged(place: &Place) -> io::Error {
-    let what = format!("a value in the file {DIRECTORY}/{} is not as it was written", place.file);
+fn damaged(pointer: &ValuePointer) -> io::Error {
+    let what = format!("a value in the file {DIRECTORY}/{} does not match its checksum", pointer.file);
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 

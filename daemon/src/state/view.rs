@@ -13,7 +13,7 @@ use super::error::ReadError;
 use super::format::{self, Malformed};
 use super::live::{Live, Merged, Values};
 use super::store::{Store, is_key};
-use super::tombstone_ranges::{Gaps, after};
+use super::tombstone_ranges::{TombstoneRanges, after};
 use super::tombstone_search::SLOW_STEP;
 use super::values::Files;
 use super::{MAX_KEY_LENGTH, Record};
@@ -24,7 +24,7 @@ pub struct View {
     /// The files of its large values.
     files: Files,
     /// The ranges without keys in the snapshot.
-    gaps: Arc<Gaps>,
+    tombstone_ranges: Arc<TombstoneRanges>,
     /// The entries for which the database has no room: keys and their records.
     recent: Option<BTreeMap<Bytes, Option<Record>>>,
     applied: EntryId,
@@ -49,17 +49,17 @@ pub struct Page {
 impl View {
     /// A view of the database.
     pub(super) fn open(store: Arc<Store>) -> Result<Self, ReadError> {
-        let (snapshot, gaps, files) = store.snapshot();
+        let (snapshot, tombstone_ranges, files) = store.snapshot();
         let applied = snapshot.get(store.meta(), format::APPLIED)?;
         let applied = format::decode_id(&applied.ok_or(Malformed("a state without an applied entry"))?)?;
-        Ok(Self { snapshot, files, gaps, recent: None, applied, store })
+        Ok(Self { snapshot, files, tombstone_ranges, recent: None, applied, store })
     }
 
     /// A view of the database and of the entries that are only in memory. It is for clients only, and must be
     /// neither copied nor compared.
     pub(super) fn with_recent(store: Arc<Store>) -> Self {
         let (snapshot, files, recent, applied) = store.snapshot_with_recent();
-        Self { snapshot, files, gaps: Arc::default(), recent: Some(recent), applied, store }
+        Self { snapshot, files, tombstone_ranges: Arc::default(), recent: Some(recent), applied, store }
     }
 
     /// Whether a part of this view is only in memory.
@@ -145,9 +145,9 @@ impl View {
         limit_keys: u64,
         limit_time: Duration,
     ) -> Result<(u64, Option<Bytes>), ReadError> {
-        let (begun, mut keys, mut last) = (Instant::now(), 0, None);
+        let (started, mut keys, mut last) = (Instant::now(), 0, None);
         let more = self.visit((prefix, after_key), Values::Omit, |key, _| {
-            if keys > 0 && (keys >= limit_keys || begun.elapsed() >= limit_time) {
+            if keys > 0 && (keys >= limit_keys || started.elapsed() >= limit_time) {
                 return ControlFlow::Break(());
             }
             (keys, last) = (keys + 1, Some(key.clone()));
@@ -165,7 +165,7 @@ impl View {
     ) -> Result<bool, ReadError> {
         let Some((begin, end)) = bounds(prefix, after_key) else { return Ok(false) };
         let (begin, end) = (as_slices(&begin), as_slices(&end));
-        let stored = Live::new((&self.snapshot, self.store.data(), &self.gaps), (begin, end));
+        let stored = Live::new((&self.snapshot, self.store.data(), &self.tombstone_ranges), (begin, end));
         let mut rows = Merged::new((stored, &self.files, values), self.recent.as_ref(), (begin, end));
         let mut previous: Option<Bytes> = None;
         loop {
@@ -174,7 +174,7 @@ impl View {
             if asked.elapsed() > SLOW_STEP {
                 let from = previous.as_ref().map_or_else(|| first_in(begin), |key| after(key));
                 self.store
-                    .gaps()
+                    .tombstone_ranges()
                     .was_slow(&from, row.as_ref().map_or(end, |(key, _)| Bound::Excluded(&**key)));
             }
             let Some((key, record)) = row else { return Ok(false) };

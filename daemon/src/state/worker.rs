@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use fjall::{AbstractTree, Keyspace, PersistMode, SeqNo};
 
 use super::compaction::{MANIFEST_BYTES, pending_bytes};
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use super::error::OpenStateError;
 use super::store::{DATA_MEMTABLE_BYTES, META_MEMTABLE_BYTES, Store};
 use super::{Options, format};
@@ -45,8 +45,8 @@ pub(super) enum Mode {
 
 impl Mode {
     /// The mode in which a database is safe to open, before it is known what its worker would do.
-    pub(super) fn for_opening(room: &Room) -> Self {
-        if room.is_ample() { Self::Background } else { Self::Manual }
+    pub(super) fn for_opening(space: &DiskSpace) -> Self {
+        if space.is_ample() { Self::Background } else { Self::Manual }
     }
 
     /// The number of worker threads. fjall keeps one of several workers free for flushing memtables, and that
@@ -147,12 +147,12 @@ impl Store {
 
     /// A commit that was under way when a flush failed may wait for that flush for ever. So the memtables are
     /// flushed here when there is space again, and the next commit reports the failure.
-    pub(super) fn unblock(&self, room: &Room) {
+    pub(super) fn unblock(&self, space: &DiskSpace) {
         for keyspace in self.keyspaces() {
             if keyspace.sealed_memtable_count() >= MAX_SEALED_MEMTABLES
-                && room.was_short()
+                && space.was_short()
                 && self.check().is_err()
-                && let Some(_claim) = room.claim(flush_bytes(keyspace) + MANIFEST_BYTES)
+                && let Some(_claim) = space.claim(flush_bytes(keyspace) + MANIFEST_BYTES)
                 && let Err(error) = keyspace.tree.flush(&keyspace.tree.get_flush_lock(), 0)
             {
                 tracing::debug!("cannot write a table of the state: {error}");
@@ -161,13 +161,13 @@ impl Store {
     }
 
     /// Flushes the memtables of a keyspace in this thread. Returns `false` if there is no space for that.
-    pub(super) fn flush(&self, keyspace: &Keyspace, room: &Room) -> fjall::Result<bool> {
+    pub(super) fn flush(&self, keyspace: &Keyspace, space: &DiskSpace) -> fjall::Result<bool> {
         let _no_commit = self.moving();
         if keyspace.tree.active_memtable().is_empty() && keyspace.sealed_memtable_count() == 0 {
             return Ok(true);
         }
         let watermark = self.drop_old_versions()?;
-        let Some(_claim) = room.claim(flush_bytes(keyspace) + MANIFEST_BYTES) else { return Ok(false) };
+        let Some(_claim) = space.claim(flush_bytes(keyspace) + MANIFEST_BYTES) else { return Ok(false) };
         // No table may be on the disk before its part of the journal.
         self.sync()?;
         keyspace.tree.rotate_memtable();
@@ -179,8 +179,8 @@ impl Store {
     }
 
     /// Flushes all memtables. Returns `false` if there is no space for some of them.
-    pub(super) fn flush_all(&self, room: &Room) -> fjall::Result<bool> {
-        self.keyspaces().into_iter().try_fold(true, |all, keyspace| Ok(self.flush(keyspace, room)? && all))
+    pub(super) fn flush_all(&self, space: &DiskSpace) -> fjall::Result<bool> {
+        self.keyspaces().into_iter().try_fold(true, |all, keyspace| Ok(self.flush(keyspace, space)? && all))
     }
 
     /// Keeps the worker from doing anything while the result is held. `None` if the worker is busy.
@@ -201,12 +201,12 @@ impl Store {
         batch.insert(meta, format::APPLIED, applied);
         self.write(batch, || ())?;
         self.sync()?;
-        let (lock, begun) = (meta.tree.get_flush_lock(), Instant::now());
+        let (lock, started) = (meta.tree.get_flush_lock(), Instant::now());
         if !meta.rotate_memtable()? {
             return Ok(None);
         }
         while database.outstanding_flushes() > 0 {
-            if begun.elapsed() > PAUSE_TIMEOUT {
+            if started.elapsed() > PAUSE_TIMEOUT {
                 return Ok(None);
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -236,22 +236,22 @@ impl Store {
     }
 
     /// Whether the flushes and compactions with which the worker would begin fit on the disk.
-    pub(super) fn can_run_worker(&self, room: &Room) -> bool {
+    pub(super) fn can_run_worker(&self, space: &DiskSpace) -> bool {
         let pending = |keyspace: &Keyspace| {
             let sealed = if keyspace.sealed_memtable_count() > 0 { flush_bytes(keyspace) } else { 0 };
             sealed + pending_bytes(keyspace)
         };
         let bytes: u64 = self.keyspaces().into_iter().map(pending).sum();
-        room.has(bytes + MANIFEST_BYTES)
+        space.has(bytes + MANIFEST_BYTES)
     }
 
     /// Reopens a database without a worker with one, if that has space for its work.
     pub(super) fn with_worker_if_possible(
         self,
         options: Options,
-        room: &Room,
+        space: &DiskSpace,
     ) -> Result<Self, OpenStateError> {
-        if self.worker().mode == Mode::Manual && self.can_run_worker(room) {
+        if self.worker().mode == Mode::Manual && self.can_run_worker(space) {
             return self.reopen(options, Mode::Background, false);
         }
         Ok(self)

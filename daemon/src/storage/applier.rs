@@ -13,7 +13,7 @@ use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::background::Caretaker;
+use super::background::BackgroundThreads;
 use crate::fatal::die;
 use crate::shared::Done;
 use crate::state::{ApplyError, Cause, PersistError, Progress, RestoreError, Staging, State};
@@ -33,10 +33,10 @@ const IDLE_BEFORE_MOVE: Duration = Duration::from_millis(500);
 const MAX_TIME_BEFORE_MOVE: Duration = Duration::from_secs(10);
 
 /// The pause between two steps that free the space of replaced values, while there are no jobs.
-const CLEANING_PAUSE: Duration = Duration::from_millis(20);
+const VALUE_GC_PAUSE: Duration = Duration::from_millis(20);
 
 /// The pause after a snapshot had no room on the disk. The next attempt begins with its first piece again.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A job for the thread. Jobs are done in order.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub(crate) struct Applier {
     /// directly.
     unfinished: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
-    _caretaker: Caretaker,
+    _background: BackgroundThreads,
 }
 
 impl Applier {
@@ -80,15 +80,15 @@ impl Applier {
             taken: 0,
             seen: EntryId::ZERO,
             moved_at: Instant::now(),
-            is_cleaning: false,
+            is_collecting: false,
             staging: None,
             digest: None,
             is_broken: false,
         };
         let thread =
             std::thread::Builder::new().name("applier".to_owned()).spawn(move || worker.run(&queue))?;
-        let caretaker = Caretaker::start(state.clone())?;
-        Ok(Self { state, jobs, unfinished, thread, _caretaker: caretaker })
+        let background = BackgroundThreads::start(state.clone())?;
+        Ok(Self { state, jobs, unfinished, thread, _background: background })
     }
 
     /// Queues a job.
@@ -134,7 +134,7 @@ struct Worker {
     seen: EntryId,
     moved_at: Instant,
     /// Whether there is more space of replaced values to free.
-    is_cleaning: bool,
+    is_collecting: bool,
     staging: Option<Staging>,
     digest: Option<DigestTask>,
     /// Whether no more entries can be applied, because the state is damaged. Another state has to replace it.
@@ -169,10 +169,10 @@ impl Worker {
             self.unfinished.fetch_sub(std::mem::take(&mut self.taken), Ordering::Release);
         }
         loop {
-            match queue.recv_timeout(if self.is_cleaning { CLEANING_PAUSE } else { IDLE_BEFORE_MOVE }) {
+            match queue.recv_timeout(if self.is_collecting { VALUE_GC_PAUSE } else { IDLE_BEFORE_MOVE }) {
                 Ok(job) => {
                     // Under load, each move frees space in proportion to what it writes.
-                    self.is_cleaning &= !matches!(job, Job::Apply(_) | Job::MoveToDatabase);
+                    self.is_collecting &= !matches!(job, Job::Apply(_) | Job::MoveToDatabase);
                     self.taken += 1;
                     return Some(job);
                 }
@@ -180,10 +180,10 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout) => {
                     let applied = self.state.applied();
                     let is_idle = std::mem::replace(&mut self.seen, applied) == applied;
-                    if (is_idle && !self.is_cleaning) || self.moved_at.elapsed() > MAX_TIME_BEFORE_MOVE {
-                        self.is_cleaning = self.move_to_database();
-                    } else if self.is_cleaning {
-                        self.is_cleaning = self.maintain(State::clean);
+                    if (is_idle && !self.is_collecting) || self.moved_at.elapsed() > MAX_TIME_BEFORE_MOVE {
+                        self.is_collecting = self.move_to_database();
+                    } else if self.is_collecting {
+                        self.is_collecting = self.maintain(State::clean);
                     }
                 }
             }
@@ -247,12 +247,12 @@ impl Worker {
         let mut persisted = None;
         if !self.is_broken {
             let result = match self.state.persist() {
-                Err(PersistError::NoRoom) => self.state.persist_stored(),
+                Err(PersistError::NoSpace) => self.state.persist_stored(),
                 result => result,
             };
             match result {
                 Ok(upto) => persisted = Some(upto),
-                Err(PersistError::NoRoom) => {}
+                Err(PersistError::NoSpace) => {}
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
         }
@@ -269,7 +269,7 @@ impl Worker {
         let what = match cause {
             Cause::Damage => Some(error.to_owned()),
             Cause::Earlier => self.state.find_damage().ok().flatten(),
-            Cause::NoRoom | Cause::Disk => None,
+            Cause::NoSpace | Cause::Disk => None,
         };
         match what {
             Some(what) => self.report(Done::StateBroken { database: self.state.database(), what }),
@@ -296,10 +296,10 @@ impl Worker {
         match self.stage(chunk) {
             Ok(()) => self.report(Done::ChunkWritten { snapshot, next: chunk.next.clone() }),
             Err(error) => {
-                tracing::warn!(%snapshot, "a snapshot cannot be received, and is begun anew: {error}");
+                tracing::warn!(%snapshot, "cannot receive a snapshot; restarting the transfer: {error}");
                 self.staging = None;
-                if matches!(error, RestoreError::NoRoom) {
-                    std::thread::sleep(ROOM_PAUSE);
+                if matches!(error, RestoreError::NoSpace) {
+                    std::thread::sleep(NO_SPACE_PAUSE);
                 }
                 self.report(Done::ChunkRejected { snapshot });
             }
@@ -320,7 +320,7 @@ impl Worker {
 
     fn install(&mut self, snapshot: EntryId) {
         let Some(staging) = self.staging.take() else {
-            die("a snapshot is to be installed that was never received")
+            die("cannot install a snapshot that was never received")
         };
         if let Err(error) = staging.install() {
             die(&format!("the snapshot of {snapshot} cannot be installed: {error}"));

@@ -16,42 +16,42 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Ends its threads when it is dropped. The order matters: a search for gaps may wait for a commit, and a
 /// commit for room on the disk.
 #[derive(Debug)]
-pub(crate) struct Caretaker {
-    _gaps: Rounds,
-    _reclaim: Rounds,
+pub(crate) struct BackgroundThreads {
+    _tombstone_search: PeriodicThread,
+    _reclaim: PeriodicThread,
     /// A commit may wait until this thread has made room, and everything else may wait for the commit. So
     /// this thread does nothing else, and takes no lock that is held during a commit.
-    _room: Rounds,
+    _disk_space: PeriodicThread,
 }
 
-impl Caretaker {
+impl BackgroundThreads {
     pub(crate) fn start(state: State) -> io::Result<Self> {
-        let of_room = state.clone();
-        let room = Rounds::start("room", move |_| of_room.look_after_room())?;
+        let space_thread = state.clone();
+        let space = PeriodicThread::start("room", move |_| space_thread.maintain_disk_space())?;
         let mut reclaimer = Reclaimer::new(&state);
-        let reclaim = Rounds::start("reclaim", move |stop| {
+        let reclaim = PeriodicThread::start("reclaim", move |stop| {
             if let Err(error) = reclaimer.run(stop) {
                 die(&error.to_string());
             }
         })?;
-        let gaps = Rounds::start("gaps", move |stop| {
+        let gaps = PeriodicThread::start("gaps", move |stop| {
             // The next request for the unreadable data will report the error.
-            if let Err(error) = state.find_gaps(stop) {
-                tracing::debug!("cannot look for gaps in the state: {error}");
+            if let Err(error) = state.find_tombstone_ranges(stop) {
+                tracing::debug!("cannot search the state for tombstone ranges: {error}");
             }
         })?;
-        Ok(Self { _gaps: gaps, _reclaim: reclaim, _room: room })
+        Ok(Self { _tombstone_search: gaps, _reclaim: reclaim, _disk_space: space })
     }
 }
 
 /// A thread that does one task again and again, until this is dropped.
 #[derive(Debug)]
-struct Rounds {
+struct PeriodicThread {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Rounds {
+impl PeriodicThread {
     /// `look` gets a flag that tells it to stop early.
     fn start(name: &str, mut look: impl FnMut(&AtomicBool) + Send + 'static) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
@@ -66,7 +66,7 @@ impl Rounds {
     }
 }
 
-impl Drop for Rounds {
+impl Drop for PeriodicThread {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let Some(thread) = self.thread.take() else { return };

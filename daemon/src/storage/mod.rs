@@ -9,7 +9,7 @@ mod tests;
 
 pub(crate) use applier::{Applier, Job};
 #[cfg(all(test, feature = "installed"))]
-pub(crate) use background::Caretaker;
+pub(crate) use background::BackgroundThreads;
 pub(crate) use quorumkv_node::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };

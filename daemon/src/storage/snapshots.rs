@@ -132,10 +132,10 @@ impl SnapshotServer {
     /// Drops unused snapshots, or all of them if the database has to be reopened. Replicas that were reading
     /// one begin with another.
     pub(crate) fn expire(&self) {
-        let is_awaited = self.state.is_awaited();
+        let is_reopen_pending = self.state.is_reopen_pending();
         self.open
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, snapshot| !is_awaited && snapshot.used.elapsed() < IDLE_TIMEOUT);
+            .retain(|_, snapshot| !is_reopen_pending && snapshot.used.elapsed() < IDLE_TIMEOUT);
     }
 }

@@ -11,9 +11,9 @@ async fn three(observer: &Observer) -> [Node; 3] {
     let mut a = Node::start(&observer.place, 5000).await;
     a.until(&Event::Elected).await;
     let b = Node::start(&observer.place, 5001).await;
-    observer.until_contenders(&[&a, &b]).await;
+    observer.until_candidates(&[&a, &b]).await;
     let c = Node::start(&observer.place, 5002).await;
-    observer.until_contenders(&[&a, &b, &c]).await;
+    observer.until_candidates(&[&a, &b, &c]).await;
     [a, b, c]
 }
 
@@ -32,19 +32,19 @@ async fn lowest_leads_and_each_departure_elects_the_next() {
 
     // A withdrawn node's znode is gone when the call returns, so no session has to expire.
     a.withdraw().await;
-    observer.until_contenders(&[&b, &c]).await;
+    observer.until_candidates(&[&b, &c]).await;
     b.until(&Event::Elected).await;
 
     b.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
     c.until(&Event::Elected).await;
-    observer.until_contenders(&[&c, &b]).await;
+    observer.until_candidates(&[&c, &b]).await;
     b.until(&Event::Unseated).await;
     b.until(&leader(&c)).await;
 
     c.withdraw().await;
     assert!(!b.until(&Event::Elected).await.contains(&Event::Unseated), "each Unseated ends one Elected");
     b.withdraw().await;
-    assert_eq!(observer.contenders().await, Vec::<String>::new());
+    assert_eq!(observer.candidates().await, Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -62,19 +62,19 @@ async fn a_node_alone_that_resigns_leads_again() {
 }
 
 #[tokio::test]
-async fn a_node_that_begins_anew_gets_another_session_and_enrols_at_the_tail() {
+async fn a_node_that_restarts_gets_another_session_and_enrols_at_the_tail() {
     let zookeeper = shared_zookeeper();
     let observer = Observer::connect(&zookeeper.connect_string(), "anew").await;
     let mut a = Node::start(&observer.place, 5000).await;
     let session = a.until_connected().await;
     a.until(&Event::Elected).await;
     let mut b = Node::start(&observer.place, 5001).await;
-    observer.until_contenders(&[&a, &b]).await;
-    a.coordinator.begin_anew();
+    observer.until_candidates(&[&a, &b]).await;
+    a.coordinator.renew_session();
     a.until(&Event::Session(SessionState::Lost)).await;
     assert_ne!(a.until_connected().await, session);
     b.until(&Event::Elected).await;
-    observer.until_contenders(&[&b, &a]).await;
+    observer.until_candidates(&[&b, &a]).await;
     for node in [a, b] {
         node.withdraw().await;
     }
@@ -88,7 +88,7 @@ async fn a_znode_deleted_by_someone_else_unseats_and_its_node_enrols_at_the_tail
     observer.client.delete(&observer.lowest().await, None).await.expect("delete the leader's znode");
     a.until(&Event::Unseated).await;
     b.until(&Event::Elected).await;
-    observer.until_contenders(&[&b, &c, &a]).await;
+    observer.until_candidates(&[&b, &c, &a]).await;
     for node in [a, b, c] {
         node.withdraw().await;
     }
@@ -100,7 +100,7 @@ async fn a_follower_that_goes_elects_nobody_and_the_one_behind_it_watches_on() {
     let observer = Observer::connect(&zookeeper.connect_string(), "middle").await;
     let [a, b, mut c] = three(&observer).await;
     b.withdraw().await;
-    observer.until_contenders(&[&a, &c]).await;
+    observer.until_candidates(&[&a, &c]).await;
     a.withdraw().await;
     c.until(&Event::Elected).await;
     c.withdraw().await;
@@ -118,13 +118,13 @@ async fn a_restarted_node_removes_the_znode_of_its_former_session() {
 
     let mut restarted = Node::start(&observer.place, 5000).await;
     restarted.until(&Event::Elected).await;
-    observer.until_contenders(&[&restarted]).await;
+    observer.until_candidates(&[&restarted]).await;
     assert_ne!(observer.lowest().await, left_behind);
     restarted.withdraw().await;
 }
 
 #[tokio::test]
-async fn znodes_that_are_not_contenders_are_ignored() {
+async fn znodes_that_are_not_candidates_are_ignored() {
     let zookeeper = shared_zookeeper();
     let observer = Observer::connect(&zookeeper.connect_string(), "foreign").await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());

@@ -14,7 +14,7 @@ use crate::proxy::Proxy;
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A ZooKeeper, and a part of its tree that no other test uses, in this run or another.
-pub(crate) struct Place {
+pub(crate) struct ValuePointer {
     servers: String,
     /// Other servers for the nodes, each as `host:port,`.
     pub(crate) before: String,
@@ -27,7 +27,7 @@ pub(crate) struct Place {
 /// A session that a test with this timeout never sees expire.
 pub(crate) const LONG_SESSION: Duration = Duration::from_secs(60);
 
-impl Place {
+impl ValuePointer {
     pub(crate) fn new(connect_string: &str, test: &str) -> Self {
         let (servers, above) =
             connect_string.split_at(connect_string.find('/').unwrap_or(connect_string.len()));
@@ -53,14 +53,14 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node that contends, called 127.0.0.1:`port`.
-    pub(crate) async fn start(place: &Place, port: u16) -> Self {
+    pub(crate) async fn start(place: &ValuePointer, port: u16) -> Self {
         let node = Self::start_cut_off(place, port).await;
         node.proxy.restore();
         node
     }
 
     /// The same, without a connection until its proxy is restored.
-    pub(crate) async fn start_cut_off(place: &Place, port: u16) -> Self {
+    pub(crate) async fn start_cut_off(place: &ValuePointer, port: u16) -> Self {
         let proxy = Proxy::to(&place.servers).await.expect("open a proxy on loopback");
         proxy.cut();
         let address: HostPort = format!("127.0.0.1:{port}").parse().expect("an address");
@@ -117,13 +117,13 @@ impl Node {
 /// A client of the test itself, which sees the nodes' znodes.
 pub(crate) struct Observer {
     pub(crate) client: Client,
-    pub(crate) place: Place,
+    pub(crate) place: ValuePointer,
 }
 
 impl Observer {
     /// Connects to the ZooKeeper of a test called `test`.
     pub(crate) async fn connect(connect_string: &str, test: &str) -> Self {
-        let place = Place::new(connect_string, test);
+        let place = ValuePointer::new(connect_string, test);
         let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(&place.servers).await.expect("connect to the ZooKeeper of the test");
         Self { client, place }
@@ -154,21 +154,21 @@ impl Observer {
     }
 
     /// The addresses in the election, by sequence.
-    pub(crate) async fn contenders(&self) -> Vec<String> {
+    pub(crate) async fn candidates(&self) -> Vec<String> {
         let names = self.znodes().await;
         names.iter().filter_map(|name| name.rsplit_once('_')).map(|(address, _)| address.to_owned()).collect()
     }
 
     /// Waits until exactly these nodes are in the election, in this order.
-    pub(crate) async fn until_contenders(&self, wanted: &[&Node]) {
+    pub(crate) async fn until_candidates(&self, wanted: &[&Node]) {
         let wanted: Vec<String> = wanted.iter().map(|node| node.address.to_string()).collect();
         let seen = async {
-            while self.contenders().await != wanted {
+            while self.candidates().await != wanted {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         if timeout(WAIT_TIMEOUT, seen).await.is_err() {
-            panic!("wanted {wanted:?} in the election, found {:?}", self.contenders().await);
+            panic!("wanted {wanted:?} in the election, found {:?}", self.candidates().await);
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kvd::coordination::{EnrolPolicy, Event, RegistryError, ResignError, SessionState};
 
-use crate::node::{LONG_SESSION, Node, Observer, Place, WAIT_TIMEOUT};
+use crate::node::{LONG_SESSION, Node, Observer, ValuePointer, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -52,7 +52,7 @@ async fn resignations_amid_broken_connections_leave_one_znode() {
         let _whatever_came_of_it = tokio::join!(resign, cut);
         a.proxy.restore();
         a.coordinator.members(WAIT_TIMEOUT).await.expect("list members");
-        observer.until_contenders(&[&a]).await;
+        observer.until_candidates(&[&a]).await;
         for event in a.events_so_far() {
             if let Event::Session(SessionState::Connected { session: again }) = event {
                 assert_eq!(again, session);
@@ -70,7 +70,7 @@ async fn a_node_cut_off_loses_its_place_when_its_session_expires() {
     let session = a.until_connected().await;
     a.until(&Event::Elected).await;
     let mut b = Node::start(&observer.place, 5001).await;
-    observer.until_contenders(&[&a, &b]).await;
+    observer.until_candidates(&[&a, &b]).await;
 
     a.proxy.cut();
     b.until(&Event::Elected).await;
@@ -84,7 +84,7 @@ async fn a_node_cut_off_loses_its_place_when_its_session_expires() {
 
     a.proxy.restore();
     assert_ne!(a.until_connected().await, session);
-    observer.until_contenders(&[&b, &a]).await;
+    observer.until_candidates(&[&b, &a]).await;
     a.withdraw().await;
     b.withdraw().await;
 }
@@ -105,7 +105,7 @@ async fn when_every_session_is_lost_waiting_nodes_let_the_incumbent_enrol_first(
         others.push(node);
     }
     // Neither waits, because the incumbent is in front.
-    while observer.contenders().await.len() < 3 {
+    while observer.candidates().await.len() < 3 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
@@ -117,7 +117,7 @@ async fn when_every_session_is_lost_waiting_nodes_let_the_incumbent_enrol_first(
     for node in &mut others {
         node.until(&Event::Session(SessionState::Lost)).await;
     }
-    observer.until_contenders(&[]).await;
+    observer.until_candidates(&[]).await;
 
     for node in &mut others {
         node.proxy.restore();
@@ -125,10 +125,10 @@ async fn when_every_session_is_lost_waiting_nodes_let_the_incumbent_enrol_first(
         // They are connected, and see that there is no leader, and yet they wait.
         node.until(&Event::Leader(None)).await;
     }
-    assert_eq!(observer.contenders().await, Vec::<String>::new());
+    assert_eq!(observer.candidates().await, Vec::<String>::new());
     incumbent.proxy.restore();
     incumbent.until(&Event::Elected).await;
-    while observer.contenders().await.len() < 3 {
+    while observer.candidates().await.len() < 3 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for mut node in others {
@@ -148,7 +148,7 @@ async fn a_waiting_node_enrols_when_told_and_when_its_time_is_up() {
     told.coordinator.set_enrolment(wait(WAIT_TIMEOUT * 100));
     told.proxy.restore();
     told.until(&Event::Leader(None)).await;
-    assert_eq!(observer.contenders().await, Vec::<String>::new());
+    assert_eq!(observer.candidates().await, Vec::<String>::new());
     told.coordinator.set_enrolment(EnrolPolicy::Enrol);
     told.until(&Event::Elected).await;
     told.withdraw().await;
@@ -164,7 +164,7 @@ async fn a_waiting_node_enrols_when_told_and_when_its_time_is_up() {
 #[tokio::test]
 async fn without_a_zookeeper_a_node_keeps_trying_and_still_leaves_at_once() {
     let zookeeper = shared_zookeeper();
-    let place = Place::new(&zookeeper.connect_string(), "nobody");
+    let place = ValuePointer::new(&zookeeper.connect_string(), "nobody");
     let mut patient = Node::start_cut_off(&place, 5000).await;
     assert_eq!(patient.event().await, Event::Session(SessionState::Connecting));
     let refused = patient.coordinator.allocate_epoch(0, SHORT_TIMEOUT).await;
@@ -188,5 +188,5 @@ async fn leaving_while_cut_off_says_that_the_session_is_left_to_expire() {
     assert!(a.coordinator.withdraw(WAIT_TIMEOUT).await.is_err());
     let refused = a.coordinator.members(WAIT_TIMEOUT).await;
     assert!(matches!(refused, Err(RegistryError::Withdrawn { .. })), "{refused:?}");
-    observer.until_contenders(&[]).await;
+    observer.until_candidates(&[]).await;
 }

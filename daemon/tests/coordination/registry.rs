@@ -7,13 +7,13 @@ use kvd::coordination::{AllocateEpochError, Members};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
-use crate::node::{Node, Observer, Place, WAIT_TIMEOUT};
+use crate::node::{Node, Observer, ValuePointer, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 const NODES: u16 = 8;
 
 async fn nodes(zookeeper: &ZooKeeper, test: &str) -> Vec<Node> {
-    let place = Place::new(&zookeeper.connect_string(), test);
+    let place = ValuePointer::new(&zookeeper.connect_string(), test);
     let mut nodes = Vec::new();
     for i in 0..NODES {
         nodes.push(Node::start(&place, 5000 + i).await);
@@ -41,14 +41,14 @@ async fn concurrent_allocators_get_distinct_increasing_epochs_whatever_breaks() 
     }
     // Meanwhile one connection after the other breaks, so that replies get lost.
     let mut all = Vec::new();
-    let (mut turn, begun) = (nodes.iter().cycle(), std::time::Instant::now());
+    let (mut turn, started) = (nodes.iter().cycle(), std::time::Instant::now());
     while !allocating.is_empty() {
         let node = turn.next().expect("an endless cycle");
         node.proxy.cut();
         tokio::time::sleep(Duration::from_millis(1)).await;
         node.proxy.restore();
         // The pause grows, or on a slow machine no connection would outlast a reconnect and a write.
-        tokio::time::sleep(Duration::from_millis(25) + begun.elapsed() / 20).await;
+        tokio::time::sleep(Duration::from_millis(25) + started.elapsed() / 20).await;
         while let Some(epochs) = allocating.try_join_next() {
             let epochs = epochs.expect("no panic");
             assert!(epochs.is_sorted_by(|a, b| a < b), "{epochs:?}");

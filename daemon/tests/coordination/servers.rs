@@ -42,7 +42,7 @@ async fn servers_stopped_for_longer_than_every_session_change_nothing() {
     // The nodes have this long from the servers' restart, on a machine that may be busy.
     observer.place.session_timeout = Duration::from_secs(5);
     let (mut nodes, sessions) = enrol(&observer).await;
-    observer.until_contenders(&nodes.iter().collect::<Vec<_>>()).await;
+    observer.until_candidates(&nodes.iter().collect::<Vec<_>>()).await;
 
     control(&zookeeper, ZooKeeper::stop_all).await;
     for node in &mut nodes {
@@ -57,7 +57,7 @@ async fn servers_stopped_for_longer_than_every_session_change_nothing() {
     }
     nodes[0].until(&Event::Elected).await;
     let observer = observer.elsewhere(&zookeeper.connect_string()).await;
-    observer.until_contenders(&nodes.iter().collect::<Vec<_>>()).await;
+    observer.until_candidates(&nodes.iter().collect::<Vec<_>>()).await;
     for mut node in nodes.drain(1..) {
         assert!(!node.events_so_far().contains(&Event::Elected));
         node.withdraw().await;
@@ -82,10 +82,10 @@ async fn a_zookeeper_that_has_lost_everything_is_filled_again() {
         node.until_connected().await;
     }
     let observer = observer.elsewhere(&empty.connect_string()).await;
-    while observer.contenders().await.len() < nodes.len() {
+    while observer.candidates().await.len() < nodes.len() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let first = observer.contenders().await.remove(0);
+    let first = observer.candidates().await.remove(0);
     let elected = nodes.iter_mut().find(|node| node.address.to_string() == first).expect("one of ours leads");
     elected.until(&Event::Elected).await;
     // The counter begins again. The caller's highest epoch keeps it rising.
@@ -104,7 +104,7 @@ async fn an_ensemble_that_changes_its_leader_keeps_every_place() {
     observer.place.session_timeout = LONG_SESSION;
     let (nodes, _) = enrol(&observer).await;
     let order: Vec<&Node> = nodes.iter().collect();
-    observer.until_contenders(&order).await;
+    observer.until_candidates(&order).await;
 
     control(&zookeeper, |zookeeper| {
         let leader = zookeeper.leader()?.expect("an ensemble that serves has a leader");
@@ -120,5 +120,5 @@ async fn an_ensemble_that_changes_its_leader_keeps_every_place() {
         epochs.iter().all(Result::is_ok) && epochs.is_sorted_by_key(|epoch| epoch.clone().ok()),
         "{epochs:?}"
     );
-    observer.until_contenders(&order).await;
+    observer.until_candidates(&order).await;
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvd::coordination::{Event, SessionState};
 use tokio::net::TcpListener;
 
-use crate::node::{LONG_SESSION, Node, Observer, Place, WAIT_TIMEOUT};
+use crate::node::{LONG_SESSION, Node, Observer, ValuePointer, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 /// Takes this long for an answer, which is more than everything else here together.
@@ -20,18 +20,18 @@ async fn a_far_away_zookeeper_has_a_new_leader_after_one_round_trip() {
     a.until(&Event::Elected).await;
     let mut b = Node::start(&observer.place, 5001).await;
     b.until(&Event::Leader(Some(a.address.to_string()))).await;
-    observer.until_contenders(&[&a, &b]).await;
+    observer.until_candidates(&[&a, &b]).await;
     // There has been an epoch before, which b has looked at.
     b.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await.expect("allocate an epoch");
 
     b.proxy.slow_down(ROUND_TRIP);
-    let begun = Instant::now();
+    let started = Instant::now();
     // Without knowledge of the round trip, this would be given up before the first answer.
     let patience = ROUND_TRIP * 3 / 2;
     assert_eq!(b.coordinator.impeach(a.address.to_string(), patience).await, Ok(true));
     b.until(&Event::Elected).await;
     b.coordinator.allocate_epoch(1, patience).await.expect("allocate an epoch");
-    let took = begun.elapsed();
+    let took = started.elapsed();
     assert!(took < ROUND_TRIP * 2, "{took:?}");
     b.proxy.slow_down(Duration::ZERO);
     a.withdraw().await;
@@ -39,10 +39,10 @@ async fn a_far_away_zookeeper_has_a_new_leader_after_one_round_trip() {
 }
 
 #[tokio::test]
-async fn answers_that_take_longer_than_any_limit_are_waited_for_all_the_same() {
+async fn responses_that_take_longer_than_any_limit_are_waited_for_all_the_same() {
     let zookeeper = shared_zookeeper();
     // With such a session, 0.8 s is long.
-    let place = Place::new(&zookeeper.connect_string(), "slower");
+    let place = ValuePointer::new(&zookeeper.connect_string(), "slower");
     let mut a = Node::start_cut_off(&place, 5000).await;
     a.proxy.slow_down(ROUND_TRIP * 3 / 2);
     a.proxy.restore();
@@ -57,7 +57,7 @@ async fn answers_that_take_longer_than_any_limit_are_waited_for_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_server_that_takes_connections_and_says_nothing_costs_a_moment() {
+async fn a_server_that_takes_connections_and_stays_silent_costs_a_moment() {
     let zookeeper = shared_zookeeper();
     let (mut mute, mut addresses) = (Vec::new(), String::new());
     for _ in 0..3 {
@@ -65,12 +65,12 @@ async fn a_server_that_takes_connections_and_says_nothing_costs_a_moment() {
         addresses += &format!("{},", listener.local_addr().expect("its address"));
         mute.push(listener);
     }
-    let mut place = Place::new(&zookeeper.connect_string(), "mute");
+    let mut place = ValuePointer::new(&zookeeper.connect_string(), "mute");
     place.before = addresses;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut a = Node::start(&place, 5000).await;
     a.until_connected().await;
-    let took = begun.elapsed();
+    let took = started.elapsed();
     assert!(took < Duration::from_secs(8), "{took:?}");
     a.until(&Event::Elected).await;
     a.withdraw().await;

@@ -30,7 +30,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node logs this just before it installs its SIGTERM handler.
-const STARTS: &str = " starts node=";
+const STARTS: &str = " starting node=";
 
 /// The desired state of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

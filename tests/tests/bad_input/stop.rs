@@ -127,7 +127,7 @@ async fn a_node_that_stops_waits_for_the_writes_that_it_handed_on() -> Result<()
     };
     wait_until(WAIT_TIMEOUT, "the leader has the write", leads).await?;
     let (ended, resumed) = tokio::join!(cluster.terminate(stops), async {
-        let stopping = async || ensure_contains(&cluster.log(stops)?, "finishes what is under way");
+        let stopping = async || ensure_contains(&cluster.log(stops)?, "draining in-flight requests");
         wait_until(WAIT_TIMEOUT, "the node is stopping", stopping).await?;
         cluster.resume(other)
     });

@@ -17,14 +17,14 @@ async fn without_its_keeper_the_cluster_goes_on_until_that_is_back() -> Result<(
     let keeper = format!("127.0.0.1:{}", ports.keeper());
     let asks = tokio::spawn(async move { Client::connect(&keeper).await.is_ok() });
     dev.until("the keeper has failed: the log cannot be written").await?;
-    dev.until("reads and writes go on").await?;
+    dev.until("reads and writes continue").await?;
     paste(&put)?;
     ensure!(paste(&get)?.stdout.starts_with(b"hello"));
     // Nothing heals until files can be written again.
     dev.until_nth(2, "the keeper has failed").await?;
     asks.abort();
     limit_files(&dev, unlimited)?;
-    dev.until_nth(2, "the keeper runs again").await?;
+    dev.until_nth(2, "the keeper was restarted").await?;
     paste(&kill)?;
     dev.until("leads (epoch 2)").await?;
     ensure!(paste(&get)?.stdout.starts_with(b"hello"), "what was written meanwhile is there");

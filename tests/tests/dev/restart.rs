@@ -16,7 +16,7 @@ async fn nodes_come_back_and_so_does_everything_whatever_ended_it() -> Result<()
     let [put, get, kill] = dev.pasteable()?;
     paste(&put)?;
     paste(&kill)?;
-    dev.until("it is started again in").await?;
+    dev.until("restarting it in").await?;
     dev.until("leads (epoch 2)").await?;
     dev.until("serves again").await?;
     let nodes = processes_in(&directory)?;

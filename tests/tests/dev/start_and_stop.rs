@@ -36,13 +36,13 @@ async fn what_it_prints_can_be_pasted_and_it_tells_what_comes_of_it() -> Result<
     ensure!(paste(&get)?.stdout.starts_with(b"hello"));
 
     let mut by_hand = dev.start_by_hand(1).await?;
-    dev.until("serves again, started by hand").await?;
+    dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::TERM)?;
     ensure!(by_hand.wait()?.code() == Some(0));
-    dev.until("has ended, which was started by hand").await?;
+    dev.until("exited (it was started manually)").await?;
     let other = processes_in(&directory)?[0];
     send(other, Signal::TERM)?;
-    dev.until("was told to stop, and has ended in good order").await?;
+    dev.until("shut down gracefully").await?;
     dev.interrupt().await?;
     ensure!(!directory.exists(), "a temporary directory is deleted");
     Ok(())
@@ -97,7 +97,7 @@ async fn a_frozen_node_is_told_and_does_not_hold_up_the_end() -> Result<()> {
     dev.until_begun().await?;
     let nodes = processes_in(&dev.directory()?)?;
     send(nodes[0], Signal::STOP)?;
-    dev.until("does not answer, although it runs").await?;
+    dev.until("is running but unresponsive").await?;
     dev.interrupt().await?;
     Ok(())
 }
@@ -128,7 +128,7 @@ async fn a_node_that_is_killed_while_the_cluster_starts_ends_nothing_else() -> R
         ])?;
         let runs = async || process_of(directory.path(), 1)?.context("it does not run yet");
         send(wait_until(WAIT_TIMEOUT, "node 1 runs", runs).await?, signal)?;
-        dev.until("it is started again in").await?;
+        dev.until("restarting it in").await?;
         zookeeper.unpause(0)?;
         dev.until_begun().await?;
         paste(&dev.pasteable()?[0])?;

@@ -27,7 +27,7 @@ async fn one_that_is_not_ready_is_waited_for_at_the_end() -> Result<()> {
     wait_until(WAIT_TIMEOUT, "the node has its directory", async || uses(id, &directory)).await?;
     dev.signal(Signal::INT)?;
     ensure!(dev.end().await?.code() == Some(0), "{}", dev.printed());
-    dev.until("was started by hand, and stops as well").await?;
+    dev.until("was started manually; stopping it too").await?;
     dev.until("stopped: nothing is left running").await?;
     ensure!(by_hand.wait()?.code() == Some(0), "it was stopped in good order");
     ensure!(!directory.exists(), "and only then its directory was deleted");
@@ -42,7 +42,7 @@ async fn one_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
     let directory = dev.directory()?;
     paste(&dev.pasteable()?[2])?;
     let mut by_hand = dev.start_by_hand(1).await?;
-    dev.until("serves again, started by hand").await?;
+    dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::STOP)?;
     dev.signal(Signal::INT)?;
     ensure!(dev.end().await?.code() == Some(1), "{}", dev.printed());
@@ -65,17 +65,17 @@ async fn restart_replaces_one_that_has_ended() -> Result<()> {
     dev.until_begun().await?;
     let directory = dev.directory()?;
     let mut by_hand = replace(&directory).await?;
-    dev.until("serves again, started by hand").await?;
+    dev.until("serves again, started manually").await?;
     // When it is the turn of `kvd dev`, it finds somebody there.
     let printed = dev.printed();
-    let pause = printed.lines().rev().find_map(|line| line.split("it is started again in ").nth(1));
+    let pause = printed.lines().rev().find_map(|line| line.split("restarting it in ").nth(1));
     let seconds: u64 =
         pause.and_then(|pause| pause.strip_suffix('s')?.parse().ok()).context("it says when")?;
     sleep(Duration::from_secs(seconds + 1)).await;
     ensure!(processes_in(&directory)?.contains(&by_hand.id()), "it was left alone");
     send(by_hand.id(), Signal::KILL)?;
     by_hand.wait()?;
-    dev.until("has ended, which was started by hand").await?;
+    dev.until("exited (it was started manually)").await?;
     let replaced = async || {
         let node = process_of(&directory, 0)?.context("node 0 does not run")?;
         uses(node, &directory)

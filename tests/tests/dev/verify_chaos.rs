@@ -23,7 +23,7 @@ async fn answers_are_linearizable_while_nodes_are_paused_and_killed() -> Result<
     let faults = ["pauses", "kills"].map(|kind| json["chaos"][kind].as_u64().unwrap_or_default());
     ensure!(faults.iter().sum::<u64>() > 0, "{json}");
     ensure!(json["verdict"] == "holds" && json["cleaned_up"] == true, "{json}");
-    dev.until("no longer pauses and kills").await?;
+    dev.until("stopped injecting faults").await?;
     ensure!(processes_in(&dev.directory()?)?.len() == 3, "all nodes run again");
     let scan = run_kvctl(&ports, &["scan", "kvctl-verify/"]).await?;
     ensure!(scan.status.success() && scan.stdout.is_empty(), "keys are left");
@@ -31,7 +31,7 @@ async fn answers_are_linearizable_while_nodes_are_paused_and_killed() -> Result<
     let node = process_of(&dev.directory()?, 0)?.context("it runs")?;
     send(node, Signal::KILL)?;
     let mut by_hand = dev.start_by_hand(1).await?;
-    dev.until("serves again, started by hand").await?;
+    dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::TERM)?;
     by_hand.wait()?;
     dev.interrupt().await?;
@@ -45,10 +45,10 @@ async fn paused_nodes_wake_up_although_kvctl_was_killed() -> Result<()> {
     dev.until_begun().await?;
     let mut verify = kvctl(&ports, &["verify", "--chaos", "--seconds", "600"])?;
     let mut verify = verify.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    dev.until("pauses and kills nodes from here on").await?;
+    dev.until("started injecting faults").await?;
     verify.kill()?;
     verify.wait()?;
-    dev.until("no longer pauses and kills").await?;
+    dev.until("stopped injecting faults").await?;
     for i in 0..3 {
         let process = async || process_of(&dev.directory()?, i)?.context("it is down");
         let process = quorumkv_tests::cluster::wait_until(

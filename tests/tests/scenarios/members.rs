@@ -227,7 +227,7 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     ensure!(client.members().await?.cluster != first.cluster, "it is said to be the same cluster");
     ensure!(client.get("key").await?.value.is_none(), "the data is still there");
     let logs = (0..3).map(|i| cluster.log(i)).collect::<Result<Vec<_>, _>>()?;
-    ensure!(logs.iter().any(|log| log.contains("begins a new cluster")), "nobody says so");
+    ensure!(logs.iter().any(|log| log.contains("forming a new cluster")), "nobody says so");
     client.put("key", "another").await?;
     // In good order they leave nothing in memory.
     for i in 0..3 {

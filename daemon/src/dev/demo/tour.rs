@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::checks::{self, describe};
 use crate::dev::DevError;
 use crate::dev::flags::Shape;
-use crate::dev::process::next_end;
+use crate::dev::process::next_exit;
 use crate::dev::text::say;
 
 const KEY: &str = "greeting";
@@ -140,9 +140,9 @@ impl Tour<'_> {
     async fn failover(&mut self, old: Leader, follower: usize) -> Result<Leader, String> {
         let killed = Instant::now();
         self.processes[old.node].signal(Signal::KILL);
-        let (ended, ending) = next_end(self.processes).await;
+        let (ended, cause) = next_exit(self.processes).await;
         if ended != old.node {
-            return Err(format!("node {ended} {}", ending.describe()));
+            return Err(format!("node {ended} {}", cause.describe()));
         }
         line(&format!("kill -9 node {}", old.node));
         self.put(follower, "hello again").await?;
@@ -209,8 +209,8 @@ impl Tour<'_> {
         let mut reminder = Instant::now() + REMINDER_INTERVAL;
         loop {
             let reason = tokio::select! {
-                (node, ending) = next_end(self.processes) => return Err(format!("node {node} {}", ending.describe())),
-                agreed = look_for_leader(&client, shape, nodes) => match agreed {
+                (node, cause) = next_exit(self.processes) => return Err(format!("node {node} {}", cause.describe())),
+                agreed = poll_leader(&client, shape, nodes) => match agreed {
                     Ok(agreed) => return Ok(agreed),
                     Err(reason) => reason,
                 },
@@ -252,7 +252,7 @@ impl Tour<'_> {
 }
 
 /// Asks each node once. The error says why they do not agree on a leader yet.
-async fn look_for_leader(
+async fn poll_leader(
     client: &Client,
     shape: Shape,
     nodes: &[usize],

@@ -12,7 +12,7 @@ const REMOTE_STOP_REFUSED: &str = "this node is stopped and drained only from it
 
 impl ClientConnection {
     /// Answers a request about this node.
-    pub(super) async fn answer_for_node(
+    pub(super) async fn handle_node_request(
         &self,
         request: NodeRequest,
         reply: ReplyTo,
@@ -38,7 +38,7 @@ impl ClientConnection {
         if at_once {
             die_at_once();
         }
-        tracing::info!(from = %self.origin.peer, "told to stop");
+        tracing::info!(from = %self.origin.peer, "shutdown requested");
         reply.send(Response::Stopping);
         node.stopping.cancel();
     }
@@ -49,12 +49,10 @@ impl ClientConnection {
             return reply.fail(ErrorCode::NotPermitted, REMOTE_STOP_REFUSED);
         }
         if !undo && node.configurations().latest.voters.len() < 2 {
-            return reply.fail(
-                ErrorCode::NotPermitted,
-                "this node is the only one that votes: nobody else could serve",
-            );
+            return reply
+                .fail(ErrorCode::NotPermitted, "this node is the only voter: no other node could serve");
         }
-        tracing::info!(from = %self.origin.peer, "{}", if undo { "told to serve again" } else { "told to serve no clients" });
+        tracing::info!(from = %self.origin.peer, "{}", if undo { "undrain requested" } else { "drain requested" });
         events.push(Event::Drain { undo });
         self.send_events(events).await;
         reply.send(Response::Draining);
@@ -66,7 +64,7 @@ fn die_at_once() -> ! {
     logging::flush();
     let sent = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
     // The first process of a container cannot end itself by a signal.
-    tracing::warn!("SIGKILL does nothing ({sent:?}): exits");
+    tracing::warn!("SIGKILL had no effect ({sent:?}); exiting");
     logging::flush();
     std::process::exit(137)
 }

@@ -40,7 +40,7 @@ impl ClientConnection {
             }
         };
         match request.routed() {
-            Routed::Node(request) => self.answer_for_node(request, reply, events).await,
+            Routed::Node(request) => self.handle_node_request(request, reply, events).await,
             Routed::Leader(request) => {
                 let Some(reply) = self.admit(needs, timeout, reply) else { return };
                 match check(&request) {

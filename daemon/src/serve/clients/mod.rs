@@ -172,9 +172,9 @@ impl ClientConnection {
         self.send_events(events).await;
         let slot = connection.slot().await;
         connection.set_awaiting(true);
-        let begun = reader.begin().await;
+        let started = reader.begin().await;
         connection.set_awaiting(false);
-        match begun {
+        match started {
             Ok(()) => (slot, frames::receive_charged(reader).await),
             Err(error) => (slot, Err(error)),
         }

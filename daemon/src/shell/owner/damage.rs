@@ -60,7 +60,7 @@ impl Owner {
             let _ = done.send(match view.digest(&compare.begin, compare.bytes as usize) {
                 Ok((digest, next)) => Done::Digested { database, epoch, round: compare.round, digest, next },
                 Err(error) if error.is_damage() => Done::StateDamaged { database, what: error.to_string() },
-                Err(error) => return tracing::warn!("the state cannot be compared: {error}"),
+                Err(error) => return tracing::warn!("cannot compute the state's digest: {error}"),
             });
         });
     }

@@ -17,11 +17,11 @@ use crate::storage::{Job, read_entries};
 
 impl Owner {
     /// Carries out the replica's effects, until there are no more.
-    pub(super) fn carry_out(&mut self) {
+    pub(super) fn execute_effects(&mut self) {
         loop {
             let effects = self.replica.flush(rand::random());
             let status = self.replica.status();
-            let (applied, actions) = self.carry_out_once(effects, &status);
+            let (applied, actions) = self.execute_batch(effects, &status);
             if let Some(what) = self.broken.take().filter(|_| !status.damaged) {
                 die(&format!("entries cannot be applied, and no other node could repair the state: {what}"));
             }
@@ -37,11 +37,7 @@ impl Owner {
     }
 
     /// Returns the version up to which entries were applied, and the actions of the election.
-    fn carry_out_once(
-        &mut self,
-        effects: Effects,
-        status: &Status,
-    ) -> (Option<Version>, Vec<ElectionAction>) {
+    fn execute_batch(&mut self, effects: Effects, status: &Status) -> (Option<Version>, Vec<ElectionAction>) {
         self.node.routes.send_all(effects.sends);
         if effects.persist.is_some() {
             self.log.submit(&effects.log, effects.persist, effects.when_durable);

@@ -57,7 +57,7 @@ pub(super) struct Owner {
     /// The moment that timestamps count from.
     pub(super) origin: Instant,
     /// The time of the replica's last input.
-    pub(super) told: Timestamp,
+    pub(super) last_input: Timestamp,
     pub(super) inbox: Inbox,
     pub(super) maintenance: Maintenance,
     /// Set if no more entries can be applied: the reason. It is not yet clear whether the state will be
@@ -68,11 +68,11 @@ pub(super) struct Owner {
     /// Raises the number of the data directory when the node stops; `None` without a directory.
     pub(super) counter: Option<StartCounter>,
     /// Cancelled if this node does not know all of its promises. It must then send nothing more.
-    pub(super) doubt: CancellationToken,
+    pub(super) outdated_signal: CancellationToken,
 }
 
 /// The parts that the owner hands back when it has ended.
-pub(super) struct Ended {
+pub(super) struct Stopped {
     pub(super) log: LogWriter,
     pub(super) applier: Applier,
     /// Set if the node was removed from the cluster.
@@ -92,7 +92,7 @@ pub(super) struct Sources {
 
 impl Owner {
     /// Runs until the node was told to stop or was removed, and has finished its work.
-    pub(super) async fn run(mut self, mut sources: Sources) -> Ended {
+    pub(super) async fn run(mut self, mut sources: Sources) -> Stopped {
         self.reconfigured();
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,12 +114,12 @@ impl Owner {
                 event = sources.election.recv() => match event {
                     Some(event) => self.on_election(event),
                     None if drain_until.is_some() => break,
-                    None => die("the task for ZooKeeper has ended"),
+                    None => die("the coordination task has exited"),
                 },
                 _ = tick.tick() => self.tick(),
                 () = stopping.cancelled(), if drain_until.is_none() => {
                     drain_until = Some(Instant::now() + STOP_TIMEOUT);
-                    tracing::info!("stopping: leaves the election and finishes what is under way");
+                    tracing::info!("stopping: leaving the election and draining in-flight requests");
                     // Until another node leads, this one goes on serving, so that nobody waits for the
                     // number.
                     let (counter, coordinator) = (self.counter.take(), self.election.coordinator().clone());
@@ -131,11 +131,11 @@ impl Owner {
                     });
                 }
             }
-            if self.doubt.is_cancelled() {
-                return self.ended();
+            if self.outdated_signal.is_cancelled() {
+                return self.stopped();
             }
             self.handle_events(finished.drain(..), &mut sources.done);
-            self.carry_out();
+            self.execute_effects();
             if drain_until.is_some_and(|until| until <= Instant::now()) {
                 break;
             }
@@ -144,11 +144,11 @@ impl Owner {
         while unanswered(&self) && drain_until.is_some_and(|until| until > Instant::now()) {
             self.finish(&mut sources).await;
         }
-        self.ended()
+        self.stopped()
     }
 
-    fn ended(self) -> Ended {
-        Ended { log: self.log, applier: self.applier, removed: self.removed }
+    fn stopped(self) -> Stopped {
+        Stopped { log: self.log, applier: self.applier, removed: self.removed }
     }
 
     /// One round after the node has left the election. Nothing new is begun, and work under way goes on.
@@ -166,7 +166,7 @@ impl Owner {
         while !self.inbox.is_empty() {
             self.handle_events(None, &mut sources.done);
         }
-        self.carry_out();
+        self.execute_effects();
     }
 
     /// Takes an event, and all others that are queued by now.
@@ -195,8 +195,8 @@ impl Owner {
         }
         let Some(first) = self.inbox.next() else { return };
         self.on_event(first);
-        let until = self.told + TURN_TIME;
-        while self.told < until
+        let until = self.last_input + TURN_TIME;
+        while self.last_input < until
             && let Some(event) = self.inbox.next()
         {
             self.on_event(event);
@@ -213,8 +213,8 @@ impl Owner {
     }
 
     pub(super) fn step_replica(&mut self, input: Input) {
-        self.told = self.now();
-        self.replica.handle(self.told, input);
+        self.last_input = self.now();
+        self.replica.handle(self.last_input, input);
     }
 
     fn tick(&mut self) {

@@ -13,28 +13,32 @@ impl Owner {
         self.node.metrics.notice(notice);
         match notice {
             Notice::Promised { epoch } => tracing::info!(%epoch, "promised to follow"),
-            Notice::Following { epoch } => tracing::info!(leader = name(epoch.node()), %epoch, "follows"),
-            Notice::EpochTooLow { promise } => {
-                tracing::info!(%promise, "the epoch is too low; asks for a higher one");
+            Notice::Following { epoch } => {
+                tracing::info!(leader = name(epoch.node()), %epoch, "following leader")
             }
-            Notice::Contending { epoch } => tracing::info!(%epoch, "asks for votes to lead"),
+            Notice::EpochTooLow { promise } => {
+                tracing::info!(%promise, "epoch too low; allocating a higher one");
+            }
+            Notice::Contending { epoch } => tracing::info!(%epoch, "became candidate"),
             Notice::Promises { epoch, granted, voters, behind } => match behind {
                 Some((source, by)) => tracing::info!(
                     %epoch, from = name(*source), versions = by,
-                    "votes {granted} of {voters}; adopts a better log first"
+                    "votes {granted} of {voters}; fetching a better log first"
                 ),
-                None => tracing::info!(%epoch, "votes {granted} of {voters}; has the best log"),
+                None => tracing::info!(%epoch, "votes {granted} of {voters}; own log is the best"),
             },
-            Notice::Established { epoch, opening } => tracing::info!(%epoch, version = %opening, "leads"),
-            Notice::StoodDown { epoch, reason: StoodDown::Fenced { by } } => {
-                tracing::warn!(%epoch, "stood down: epoch {by} has been promised");
+            Notice::Established { epoch, opening } => {
+                tracing::info!(%epoch, version = %opening, "became leader")
             }
-            Notice::StoodDown { epoch, reason: StoodDown::Told } => tracing::info!(%epoch, "no longer leads"),
+            Notice::StoodDown { epoch, reason: StoodDown::Fenced { by } } => {
+                tracing::warn!(%epoch, "stepped down: fenced by epoch {by}");
+            }
+            Notice::StoodDown { epoch, reason: StoodDown::Told } => tracing::info!(%epoch, "stepped down"),
             Notice::StoodDown { epoch, reason: StoodDown::Removed } => {
-                tracing::info!(%epoch, "no longer leads: it was removed from the cluster");
+                tracing::info!(%epoch, "stepped down: removed from the cluster");
             }
             Notice::StoodDown { epoch, reason: StoodDown::Damaged } => {
-                tracing::warn!(%epoch, "no longer leads: its state is damaged");
+                tracing::warn!(%epoch, "stepped down: the state is damaged");
             }
             Notice::Damaged(damage) => tracing::error!("{}", damage::describe(*damage)),
             Notice::Repaired { snapshot } => tracing::info!(%snapshot, "the damaged state was replaced"),
@@ -45,32 +49,32 @@ impl Owner {
                 tracing::error!(%version, "the replicas' states differ, and no majority agrees");
             }
             Notice::Degraded(_) => {}
-            Notice::Impeach { epoch } => tracing::debug!(%epoch, "a majority does not hear the leader"),
-            Notice::NotAVoter => tracing::warn!("was elected, but has no vote and does not lead"),
+            Notice::Impeach { epoch } => tracing::debug!(%epoch, "a majority cannot reach the leader"),
+            Notice::NotAVoter => tracing::warn!("elected, but not a voter; declining leadership"),
             Notice::SampleVoid { configuration } => {
-                tracing::debug!(%configuration, "a read met newer members; samples again");
+                tracing::debug!(%configuration, "read found a newer configuration; resampling");
             }
             Notice::Reconfigured { id } => {
                 tracing::info!(entry = %id, "the members are now {}", describe(self.replica.configuration()));
             }
-            Notice::ConfigurationCommitted { id } => tracing::info!(entry = %id, "the members are committed"),
+            Notice::ConfigurationCommitted { id } => tracing::info!(entry = %id, "configuration committed"),
             Notice::Removed { since } => tracing::warn!(entry = %since, "was removed from the cluster"),
             Notice::Diverged { node, from } => {
-                tracing::info!(replica = name(*node), %from, "a replica's log differs; brings it in line");
+                tracing::info!(replica = name(*node), %from, "follower log diverged; repairing");
             }
             Notice::TooFarBehind { node } => {
                 tracing::info!(replica = name(*node), "a replica needs a snapshot");
             }
-            Notice::Restoring { source } => tracing::info!(from = name(*source), "restores from a snapshot"),
+            Notice::Restoring { source } => tracing::info!(from = name(*source), "restoring from a snapshot"),
             Notice::Restored { snapshot } => tracing::info!(%snapshot, "restored"),
             Notice::ReadConflict { rounds } => {
-                tracing::debug!(rounds, "a read met a conflict; samples again");
+                tracing::debug!(rounds, "read conflict; resampling");
             }
             Notice::Corruption { differing: (one, other), entry } => tracing::error!(
                 %entry, "{} and {} hold different data under one version", name(*one), name(*other)
             ),
             Notice::ProtocolViolation { node, what } => {
-                tracing::warn!(peer = name(*node), "ignored a message: {what}");
+                tracing::warn!(peer = name(*node), "protocol violation by peer; ignored a message: {what}");
             }
         }
     }

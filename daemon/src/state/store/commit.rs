@@ -60,7 +60,7 @@ impl Store {
         }
         out.insert(&self.meta, format::APPLIED, format::id_value(batch.applied));
         self.values.sync()?;
-        self.write(out, || self.gaps.committed(batch))
+        self.write(out, || self.tombstone_ranges.committed(batch))
     }
 
     /// Adds a record to a batch. If its value is large, it goes to a file.
@@ -69,9 +69,9 @@ impl Store {
             out.insert(&self.data, key, format::record_value(id, value));
             return Ok(());
         }
-        let place = self.values.append(value)?;
-        out.insert(&self.data, key, format::apart_value(id, &place));
-        out.insert(&self.places, format::place_key(place.file, place.offset), key);
+        let pointer = self.values.append(value)?;
+        out.insert(&self.data, key, format::pointer_value(id, &pointer));
+        out.insert(&self.places, format::place_key(pointer.file, pointer.offset), key);
         Ok(())
     }
 

@@ -23,14 +23,14 @@ use quorumkv_replica::requests::{Known, Requests};
 
 use super::error::{ApplyError, OpenStateError, ReadError};
 use super::fjall_journal;
-use super::foreign_files::HiddenStrays;
-use super::format::{self, Malformed, MetaRow, Stored};
+use super::foreign_files::HiddenFiles;
+use super::format::{self, DataRow, Malformed, MetaRow};
 use super::recent::Recent;
-use super::row_cache::Rows;
+use super::row_cache::RowCache;
 use super::state_dir::Directory;
-use super::tombstone_ranges::Gaps;
+use super::tombstone_ranges::TombstoneRanges;
 use super::tombstone_search::Search;
-use super::value_gc::Cleaning;
+use super::value_gc::ValueGc;
 use super::values::{Files, Values};
 use super::worker::{Mode, Worker};
 use super::{MAX_KEY_LENGTH, Options, Record};
@@ -65,7 +65,7 @@ pub(super) struct Store {
     recent: RwLock<Recent>,
     /// Rows of the database that were read lately. It changes together with the database, while the write
     /// lock of `recent` is held.
-    rows: Rows,
+    rows: RowCache,
     /// The most bytes of applied entries to keep only in memory.
     recent_bytes: usize,
     /// Held while applied entries are moved into the database.
@@ -78,10 +78,10 @@ pub(super) struct Store {
     /// otherwise show a part of the batch.
     commit: RwLock<()>,
     /// Ranges without keys. They change together with the database.
-    gaps: Search,
+    tombstone_ranges: Search,
     /// Large values, which are not in `data`.
     values: Values,
-    cleaning: Cleaning,
+    value_gc: ValueGc,
     worker: Worker,
     /// Whether the last batch that changed keys deleted some. It is assumed until there is such a batch.
     has_deleted: AtomicBool,
@@ -125,15 +125,15 @@ impl Store {
         };
         Ok(Self {
             recent: RwLock::new(Recent::after(EntryId::ZERO)),
-            rows: Rows::new(options.cache_bytes / 4 * 3),
+            rows: RowCache::new(options.cache_bytes / 4 * 3),
             recent_bytes: options.recent_bytes,
             moving: Mutex::new(()),
             configuration: RwLock::new(Configuration::UNKNOWN),
             requests: RwLock::new(Requests::with_capacity(options.max_results)),
             commit: RwLock::new(()),
-            gaps: Search::default(),
+            tombstone_ranges: Search::default(),
             values: Values::new(directory.path()),
-            cleaning: Cleaning::default(),
+            value_gc: ValueGc::default(),
             worker: Worker::new(mode),
             has_deleted: AtomicBool::new(true),
             large_value_bytes: options.large_value_bytes,
@@ -147,19 +147,20 @@ impl Store {
 
     /// Opens a database that was sealed.
     pub(super) fn open(directory: Directory, options: Options, mode: Mode) -> Result<Self, OpenStateError> {
-        let last_whole = fjall_journal::repair(directory.path()).map_err(|source| match source.kind() {
-            io::ErrorKind::WouldBlock => OpenStateError::Locked,
-            _ => OpenStateError::Io { path: directory.path().to_owned(), source },
-        })?;
-        let _strays = HiddenStrays::hide(directory.path())?;
+        let last_complete =
+            fjall_journal::repair(directory.path()).map_err(|source| match source.kind() {
+                io::ErrorKind::WouldBlock => OpenStateError::Locked,
+                _ => OpenStateError::Io { path: directory.path().to_owned(), source },
+            })?;
+        let _strays = HiddenFiles::hide(directory.path())?;
         let store = Self::load(directory, options, mode)?;
         // fjall syncs the journal before it flushes a memtable, so tables are never ahead of the journal
         // after a crash.
         let tables = store.keyspaces().map(|keyspace| keyspace.tree.get_highest_persisted_seqno());
-        if last_whole.is_some() && tables.into_iter().max().flatten() > last_whole {
+        if last_complete.is_some() && tables.into_iter().max().flatten() > last_complete {
             return Err(Malformed("the synced part of the journal").into());
         }
-        if last_whole.is_some() {
+        if last_complete.is_some() {
             let path = store.directory.path();
             fjall_journal::cut_is_checked(path)
                 .map_err(|source| OpenStateError::Io { path: path.to_owned(), source })?;
@@ -270,8 +271,8 @@ impl Store {
         let Some(stored) = self.data.get(key)? else { return Ok(None) };
         // The record is copied, because fjall's may be a part of a whole block.
         let record = match format::decode_stored(Bytes::copy_from_slice(&stored))? {
-            Stored::Here(record) => record,
-            Stored::Apart(..) => match self.get_apart(key)? {
+            DataRow::Here(record) => record,
+            DataRow::InValueFile(..) => match self.get_from_value_file(key)? {
                 Some(record) => record,
                 None => return Ok(None),
             },
@@ -284,7 +285,7 @@ impl Store {
     }
 
     /// The record of a key whose value is in a file.
-    fn get_apart(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
+    fn get_from_value_file(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
         // The value may be moved to another file at any moment, and its file be removed. These fit together.
         let (stored, files) = {
             let _no_commit = self.no_commit();
@@ -294,9 +295,9 @@ impl Store {
     }
 
     /// A snapshot between two batches, with its gaps and the files of its values.
-    pub(super) fn snapshot(&self) -> (Snapshot, Arc<Gaps>, Files) {
+    pub(super) fn snapshot(&self) -> (Snapshot, Arc<TombstoneRanges>, Files) {
         let _no_commit = self.no_commit();
-        (self.database.snapshot(), self.gaps.known(), self.values.files())
+        (self.database.snapshot(), self.tombstone_ranges.known(), self.values.files())
     }
 
     /// A snapshot between two entries, with the files of its values, the entries that the database lacks, and
@@ -317,8 +318,8 @@ impl Store {
         self.commit.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) const fn gaps(&self) -> &Search {
-        &self.gaps
+    pub(super) const fn tombstone_ranges(&self) -> &Search {
+        &self.tombstone_ranges
     }
 
     pub(super) const fn database(&self) -> &Database {
@@ -348,8 +349,8 @@ impl Store {
         &self.values
     }
 
-    pub(super) const fn cleaning(&self) -> &Cleaning {
-        &self.cleaning
+    pub(super) const fn value_gc(&self) -> &ValueGc {
+        &self.value_gc
     }
 
     pub(super) const fn worker(&self) -> &Worker {
@@ -367,8 +368,8 @@ impl Store {
     }
 
     /// The approximate bytes of applied entries that the database lacks; `None` if it has all of them.
-    pub(super) fn unmoved_bytes(&self) -> Option<usize> {
-        self.read_recent().unmoved_bytes()
+    pub(super) fn buffered_bytes(&self) -> Option<usize> {
+        self.read_recent().buffered_bytes()
     }
 
     /// Makes everything in the database durable.

@@ -115,7 +115,7 @@ fn any_changed_byte_of_a_table_is_found() {
 }
 
 #[test]
-fn a_scrub_goes_on_where_it_was_and_begins_anew() {
+fn a_scrub_continues_where_it_was_and_restarts() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
     state.apply(&entries(1..=3000)).expect("apply");
@@ -125,14 +125,14 @@ fn a_scrub_goes_on_where_it_was_and_begins_anew() {
         let mut steps = std::iter::repeat_with(|| scrub.step(1).expect("it can be read"));
         steps.by_ref().enumerate().find(|(_, step)| *step != Scrubbed::Continues).expect("it ends")
     };
-    assert!(matches!(pass(), (1.., Scrubbed::Whole)));
-    assert!(matches!(pass(), (1.., Scrubbed::Whole)));
+    assert!(matches!(pass(), (1.., Scrubbed::Intact)));
+    assert!(matches!(pass(), (1.., Scrubbed::Intact)));
     flip(&last, 100);
     assert!(matches!(pass(), (_, Scrubbed::Damaged(_))));
     flip(&last, 100);
     // Tables that were merged with others meanwhile are gone, and no damage.
     fs::remove_file(&last).expect("removed");
-    assert!(matches!(pass(), (_, Scrubbed::Whole)));
+    assert!(matches!(pass(), (_, Scrubbed::Intact)));
 }
 
 #[test]

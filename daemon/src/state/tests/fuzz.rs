@@ -9,7 +9,7 @@ use quorumkv_replica::requests::Row;
 use super::{configuration_at, request_at};
 use crate::state::format::{self, MetaRow};
 use crate::state::snapshot::{self, Table};
-use crate::state::state_dir::{Unfit, current_text, parse_current};
+use crate::state::state_dir::{InvalidCurrent, current_text, parse_current};
 
 fn id() -> EntryId {
     EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(9))
@@ -83,24 +83,24 @@ fn current_file() {
         match parse_current(text) {
             Ok((format::VERSION, number)) => assert_eq!(current_text(number), text),
             Ok((format, _)) => assert_eq!(format, format::VERSION_BEFORE),
-            Err(Unfit::Format(format)) => assert_ne!(format, format::VERSION),
-            Err(Unfit::Damaged(_)) => {}
+            Err(InvalidCurrent::Format(format)) => assert_ne!(format, format::VERSION),
+            Err(InvalidCurrent::Damaged(_)) => {}
         }
     });
 }
 
 /// A row of a piece: its keyspace, the lengths, the key and the value.
-fn piece_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
+fn chunk_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
     let key_length = u16::try_from(key.len()).expect("a key is short");
     let value_length = u32::try_from(value.len()).expect("a value is short");
     [&[keyspace][..], &key_length.to_be_bytes(), &value_length.to_be_bytes(), key, value].concat()
 }
 
 #[test]
-fn snapshot_piece() {
+fn snapshot_chunk() {
     let data =
-        |key: &str, value: &str| piece_row(0, key.as_bytes(), &format::record_value(id(), value.as_bytes()));
-    let meta: Vec<_> = meta_rows().iter().map(|(key, value)| piece_row(1, key, value)).collect();
+        |key: &str, value: &str| chunk_row(0, key.as_bytes(), &format::record_value(id(), value.as_bytes()));
+    let meta: Vec<_> = meta_rows().iter().map(|(key, value)| chunk_row(1, key, value)).collect();
     let samples = vec![
         [data("a", "1"), data("key", "a longer value"), data("z", "")].concat(),
         meta.concat(),
@@ -109,8 +109,8 @@ fn snapshot_piece() {
         Vec::new(),
     ];
     fuzz!(samples, |case: &mut Case| {
-        let piece = Bytes::copy_from_slice(&case.bytes);
-        let (rows, taken) = peak_of(|| snapshot::decode(piece, id()));
+        let chunk = Bytes::copy_from_slice(&case.bytes);
+        let (rows, taken) = peak_of(|| snapshot::decode(chunk, id()));
         assert!(taken <= 64 * case.bytes.len() + (32 << 10), "{} bytes took {taken}", case.bytes.len());
         let Ok(rows) = rows else { return };
         let mut again = Vec::new();
@@ -122,7 +122,7 @@ fn snapshot_piece() {
                     1
                 }
             };
-            again.extend(piece_row(keyspace, &row.key, &row.value));
+            again.extend(chunk_row(keyspace, &row.key, &row.value));
         }
         assert_eq!(again, case.bytes, "what was taken in is not what came");
     });

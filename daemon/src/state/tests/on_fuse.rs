@@ -12,7 +12,7 @@ use tempfile::{TempDir, tempdir};
 
 use super::{open_with_tables_only as open, *};
 use crate::state::{PersistError, RestoreError, SnapshotSource, Staging};
-use crate::storage::{Caretaker, SnapshotServer};
+use crate::storage::{BackgroundThreads, SnapshotServer};
 
 /// A disk, and the directory that it is mounted in.
 fn disk() -> (TempDir, Disk) {
@@ -36,9 +36,9 @@ fn put_until(state: &State, last: u64) {
 }
 
 fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let started = Instant::now();
     while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{what}");
+        assert!(started.elapsed() < Duration::from_secs(60), "{what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -79,7 +79,7 @@ fn no_table_is_on_the_disk_before_its_part_of_the_journal() {
 }
 
 #[test]
-fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_room() {
+fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_space() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
     put_until(&state, 50);
@@ -106,15 +106,15 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_room
     };
     delete_all(1..=20);
     check(21);
-    assert!(matches!(state.persist(), Err(PersistError::NoRoom)));
+    assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
     assert_eq!(state.persist_stored().expect("it needs no space"), id_at(50));
     assert!(state.view().expect("view").digest(b"", 1000).is_err(), "it is not compared");
-    state.look_after_room();
+    state.maintain_disk_space();
 
     disk.heal();
     wait_for("the state can be written again", || match state.persist() {
         Ok(upto) => upto == state.applied(),
-        Err(PersistError::NoRoom) => false,
+        Err(PersistError::NoSpace) => false,
         Err(error) => panic!("{error}"),
     });
     check(21);
@@ -128,7 +128,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_room
 }
 
 #[test]
-fn a_database_that_failed_for_want_of_room_is_opened_anew() {
+fn a_database_that_failed_for_lack_of_space_is_reopened() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
     put_until(&state, 20);
@@ -139,7 +139,7 @@ fn a_database_that_failed_for_want_of_room_is_opened_anew() {
     put_until(&state, 21);
     state.apply(&entries(22..=22)).expect("apply");
     let failed = state.store().move_to_database().expect_err("there is no room");
-    assert!(state.shared.room.explains(&failed), "{failed}");
+    assert!(state.shared.space.explains(&failed), "{failed}");
     assert!(state.view().expect("view").has_recent());
     disk.heal();
     state.move_to_database().expect("move");
@@ -161,30 +161,30 @@ fn a_replica_that_is_restored_from_a_failed_database_does_not_keep_it_closed() {
     state.store().move_to_database().expect_err("there is no room");
     disk.heal();
     state.move_to_database().expect("nothing has failed for good");
-    assert!(state.is_awaited(), "the snapshot is open");
+    assert!(state.is_reopen_pending(), "the snapshot is open");
     let resume =
         SnapshotPosition { snapshot: first.position.snapshot, cursor: first.next.expect("there is more") };
     let other = snapshots.chunk(NodeId::new(7), Some(&resume)).expect("a piece");
     assert_eq!(other.position.snapshot, id_at(21), "it begins with another snapshot");
-    assert!(!state.is_awaited() && !state.view().expect("view").has_recent());
+    assert!(!state.is_reopen_pending() && !state.view().expect("view").has_recent());
 }
 
 #[test]
-fn a_snapshot_needs_room_and_leaves_nothing_behind_without() {
+fn a_snapshot_needs_space_and_leaves_nothing_behind_without() {
     let (dir, disk) = disk();
     let source_state = open(&dir.path().join("source"));
     put_until(&source_state, 20);
     let source = SnapshotSource::open(&source_state).expect("a source");
     let state = open(disk.path());
-    let piece = source.chunk(b"", 1 << 20).expect("a piece");
+    let chunk = source.chunk(b"", 1 << 20).expect("a piece");
     let mut staging = Staging::begin(&state, source.identity()).expect("there is room");
     disk.leave_free(20 << 20);
-    assert!(matches!(staging.write(&piece), Err(RestoreError::NoRoom)));
+    assert!(matches!(staging.write(&chunk), Err(RestoreError::NoSpace)));
     drop(staging);
-    assert!(matches!(Staging::begin(&state, source.identity()), Err(RestoreError::NoRoom)));
+    assert!(matches!(Staging::begin(&state, source.identity()), Err(RestoreError::NoSpace)));
     disk.heal();
     let mut staging = Staging::begin(&state, source.identity()).expect("there is room");
-    staging.write(&piece).expect("there is room");
+    staging.write(&chunk).expect("there is room");
     while let Some(position) = staging.position() {
         staging.write(&source.chunk(&position.cursor, 1 << 20).expect("a piece")).expect("there is room");
     }
@@ -194,7 +194,7 @@ fn a_snapshot_needs_room_and_leaves_nothing_behind_without() {
 
 /// The database's own thread has ended for lack of room, and the commit waits for its work.
 #[test]
-fn a_commit_that_waits_for_room_goes_on_when_there_is_some() {
+fn a_commit_that_waits_for_space_continues_when_there_is_some() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
     state.persist().expect("persist");
@@ -211,20 +211,20 @@ fn a_commit_that_waits_for_room_goes_on_when_there_is_some() {
     let writer = std::thread::spawn(move || batch.commit().expect("commit"));
     wait_for("the commit waits", || store.data().contains_key(key(last + 1)).expect("get"));
     // If this test fails, its threads wait for ever, and nothing should wait for them.
-    let caretaker = ManuallyDrop::new(Caretaker::start(state.clone()).expect("threads"));
+    let background = ManuallyDrop::new(BackgroundThreads::start(state.clone()).expect("threads"));
     // Long enough for one round of maintenance.
     std::thread::sleep(Duration::from_millis(200));
     disk.leave_free(0);
     drop(moving);
     wait_for("the database fails", || store.database().persist(PersistMode::Buffer).is_err());
     drop(store);
-    wait_for("it is seen that there is no room", || state.shared.room.was_short());
+    wait_for("it is seen that there is no room", || state.shared.space.was_short());
     assert!(!writer.is_finished());
 
     disk.heal();
     wait_for("the commit goes on", || writer.is_finished());
     writer.join().expect("it is applied");
-    drop(ManuallyDrop::into_inner(caretaker));
+    drop(ManuallyDrop::into_inner(background));
 }
 
 /// The database's own thread ends for lack of space while entries wait for its work.
@@ -243,7 +243,7 @@ fn entries_that_wait_for_a_flush_stay_in_memory_when_it_fails() {
     let writer = std::thread::spawn(move || put_until(&writer, last + 1));
     wait_for("the entry is applied", || state.applied() == id_at(last + 1));
     disk.leave_free(0);
-    state.look_after_room();
+    state.maintain_disk_space();
     drop(flushing);
     drop(store);
     wait_for("the commit gives up", || writer.is_finished());
@@ -262,7 +262,7 @@ fn a_state_is_made_durable_after_its_database_failed_when_it_had_everything() {
     store.data().rotate_memtable().expect("a memtable is sealed");
     wait_for("the database fails", || store.database().persist(PersistMode::Buffer).is_err());
     drop(store);
-    assert!(matches!(state.persist(), Err(PersistError::NoRoom)));
+    assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
     disk.heal();
     assert_eq!(state.persist().expect("there is room"), id_at(10));
     drop(state);

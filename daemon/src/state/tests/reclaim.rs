@@ -70,15 +70,15 @@ impl Bench {
     fn write_level(&mut self, level: u8, numbers: impl IntoIterator<Item = u32>, value: Option<&Bytes>) {
         self.write(numbers, value);
         let store = self.state.store();
-        assert!(store.flush(store.data(), &self.state.shared.room).expect("flush"));
+        assert!(store.flush(store.data(), &self.state.shared.space).expect("flush"));
         store.data().tree.compact(std::sync::Arc::new(MoveDown(0, level)), 0).expect("move");
     }
 
     fn reclaim(&self) {
         while self.state.clean().expect("clean") {}
-        let (mut reclaimer, begun) = (Reclaimer::new(&self.state), Instant::now());
+        let (mut reclaimer, started) = (Reclaimer::new(&self.state), Instant::now());
         while reclaimer.pass(&AtomicBool::new(false)).expect("pass") != Pass::Done {
-            assert!(begun.elapsed() < Duration::from_secs(120), "it never ends");
+            assert!(started.elapsed() < Duration::from_secs(120), "it never ends");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -189,10 +189,10 @@ fn any_number_of_levels_is_compacted_into_the_last_one_and_each_step_keeps_all_r
                 break;
             }
         }
-        let (store, room) = (bench.state.store(), &bench.state.shared.room);
-        assert!(store.flush(store.data(), room).expect("flush"));
+        let (store, space) = (bench.state.store(), &bench.state.shared.space);
+        assert!(store.flush(store.data(), space).expect("flush"));
         let paused = std::iter::repeat_with(|| store.pause_worker().expect("pause")).flatten().next();
-        let compactor = Compactor::new(&store, store.data(), room);
+        let compactor = Compactor::new(&store, store.data(), space);
         let mut is_first = true;
         while compactor.step(std::mem::take(&mut is_first)).expect("step") == Step::Progress {
             bench.check(600);
@@ -212,7 +212,7 @@ fn journals_are_emptied_only_with_all_their_rows_in_tables() {
     bench.write(0..500, None);
     // The last level drops the tombstones, so a journal that came back in part would show.
     let store = bench.state.store();
-    assert!(store.flush(store.data(), &bench.state.shared.room).expect("flush"));
+    assert!(store.flush(store.data(), &bench.state.shared.space).expect("flush"));
     store.data().tree.compact(std::sync::Arc::new(PullDown(0, 6)), 0).expect("compact");
     drop(store);
     bench.write(900..1100, Some(&noise(10)));

@@ -43,7 +43,7 @@ fn databases(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_restored_state_is_the_same_and_goes_on() {
+fn a_restored_state_is_the_same_and_continues() {
     let dir = tempdir().expect("a directory");
     let source_state = state_at(&dir.path().join("source"), 500);
     let source = SnapshotSource::open(&source_state).expect("a source");
@@ -63,7 +63,7 @@ fn a_restored_state_is_the_same_and_goes_on() {
 }
 
 #[test]
-fn fifty_thousand_records_in_tiny_pieces() {
+fn fifty_thousand_records_in_tiny_chunks() {
     const RECORDS: u64 = 50_000;
     let dir = tempdir().expect("a directory");
     let source_state = open(&dir.path().join("source"));
@@ -88,7 +88,7 @@ fn fifty_thousand_records_in_tiny_pieces() {
 }
 
 #[test]
-fn pieces_may_come_again_and_in_any_order() {
+fn chunks_may_come_again_and_in_any_order() {
     let dir = tempdir().expect("a directory");
     let source = SnapshotSource::open(&state_at(&dir.path().join("source"), 300)).expect("a source");
     let chunks = chunks(&source, 2000);
@@ -141,7 +141,7 @@ fn a_crash_during_install_leaves_the_one_state_or_the_other() {
 }
 
 #[test]
-fn a_restore_that_is_given_up_leaves_nothing() {
+fn a_restore_that_is_aborted_leaves_nothing() {
     let dir = tempdir().expect("a directory");
     let source = SnapshotSource::open(&state_at(&dir.path().join("source"), 100)).expect("a source");
     let path = dir.path().join("target");

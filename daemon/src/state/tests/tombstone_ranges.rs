@@ -15,8 +15,8 @@ fn apply(state: &State, effects: Vec<Effect>) {
     state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
 }
 
-fn find_gaps(state: &State) {
-    state.find_gaps(&AtomicBool::new(false)).expect("search");
+fn find_tombstone_ranges(state: &State) {
+    state.find_tombstone_ranges(&AtomicBool::new(false)).expect("search");
 }
 
 fn first(state: &State, prefix: &str) -> Option<Bytes> {
@@ -27,9 +27,9 @@ fn first(state: &State, prefix: &str) -> Option<Bytes> {
 /// The shortest of several times to find the first key, because other processes may keep the machine busy.
 fn time_to_first(state: &State, prefix: &str) -> Duration {
     let once = || {
-        let begun = Instant::now();
+        let started = Instant::now();
         first(state, prefix);
-        begun.elapsed()
+        started.elapsed()
     };
     (0..7).map(|_| once()).min().expect("there are some")
 }
@@ -47,7 +47,7 @@ fn the_first_key_of_a_queue_is_found_at_once_however_many_were_in_it() {
         state.move_to_database().expect("move");
         apply(&state, numbers.map(|number| delete(queue(number))).collect());
         state.move_to_database().expect("move");
-        find_gaps(&state);
+        find_tombstone_ranges(&state);
     }
     assert_eq!(first(&state, "queue/").as_deref(), Some(&b"queue/last"[..]));
     let after = time_to_first(&state, "queue/");
@@ -71,8 +71,8 @@ fn a_search_ends_when_it_is_told_to() {
         state.move_to_database().expect("move");
         apply(&state, (0..2000).map(|number| delete(queue(number))).collect());
         state.move_to_database().expect("move");
-        state.find_gaps(&AtomicBool::new(stop)).expect("search");
-        assert_eq!(state.store().gaps().known().is_empty(), stop);
+        state.find_tombstone_ranges(&AtomicBool::new(stop)).expect("search");
+        assert_eq!(state.store().tombstone_ranges().known().is_empty(), stop);
     }
 }
 
@@ -87,9 +87,9 @@ fn a_scan_that_was_slow_shows_where_to_look() {
     drop(state);
     // The earlier deletes are no longer known.
     let state = State::open(dir.path(), Options::default()).expect("the same state");
-    find_gaps(&state);
+    find_tombstone_ranges(&state);
     let slow = time_to_first(&state, "queue/");
-    find_gaps(&state);
+    find_tombstone_ranges(&state);
     let quick = time_to_first(&state, "queue/");
     assert!(quick * 10 < slow, "{slow:?} at first, {quick:?} later");
 }
@@ -114,7 +114,7 @@ fn scans_see_every_key_whatever_was_deleted_before() {
         apply(&state, effects);
         if random.bool() {
             state.move_to_database().expect("move");
-            find_gaps(&state);
+            find_tombstone_ranges(&state);
         }
         let (prefix, after) = (format!("queue/0000{}", random.u8(..4)), queue(random.u64(..4000)));
         let view = state.view().expect("view");

@@ -73,7 +73,7 @@ fn replaced_values_do_not_fill_the_disk_and_views_keep_what_they_show() {
 }
 
 #[test]
-fn the_room_of_deleted_values_is_freed_while_nothing_else_happens() {
+fn the_space_of_deleted_values_is_freed_while_nothing_else_happens() {
     const KEYS: u64 = 600;
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
@@ -127,7 +127,7 @@ fn any_changed_byte_is_found_and_a_missing_file_as_well() {
         let mut steps = std::iter::repeat_with(|| scrub.step(100_000).expect("it can be read"));
         steps.find(|step| *step != Scrubbed::Continues).expect("it ends")
     };
-    assert_eq!(pass(), Scrubbed::Whole);
+    assert_eq!(pass(), Scrubbed::Intact);
     let open_file = OpenOptions::new().read(true).write(true).open(&file).expect("it is there");
     for offset in (0..KEYS * VALUE_BYTES as u64).step_by(99_991) {
         let mut byte = [0];
@@ -136,7 +136,7 @@ fn any_changed_byte_is_found_and_a_missing_file_as_well() {
         assert!(matches!(pass(), Scrubbed::Damaged(_)), "{offset}");
         open_file.write_all_at(&byte, offset).expect("write");
     }
-    assert_eq!(pass(), Scrubbed::Whole);
+    assert_eq!(pass(), Scrubbed::Intact);
     drop((state, scrub));
     fs::remove_file(&file).expect("removed");
     let error = State::open(dir.path(), options()).expect_err("a file is missing");
@@ -180,11 +180,11 @@ mod on_fuse {
             disk.leave_free(0);
             put_until(&state, last, KEYS);
             check(&state, KEYS);
-            assert!(matches!(state.persist(), Err(PersistError::NoRoom)));
+            assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
             disk.heal();
-            let begun = Instant::now();
+            let started = Instant::now();
             while state.persist().is_err() {
-                assert!(begun.elapsed() < Duration::from_secs(30), "it is never written");
+                assert!(started.elapsed() < Duration::from_secs(30), "it is never written");
                 std::thread::sleep(Duration::from_millis(10));
             }
             check(&state, KEYS);
@@ -196,7 +196,7 @@ mod on_fuse {
     }
 
     #[test]
-    fn what_a_loss_of_power_leaves_is_whole() {
+    fn what_a_power_loss_leaves_is_intact() {
         const KEYS: u64 = 40;
         let dir = tempdir().expect("a directory");
         let disk = Disk::mount(&dir.path().join("disk")).expect("a disk: that needs root and /dev/fuse");
