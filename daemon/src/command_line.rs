@@ -40,9 +40,8 @@ pub enum Command {
     /// Run a whole cluster on this machine, to try out and develop with. It has its own keeper in place of
     /// ZooKeeper
     ///
-    /// Starts a keeper in this process and every node as a process of its own. Prints where they are, and
-    /// what happens to them. Nodes can be killed and started again, by hand or with --restart. Ctrl-C stops
-    /// everything.
+    /// Starts a keeper in this process, and each node as a separate process. Prints their endpoints and
+    /// events. Nodes can be killed and restarted, manually or with --restart. Ctrl-C stops everything.
     Dev(DevFlags),
     /// Show step by step what a cluster does, and check every answer
     ///
@@ -50,10 +49,10 @@ pub enum Command {
     /// evidence, a failover, a stale local read, and a node that catches up. On a terminal the cluster then
     /// stays up, as with kvd dev. Otherwise it exits: with status 0 if every answer was right.
     Demo(DemoFlags),
-    /// Make a new cluster from what is left of one that has lost its quorum for good
+    /// Create a new cluster from the surviving data of one that has permanently lost its quorum
     ///
-    /// Takes the best of the data directories that are left, as a new leader would, and makes from it the
-    /// directory of a new cluster's first node. Further nodes can join that. Prints which versions are kept,
-    /// and which may be lost.
+    /// Selects the best surviving data directory, as a new leader would, and creates from it the directory of
+    /// a new cluster's first node. Further nodes can then join. Prints which versions are kept, and which may
+    /// be lost.
     Recover(RecoverFlags),
 }

@@ -30,7 +30,7 @@ const LAYOUT: Layout = Layout {
 /// The file that says that the node was removed.
 const REMOVED: &str = "removed";
 
-/// The beginning of the names of directories with damaged data.
+/// The name prefix of directories with damaged data.
 const DAMAGED_PREFIX: &str = "damaged-";
 
 /// Follows the number of starts if the directory was found to be an older copy.
@@ -61,7 +61,7 @@ pub struct Membership {
     /// The identity of the cluster.
     pub cluster: ClusterId,
     /// In a data directory: the first members, or [`Configuration::UNKNOWN`] if the node came later. The
-    /// present members are in the log.
+    /// current members are in the log.
     pub configuration: Configuration,
 }
 
@@ -148,18 +148,18 @@ impl DataDir {
         self.directory.path().join(REMOVED).exists()
     }
 
-    /// Moves all data into a new directory beside it, and begins with a new identity. Returns the path of the
-    /// moved data. A part of the node's promises is lost, so it must not keep its old identity.
+    /// Moves all data into a new subdirectory, whose path it returns, and creates a new identity. Some of the
+    /// node's promises are lost, so it must not keep its old identity.
     ///
     /// # Errors
-    /// See [`DataDirError`]. If this is cut short, the next start notices what is missing.
+    /// See [`DataDirError`]. If this is interrupted, the next start notices what is missing.
     pub fn set_aside(mut self) -> Result<(Self, PathBuf), DataDirError> {
         let aside = (1..u32::MAX)
             .map(|n| self.directory.path().join(format!("{DAMAGED_PREFIX}{n}")))
             .find(|path| !path.exists());
         let aside = aside.expect("there are fewer directories than numbers");
         fs::create_dir(&aside).map_err(io_error("create", &aside))?;
-        // The identity goes last. Without it, the rest would belong to nobody.
+        // The identity is moved last, so that the remaining data is never without one.
         for name in ["log", "state", "node.json"] {
             let path = self.directory.path().join(name);
             if path.exists() {
@@ -261,7 +261,7 @@ pub fn encode_membership(membership: &Membership) -> Vec<u8> {
 /// Decodes the result of [`encode_membership`].
 ///
 /// # Errors
-/// The content is invalid. The message is for people.
+/// The content is invalid. The message is for display.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, String> {
     decode(bytes)?.membership.ok_or_else(|| "it names no cluster".to_owned())
 }

@@ -1,14 +1,14 @@
-//! Ends a process that can no longer trust its storage.
+//! Terminates a process that can no longer trust its storage.
 
 use quorumkv_server::command_line::fail;
 
-/// Prints the reason to stderr and ends the process at once. Everything that was acknowledged is on disk.
-/// After a failed write, sync or read, nothing else may happen, because its effect is unknown.
+/// Prints the reason to stderr and exits immediately. Everything that was acknowledged is on disk. After a
+/// failed write, sync or read, nothing else may happen, because its effect is unknown.
 pub(crate) fn die(reason: &str) -> ! {
     end(reason, 1)
 }
 
-/// Like [`die`], with an exit code that says more.
+/// Like [`die`], with a specific exit code.
 pub(crate) fn end(reason: &str, code: u8) -> ! {
     tracing::error!("{reason}; this node stops");
     fail("kvd", &format!("{reason}; this node stops"), code);

@@ -1,7 +1,7 @@
-//! Divides the files that this process may have open among its parts.
+//! Budgets the process's file descriptors among its components.
 //!
-//! If the log or the state cannot open a file, the node has to end. Each connection is a file as well. So the
-//! node turns clients away while there are still files left.
+//! A node whose log or state cannot open a file has to exit. Connections take descriptors too, so the node
+//! rejects clients before they run out.
 
 use std::fs;
 
@@ -35,12 +35,12 @@ impl Shares {
     }
 }
 
-/// The most tables that the state may keep open.
+/// The maximum number of tables that the state may keep open.
 pub(crate) fn of_state() -> usize {
     Shares::of(file_limit(), 0).state
 }
 
-/// The most connections without a handshake.
+/// The maximum number of connections without a handshake.
 pub(crate) fn of_handshakes() -> usize {
     Shares::of(file_limit(), 0).handshakes
 }
@@ -68,7 +68,7 @@ mod tests {
             assert_eq!(20 + OWN + NODES + 2 * state + handshakes + clients, limit);
             assert!(clients >= limit / 5, "{clients} of {limit}");
         }
-        assert!(Shares::of(20_000, 20).clients > 10_000, "what is usual has room for the default");
+        assert!(Shares::of(20_000, 20).clients > 10_000, "a usual limit fits the default");
         assert_eq!(Shares::of(64, 20).clients, 1, "a node without a client would be of no use");
     }
 }

@@ -38,9 +38,9 @@ impl Program for Kvd {
     fn run(mut config: Config) -> Outcome {
         config.common.max_connections = files::fit_connections(config.common.max_connections);
         let runtime = frugal_runtime(NAME)?;
-        // As a spawned task, the node gets its turn like the others, even if all share one thread.
+        // As a spawned task, the node is scheduled fairly with the others, even on a single thread.
         let ended = runtime.block_on(async { tokio::spawn(shell::run(config)).await });
-        // Work that is still under way has nothing to lose. The lookup of a name may last half a minute.
+        // Unfinished work can be abandoned safely. A DNS lookup may take half a minute.
         runtime.shutdown_background();
         let ended = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         ended.map_err(|error| fail(NAME, &error.to_string(), error.exit_code()))?;

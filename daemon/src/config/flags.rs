@@ -14,7 +14,7 @@ pub enum Storage {
     /// The data outlives the process.
     #[default]
     Disk,
-    /// The data ends with the process. Each start makes a new node.
+    /// The data is lost when the process exits. Each start creates a new node.
     Memory,
 }
 
@@ -34,8 +34,7 @@ pub struct Flags {
     /// Port of ZooKeeper servers that are given without one [default: 2181]
     #[arg(long, value_name = "PORT")]
     pub zookeeper_port: Option<u16>,
-    /// ZooKeeper ends this node's session after this much silence; another node may then be elected [default:
-    /// 6s]
+    /// ZooKeeper session timeout; when the session expires, another node may be elected [default: 6s]
     #[arg(long, value_name = "TIME")]
     pub session_timeout: Option<Time>,
     /// Number of nodes that form the cluster at its first start [default: 3]
@@ -54,20 +53,21 @@ pub struct Flags {
     /// How often the leader sends heartbeats to the other nodes [default: 100ms]
     #[arg(long, value_name = "TIME")]
     pub heartbeat: Option<Time>,
-    /// A majority replaces a leader that it has not heard for this time, without waiting for its ZooKeeper
-    /// session; at least twice --heartbeat [default: five times --heartbeat]
+    /// A majority replaces a leader that has been silent for this long, without waiting for its ZooKeeper
+    /// session to expire; at least twice --heartbeat [default: five times --heartbeat]
     #[arg(long, value_name = "TIME")]
     pub failover_timeout: Option<Time>,
-    /// Longest time that a read may take before it gives up [default: 30s]
+    /// Maximum duration of a read [default: 30s]
     #[arg(long, value_name = "TIME")]
     pub read_timeout: Option<Time>,
-    /// Memory for parts of the state that were read lately (rows and blocks of tables), in MiB [default: 32]
+    /// Size of the read cache (rows and table blocks), in MiB [default: 32]
     #[arg(long, value_name = "MIB")]
     pub cache_mib: Option<u64>,
-    /// Log kept for replicas that lag, in KiB; a replica that lags further gets a snapshot [default: 65536]
+    /// Log retained for lagging replicas, in KiB; a replica that lags further gets a snapshot [default:
+    /// 65536]
     #[arg(long, value_name = "KIB")]
     pub log_retain_kib: Option<u64>,
-    /// Size of one file of the log, in KiB [default: 32768]
+    /// Size of a log segment, in KiB [default: 32768]
     #[arg(long, value_name = "KIB")]
     pub log_segment_kib: Option<u64>,
     /// Writes are refused when the disk has less free space than this, in MiB [default: 256]

@@ -24,10 +24,10 @@ pub const PROFILE: Profile = Profile {
     insecure_reason: "kvd has neither encryption nor passwords",
 };
 
-/// The longest time that can be set. Small multiples of it do not overflow.
+/// The maximum for configured durations. Small multiples of it do not overflow.
 const MAX_TIME: Duration = Duration::from_secs(86_400);
 
-/// The file system that Linux keeps in memory.
+/// Linux's tmpfs for shared memory.
 const MEMORY_DIRECTORY: &str = "/dev/shm";
 
 /// The checked settings of a node.
@@ -45,7 +45,7 @@ pub struct Config {
     pub storage: Storage,
     /// The directory for the data of this node.
     pub data_dir: PathBuf,
-    /// The port for health and metrics, which is there by default, unlike in other servers.
+    /// The port for health and metrics. Unlike in the other servers, it is enabled by default.
     pub admin_port: Option<u16>,
     /// Whether other machines may stop this node.
     pub allow_remote_kill: bool,
@@ -53,17 +53,17 @@ pub struct Config {
     pub heartbeat: Duration,
     /// How long the leader may be silent before a majority replaces it.
     pub failover_timeout: Duration,
-    /// The longest time for a read.
+    /// The read timeout.
     pub read_timeout: Duration,
     /// The size of the state's cache in bytes.
     pub cache_bytes: u64,
     /// The size of the log kept for replicas that lag, in bytes.
     pub log_retain_bytes: u64,
-    /// The size of one file of the log in bytes.
+    /// The size of a log segment in bytes.
     pub log_segment_bytes: u64,
     /// Writes are refused when the disk has fewer free bytes than this.
     pub min_free_bytes: u64,
-    /// The settings of all servers.
+    /// The settings common to all servers.
     pub common: Common,
 }
 
@@ -76,7 +76,7 @@ impl AsRef<Common> for Config {
 /// Why settings are refused.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// A setting that all servers have.
+    /// A setting common to all servers is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// `--data-dir` was given together with `--storage memory`.
@@ -100,7 +100,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Settings from flags and variables, and from the file of `--config` where those say nothing.
+    /// Builds the settings from flags and variables, falling back to the file of `--config`.
     ///
     /// # Errors
     /// A setting is invalid. The message says in one line what to change.
@@ -131,7 +131,7 @@ impl Config {
         let cluster_size = flags.cluster_size.unwrap_or(3);
         in_range("cluster-size", "1 to 64", (1..=MAX_MEMBERS).contains(&cluster_size))?;
         let log_segment_kib = flags.log_segment_kib.unwrap_or(32 << 10);
-        // A file of the log must hold the largest entry that a client can write.
+        // A log segment must hold the largest entry that a client can write.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
         let advertise = advertise(flags.advertise, host, port)?;
         let storage = flags.storage.unwrap_or_default();
@@ -169,7 +169,7 @@ fn amount(flag: &'static str, given: Option<u64>, default: u64) -> Result<u64, S
     Ok(amount)
 }
 
-/// The data directory. With `--storage memory`, it is in the file system that Linux keeps in memory.
+/// The data directory. With `--storage memory`, it is on tmpfs.
 fn data_dir(storage: Storage, given: Option<PathBuf>, address: &HostPort) -> Result<PathBuf, ConfigError> {
     match (storage, given) {
         (Storage::Disk, given) => given.ok_or(ConfigError::NoDataDir),

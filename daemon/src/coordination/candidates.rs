@@ -23,7 +23,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Parses a znode's name. Returns `None` if it cannot be that of a contender.
+    /// Parses a znode's name. Returns `None` if it cannot be that of a candidate.
     pub(super) fn parse(name: &str) -> Option<Self> {
         // A host name may contain '_', so the sequence is the part after the last one.
         let (address, digits) = name.rsplit_once('_')?;
@@ -41,12 +41,12 @@ impl Candidate {
     }
 }
 
-/// All contenders at the time of one listing.
+/// All candidates at the time of one listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Listing {
     /// Ordered by sequence. The first one leads.
     candidates: Vec<Candidate>,
-    /// Names that are not of our form, sorted.
+    /// Malformed names, sorted.
     pub(super) foreign: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ pub(super) enum Rank<'a> {
     Absent,
     /// The znode is the lowest.
     Leads,
-    /// Another znode is just below it. This is the only one to watch.
+    /// Another znode directly precedes it. This is the only one to watch.
     Follows(&'a Candidate),
 }
 
@@ -76,7 +76,7 @@ impl Listing {
         listing
     }
 
-    /// The contender that leads.
+    /// The candidate that leads.
     pub(super) fn lowest(&self) -> Option<&Candidate> {
         self.candidates.first()
     }
@@ -115,13 +115,13 @@ impl Listing {
 /// Whether a node without a znode may create one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Permit {
-    /// Now.
+    /// It may enrol now.
     Enrol,
     /// Not before this much more time, unless the listing or the policy changes.
     HoldBack(Duration),
 }
 
-/// Decides whether to enrol. `held` is how long there has been a session with this policy.
+/// Decides whether to enrol. `held` is how long the session has existed under this policy.
 pub(super) fn permit(policy: &EnrolPolicy, listing: &Listing, held: Duration) -> Permit {
     match policy {
         EnrolPolicy::Enrol => Permit::Enrol,

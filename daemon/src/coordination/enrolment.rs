@@ -1,4 +1,4 @@
-//! Keeps one znode in the election. This takes two small steps, which can be repeated at any time.
+//! Maintains this node's znode in the election, in two idempotent steps.
 //!
 //! The first step lists the election folder, and finds or creates our znode. The second step sets watches for
 //! everything that could change its rank. The first step trusts nothing but the listing. After a create whose
@@ -6,8 +6,8 @@
 //! *and* our session. That makes the create safe, unlike the client's own `lock()`, which is not safe after a
 //! lost reply.
 //!
-//! A contender watches its own znode, to notice its removal by others, and its predecessor. So the end of one
-//! znode wakes up one other contender, however many there are. New znodes always come last. So a contender
+//! A candidate watches its own znode, to notice its removal by others, and its predecessor. So the end of one
+//! znode wakes up one other candidate, however many there are. New znodes always come last. So a candidate
 //! whose last predecessor goes leads, and knows that without another listing.
 
 use std::future::pending;
@@ -20,8 +20,7 @@ use tracing::{debug, info, warn};
 use super::EnrolPolicy;
 use super::candidates::{Listing, Permit, Rank, permit};
 
-/// How often to look for our place before a pause. Each look after the first means that something has changed
-/// in between.
+/// The number of attempts before a pause. Each retry means that the election has changed concurrently.
 const ATTEMPTS_BEFORE_PAUSE: usize = 5;
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
@@ -34,7 +33,7 @@ pub(super) struct Enrolment {
     address: String,
     /// See [`super::Config::audit_interval`].
     audit_interval: Duration,
-    /// The session to which what follows belongs.
+    /// The session to which the following fields belong.
     session: Option<i64>,
     /// The name of our znode, as far as we know.
     pub(super) own: Option<String>,
@@ -42,20 +41,21 @@ pub(super) struct Enrolment {
     pub(super) leads: bool,
     /// The address of the lowest znode in the last listing.
     pub(super) leader: Option<String>,
-    /// The last listing, without znodes that are known to have gone since.
+    /// The last listing, without the znodes that are known to be deleted.
     listing: Listing,
-    /// Whether the znodes that earlier sessions of this address left were removed.
+    /// Whether the stale znodes of this address's earlier sessions were deleted.
     swept: bool,
     holding_back: bool,
     foreign: Vec<String>,
 }
 
-/// The events to wait for before the next look at the election.
+/// The watches that trigger the next check of the election.
 #[derive(Debug)]
 pub(super) struct Watches {
-    /// The end of our znode.
+    /// Fires when our znode is deleted.
     own: Option<Watch>,
-    /// The end of our predecessor, with its name. While we do not enrol, any change of the folder.
+    /// Fires when our predecessor, whose name this holds, is deleted. While enrolment is deferred, it fires
+    /// on any change of the folder.
     other: Option<(Watch, Option<String>)>,
     until: Instant,
 }
@@ -65,8 +65,7 @@ impl Watches {
         Self { own: None, other: None, until: Instant::now() + within }
     }
 
-    /// Returns when it is time to look again. Returns the name of our predecessor if it is known to have
-    /// gone.
+    /// Waits until a watch fires. Returns the name of our predecessor if it is known to be deleted.
     pub(super) async fn fired(self) -> Option<String> {
         let own = async {
             match self.own {
@@ -108,7 +107,7 @@ impl Enrolment {
         }
     }
 
-    /// Forgets our znode: it is deleted, or its session is over.
+    /// Forgets our znode: it is deleted, or its session has expired.
     pub(super) fn forget(&mut self) {
         self.own = None;
         self.leads = false;
@@ -120,7 +119,7 @@ impl Enrolment {
         session.delete(&self.path(own)).await?;
         info!(znode = own, "left the election");
         self.forget();
-        // A create that took effect late may have made a second znode, which would keep our place.
+        // A delayed create may have left a second znode, which would keep our position.
         let (_, names) = tokio::try_join!(session.sync(&self.folder), session.children(&self.folder))?;
         let listing = Listing::new(names.unwrap_or_default());
         for name in listing.names_of(&self.address) {
@@ -141,8 +140,8 @@ impl Enrolment {
     /// never deletes another znode than the listed one.
     pub(super) async fn impeach(&mut self, session: &Session, leader: &str) -> Result<bool, OperationError> {
         let Some(own) = self.own.clone() else { return Ok(false) };
-        // New znodes always come last, so the last listing is good enough. If it says no, other znodes may
-        // have gone since.
+        // New znodes always come last, so the last listing can confirm that ours is next. It cannot refute
+        // that, because other znodes may have been deleted since.
         let mut znode = self.listing.impeachable(&own, leader).cloned();
         if znode.is_none() {
             let names = session.children(&self.folder).await?.unwrap_or_default();
@@ -161,8 +160,8 @@ impl Enrolment {
         self.update(listing);
     }
 
-    /// The first step: finds our place, or takes one if the policy allows it. `held_since` is when the policy
-    /// began to count. If it does not allow it, returns what to wait for.
+    /// The first step: finds our znode, or creates one if the policy allows it. `held_since` is when the
+    /// policy took effect. If enrolment is deferred, returns what to wait for.
     pub(super) async fn ensure_znode(
         &mut self,
         session: &Session,
@@ -209,8 +208,8 @@ impl Enrolment {
         Ok(own.map(|own| Watches { own: Some(own), other, ..Watches::new(self.audit_interval) }))
     }
 
-    /// Lists the election. If we have no znode, looks for one that is ours after all, and watches the folder
-    /// in case we do not enrol now.
+    /// Lists the election. If we know of no znode of ours, searches for one, and watches the folder in case
+    /// enrolment is deferred.
     async fn list(&mut self, session: &Session) -> Result<(Listing, Option<Watch>), OperationError> {
         if let Some(own) = &self.own {
             let mut listing = Listing::new(session.children(&self.folder).await?.unwrap_or_default());
@@ -239,7 +238,7 @@ impl Enrolment {
     /// After a quick restart, deleting the earlier znodes spares the other nodes the rest of our former
     /// session's timeout. This is safe even if that process still lives, or if two nodes were given one
     /// address by mistake: the election only proposes who should lead, and epochs decide. It happens once per
-    /// session. If it happened more often, two such nodes would delete each other's znodes for ever.
+    /// session. If it happened more often, two such nodes would delete each other's znodes forever.
     async fn adopt(&mut self, session: &Session, listing: &mut Listing) -> Result<(), OperationError> {
         for name in listing.names_of(&self.address) {
             if self.own.as_ref() == Some(&name) {

@@ -1,4 +1,4 @@
-//! Allocates epochs: numbers that ZooKeeper gives out once each, in rising order.
+//! Allocates epochs: unique, monotonically increasing numbers from ZooKeeper.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 /// Why no epoch was allocated.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AllocateEpochError {
-    /// The stored value is not a number. Only a person can tell what it should be.
+    /// The stored value is not a number. An operator has to correct it.
     #[error(
         "znode {path} has {data:?} instead of the last epoch; set it to a number above every epoch ever used"
     )]
@@ -38,14 +38,13 @@ pub(super) struct Epochs {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// The counter when this node last looked. It has seldom changed since, which saves another look before
-    /// an epoch is allocated.
+    /// The counter as last read. It is usually still current, which saves a round trip per allocation.
     seen: Option<Counter>,
     /// An epoch that was allocated in advance.
     spare: Option<u64>,
 }
 
-/// The last epoch given out, and the version of its znode.
+/// The last allocated epoch, and the version of its znode.
 #[derive(Clone, Copy, Debug)]
 struct Counter {
     last: u64,
@@ -93,13 +92,13 @@ impl Epochs {
             let last = seen.map_or(0, |counter| counter.last).max(above);
             let Some(next) = last.checked_add(1) else { return Ok(Err(AllocateEpochError::Exhausted(last))) };
             let text = next.to_string();
-            // If the reply is lost, this attempt fails. If the write did happen, the next attempt is refused,
-            // and then goes above it. So each number is used at most once, and some are never used.
+            // If the reply is lost, this attempt fails. If the write did happen, the next attempt conflicts,
+            // and retries above it. So each number is used at most once, and some are skipped.
             let write = async {
                 let Some(Counter { version, .. }) = seen else { return Ok(false) };
                 session.replace(&self.path, text.as_bytes(), version).await
             };
-            // Reads the present value at the same time, in case another node has advanced the counter.
+            // Reads the current value at the same time, in case another node has advanced the counter.
             let (is_ours, found) = tokio::join!(write, self.look(session));
             if is_ours? {
                 let version = seen.map_or(0, |counter| counter.version.wrapping_add(1));
@@ -138,7 +137,7 @@ impl Epochs {
         })
     }
 
-    /// Allocates an epoch in advance, while another operation is under way that has to succeed first. If that
+    /// Allocates an epoch in advance, concurrently with another operation that has to succeed first. If that
     /// fails, call [`forget_spare`](Self::forget_spare), because the epoch would soon be too low.
     pub(super) async fn allocate_spare(&self, session: &Session) {
         // An error will occur again when an epoch is allocated, and is reported then.
@@ -156,7 +155,7 @@ impl Epochs {
     }
 }
 
-/// Parses decimal digits and nothing else, except a line break that a person may have added.
+/// Parses decimal digits, and tolerates a trailing newline from a manual edit.
 pub(super) fn parse_epoch(data: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(data).ok()?.trim();
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten()

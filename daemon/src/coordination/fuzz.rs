@@ -31,7 +31,7 @@ fn member_name() {
     });
 }
 
-/// Two names never stand for the same contender: one is watched under the name that it has.
+/// Two names never stand for the same candidate: one is watched under the name that it has.
 #[test]
 fn contender_name() {
     let samples = texts(&["zk-1:5000_0000000007", "[::1]:1_2147483647", "a_b:80_-2147483648"]);

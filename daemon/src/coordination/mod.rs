@@ -1,7 +1,8 @@
-//! Coordination through ZooKeeper: who should lead, epochs, and the first start of a cluster.
+//! Coordination through ZooKeeper: leader election, epochs, and the bootstrap of a cluster.
 //!
-//! ZooKeeper gives progress, never safety: it proposes a leader, and the quorum's votes decide. So everything
-//! here may be late, lost or wrong, and costs time only. This module knows nothing of the quorum protocol.
+//! ZooKeeper provides liveness, never safety: it nominates a leader, and the quorum's votes decide. So
+//! anything here may be late, lost or wrong, and only costs time. This module knows nothing of the quorum
+//! protocol.
 //!
 //! Znodes, all below the root of the connect string (`/quorumkv` unless written):
 //!
@@ -13,9 +14,9 @@
 //! | `configuration` | persistent | the configuration: created exactly once, then kept up by the leaders as a copy |
 //! | `starts/<node id>` | persistent | a number that grows while the node is used, and is in its directory too; ` copy` after it if the node last started with an older copy |
 //!
-//! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`Event`]s are what
-//! it tells. The files: `candidates` decides (pure functions), `enrolment` keeps one znode in place, `epochs`
-//! and `registry` have the other znodes, `task` is the task. The crate `quorumkv-zookeeper` has the session.
+//! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`Event`]s are its
+//! output. `candidates` has the decisions (pure functions), `enrolment` maintains this node's znode, `epochs`
+//! and `registry` manage the other znodes, and `task` has the loop. The session is in `quorumkv-zookeeper`.
 
 mod candidates;
 mod enrolment;
@@ -44,11 +45,10 @@ use quorumkv_zookeeper::Pace;
 use registry::Registry;
 use task::{Channels, CoordinationTask, PolicySince, Request};
 
-/// The most events that wait for their receiver. When the queue is full, the election waits.
+/// The capacity of the event queue. When it is full, the election waits.
 const QUEUED_EVENTS: usize = 64;
 
-/// The most requests that wait for the task. When the queue is full, callers wait, each until its own
-/// deadline.
+/// The capacity of the request queue. When it is full, callers wait until their deadlines.
 const QUEUED_REQUESTS: usize = 16;
 
 /// Settings of the coordination.
@@ -56,14 +56,14 @@ const QUEUED_REQUESTS: usize = 16;
 pub struct Config {
     /// The ZooKeeper servers, and the znode that holds everything of this cluster.
     pub connect: ConnectString,
-    /// ZooKeeper ends our session after not hearing us for this time. Another node may then be elected. The
-    /// servers have bounds of their own (2 and 20 of their ticks) and may grant more or less.
+    /// The requested session timeout. When the session expires, another node may be elected. The servers
+    /// clamp it to between 2 and 20 of their ticks.
     pub session_timeout: Duration,
-    /// The time limit of one ZooKeeper operation. Where operations usually take long, the limit is several
-    /// times that.
+    /// The timeout of one ZooKeeper operation. It is extended to a multiple of the usual latency if that is
+    /// high.
     pub operation_timeout: Duration,
-    /// How often to look at the election although no watch has fired. This refreshes [`Event::Leader`] where
-    /// neither neighbour has changed, and makes up for a lost watch.
+    /// How often to check the election although no watch has fired. This refreshes [`Event::Leader`] where
+    /// neither neighbour has changed, and compensates for a lost watch.
     pub audit_interval: Duration,
     /// The address of this node, and its name in the election. No two nodes may share it.
     pub address: HostPort,
@@ -73,7 +73,7 @@ impl Config {
     /// The default session timeout.
     pub const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-    /// Settings with the default time limits.
+    /// Settings with the default timeouts.
     pub fn new(connect: ConnectString, address: HostPort) -> Self {
         Self {
             connect,
@@ -104,8 +104,8 @@ pub enum Event {
     /// The last `Elected` no longer holds: our znode or its session is gone. A leader that holds a quorum
     /// need not stop for that.
     Unseated,
-    /// The address in the lowest znode, or `None` if there is none. This is a hint, as old as our last look
-    /// at the election. (A node looks when its own znode or the one before it changes, and every
+    /// The address in the lowest znode, or `None` if there is none. This is a hint, as old as the last
+    /// listing. (A node lists the election when its own znode or its predecessor changes, and every
     /// [`Config::audit_interval`].)
     Leader(Option<String>),
 }
@@ -121,7 +121,7 @@ pub enum SessionState {
         /// session.
         session: i64,
     },
-    /// The connection is gone. The session lives on for some time, and may be resumed.
+    /// The connection is lost. The session may be resumed until it expires.
     Disconnected,
     /// The session has expired, or must be assumed to have.
     Lost,
@@ -131,10 +131,10 @@ pub enum SessionState {
 /// znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EnrolPolicy {
-    /// At once.
+    /// Enrol immediately.
     Enrol,
-    /// Not before the znode of the leader that this node still hears. Set this whenever a leader is
-    /// established, so that it is in force before a session comes back.
+    /// Wait until the leader that this node still hears has enrolled. Set this whenever a leader is
+    /// established, so that it is in force before a session is re-established.
     Wait {
         /// The `host:port` of that leader.
         incumbent: String,
@@ -144,7 +144,7 @@ pub enum EnrolPolicy {
 }
 
 impl EnrolPolicy {
-    /// Not at all, because this node has no vote.
+    /// Never enrol, because this node has no vote.
     pub const NEVER: Self =
         Self::Wait { incumbent: String::new(), at_most: Duration::from_secs(u64::MAX / 4) };
 }
@@ -152,8 +152,8 @@ impl EnrolPolicy {
 /// Why a resignation or an impeachment may not have happened.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ResignError {
-    /// There was no connection to ZooKeeper, or no answer, in the time given. It will not be done later. But
-    /// an operation that was already sent may still succeed; the events will tell.
+    /// ZooKeeper was unreachable or did not respond within the timeout. The operation is not retried, but one
+    /// that was already sent may still succeed; the events will show that.
     #[error("ZooKeeper did not answer within {0:?}")]
     Deadline(Duration),
     /// The connection failed during the operation.
@@ -171,8 +171,8 @@ pub struct WithdrawError;
 
 /// The handle of the coordination. Clones share it. When the last one is dropped, the node withdraws.
 ///
-/// The time limit `within` of a call assumes a ZooKeeper that is near. Where answers take long, the limit is
-/// longer: see [`stretch`](Self::stretch).
+/// The timeout `within` of a call assumes low latency to ZooKeeper. It is scaled up with the measured
+/// latency: see [`stretch`](Self::stretch).
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     registry: Registry,
@@ -188,7 +188,8 @@ impl Coordinator {
     /// Starts the task among `tasks`. It connects, and enrols as soon as there is a session.
     ///
     /// The receiver must be drained, because a full queue stops the election. It ends when the task does:
-    /// after a [`withdraw`](Self::withdraw), or because of a bug, after which the process should not go on.
+    /// after a [`withdraw`](Self::withdraw), or because of a bug, after which the process should not
+    /// continue.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -220,14 +221,13 @@ impl Coordinator {
         (Self { registry, epochs, pace, requests, policy, stop, departed }, events)
     }
 
-    /// The time limit of a call at this ZooKeeper, if it takes at most `within` at a near one.
+    /// Scales the timeout `within`, which assumes low latency, to the measured latency.
     #[must_use]
     pub fn stretch(&self, within: Duration) -> Duration {
         self.pace.stretch(within)
     }
 
-    /// Sets the policy on enrolment, which is [`EnrolPolicy::Enrol`] at first. Setting the present one again
-    /// changes nothing.
+    /// Sets the enrolment policy, initially [`EnrolPolicy::Enrol`]. Idempotent.
     pub fn set_enrolment(&self, policy: EnrolPolicy) {
         self.policy.send_if_modified(|present| {
             let differs = present.policy != policy;
@@ -238,8 +238,8 @@ impl Coordinator {
         });
     }
 
-    /// Gives up our place: deletes our znode, and enrols again at the end (subject to the policy on
-    /// enrolment). The successor notices it at once. Does nothing if there is no znode.
+    /// Deletes our znode, and enrols again at the tail (subject to the enrolment policy). The successor is
+    /// notified immediately. Does nothing if there is no znode.
     pub async fn resign(&self, within: Duration) -> Result<(), ResignError> {
         self.ask(Request::Resign, within).await
     }
@@ -253,10 +253,10 @@ impl Coordinator {
         self.ask(|reply| Request::Impeach { leader, reply }, within).await
     }
 
-    /// Gives up the session, and our place with it, and begins another one at any server. A stuck server may
+    /// Closes the session, which deletes our znode, and opens a new one at any server. A stuck server may
     /// show an outdated election.
     pub fn renew_session(&self) {
-        // If this many requests wait, ZooKeeper does not answer. There is soon no session to give up.
+        // A full queue means that ZooKeeper is unresponsive, so the session will soon be lost anyway.
         let _ = self.requests.try_send(Request::RenewSession);
     }
 
@@ -274,8 +274,8 @@ impl Coordinator {
         timeout(within, asked).await.unwrap_or(Err(ResignError::Deadline(within)))
     }
 
-    /// Leaves for good: closes the session, which deletes our znode, and ends the task. Later calls return
-    /// the outcome of the first. `within` counts as a day at most.
+    /// Leaves permanently: closes the session, which deletes our znode, and stops the task. Later calls
+    /// return the outcome of the first. `within` is capped at a day.
     pub async fn withdraw(&self, within: Duration) -> Result<(), WithdrawError> {
         const DAY: Duration = Duration::from_secs(24 * 60 * 60);
         let deadline = Instant::now() + within.min(DAY);
@@ -292,7 +292,7 @@ impl Coordinator {
     }
 
     /// Allocates an epoch that is greater than `above` and than every epoch allocated before. No other caller
-    /// gets it. (`above` makes up for a znode that was wiped or set back.)
+    /// gets it. (`above` compensates for a znode that was wiped or set back.)
     pub async fn allocate_epoch(&self, above: u64, within: Duration) -> Result<u64, AllocateEpochError> {
         self.epochs.allocate(&self.registry, above, self.stretch(within)).await
     }
@@ -327,8 +327,7 @@ impl Coordinator {
         self.registry.create_configuration_once(configuration, self.stretch(within)).await
     }
 
-    /// Stores a configuration in place of one that `is_older`, or of none. Returns false if the stored one is
-    /// not older.
+    /// Stores a configuration if there is none, or if the stored one `is_older`. Returns false otherwise.
     pub async fn replace_configuration(
         &self,
         configuration: &[u8],

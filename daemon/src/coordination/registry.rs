@@ -18,17 +18,17 @@ use quorumkv_zookeeper::{OperationError, Session};
 /// Why a call to ZooKeeper failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RegistryError {
-    /// There was no answer in time. A change may or may not have been made.
+    /// There was no response in time. A change may or may not have been made.
     #[error("{call}: not done within {within:?} ({reason})")]
     Deadline {
         /// The operation.
         call: &'static str,
-        /// The time limit.
+        /// The timeout.
         within: Duration,
         /// The last failure.
         reason: String,
     },
-    /// ZooKeeper refused, and would refuse again.
+    /// ZooKeeper refused the call, and a retry would not help.
     #[error("{call}: {reason}")]
     Refused {
         /// The operation.
@@ -47,7 +47,7 @@ pub enum RegistryError {
 /// The registered nodes by id.
 pub type Members = BTreeMap<u64, HostPort>;
 
-/// How far a node's directory is, according to ZooKeeper.
+/// A node's start counter, as stored in ZooKeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Starts {
     /// A number that grows with each start and stop of the node, and while it runs.
@@ -77,7 +77,7 @@ impl std::fmt::Display for Starts {
     }
 }
 
-/// Carries out the operations of the handle on the task's present session.
+/// Executes the operations of the handle on the task's current session.
 #[derive(Clone, Debug)]
 pub(super) struct Registry {
     pub(super) root: String,
@@ -88,25 +88,25 @@ pub(super) struct Registry {
 }
 
 impl Coordinator {
-    /// How far a node's directory is; `None` if ZooKeeper was never told.
+    /// A node's start counter; `None` if it was never stored.
     ///
     /// # Errors
-    /// ZooKeeper could not be asked.
+    /// The counter could not be read.
     pub async fn starts(&self, id: u64, within: Duration) -> Result<Option<Starts>, RegistryError> {
         self.registry.starts(id, self.stretch(within)).await
     }
 
-    /// Stores how far a node's directory is.
+    /// Stores a node's start counter.
     ///
     /// # Errors
-    /// ZooKeeper could not be told.
+    /// The counter could not be stored.
     pub async fn store_starts(&self, id: u64, starts: Starts, within: Duration) -> Result<(), RegistryError> {
         self.registry.store_starts(id, starts, self.stretch(within)).await
     }
 }
 
 impl Registry {
-    /// Makes `attempt` on the present session, and repeats it after each failure that may pass.
+    /// Runs `attempt` on the current session, and retries it after transient failures.
     pub(super) async fn call<T, Attempt>(
         &self,
         call: &'static str,
@@ -158,7 +158,7 @@ impl Registry {
         self.write("register member", &path, &address.to_string(), within).await
     }
 
-    /// Writes this text to a znode, and creates the znode if need be.
+    /// Writes this text to a znode, and creates the znode if necessary.
     async fn write(
         &self,
         call: &'static str,
@@ -235,7 +235,7 @@ impl Registry {
                 if members.len() >= count {
                     return Ok(members);
                 }
-                // Another look now and then makes up for a lost watch, and logs that we still wait.
+                // A periodic check compensates for a lost watch, and logs that the node is still waiting.
                 let _ = timeout(self.audit_interval, watch.changed()).await;
             }
         };

@@ -1,4 +1,4 @@
-//! The task that always keeps a session, and with it a place in the election.
+//! The task that maintains a ZooKeeper session, and this node's znode in the election.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -17,24 +17,24 @@ use quorumkv_zookeeper::{
     Expired, OperationError, Pace, REMINDER_INTERVAL, Reminder, Session, backoff, establish,
 };
 
-/// Failed steps in a row, on a working connection, after which the session is given up.
+/// The number of consecutive failed steps on a working connection after which the session is closed.
 const MAX_FAILED_STEPS: usize = 10;
 
-/// Unanswered requests in a row, on a working connection, after which the connection is given up, because the
-/// client may be stuck.
+/// The number of consecutive timeouts on a working connection after which it is closed, because the client
+/// may be stuck.
 const MAX_UNANSWERED: usize = 2;
 
-/// How long to wait for ZooKeeper to close a session that is given up.
+/// How long to wait for ZooKeeper to close an abandoned session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often to look at the election in a row while it keeps changing. Then there is a pause.
+/// The number of consecutive attempts while the election keeps changing, before a pause.
 const ATTEMPTS_BEFORE_PAUSE: usize = 5;
 
 /// Requests to the task. It skips a request whose caller no longer waits.
 pub(super) enum Request {
     /// Delete our znode, and enrol again at the end.
     Resign(oneshot::Sender<Result<(), ResignError>>),
-    /// Give up the session, and begin another.
+    /// Close the session, and open a new one.
     RenewSession,
     /// Delete the lowest znode, if it belongs to this address and ours is the next.
     Impeach { leader: String, reply: oneshot::Sender<Result<bool, ResignError>> },
@@ -54,7 +54,7 @@ pub(super) struct Channels {
     pub(super) policy: watch::Receiver<PolicySince>,
     /// The session, for the operations of the handle.
     pub(super) session: watch::Sender<Option<Session>>,
-    /// The deadline for closing the session and ending, once the task is told to stop.
+    /// The deadline for closing the session and ending, once the task is asked to stop.
     pub(super) stop: watch::Receiver<Option<Instant>>,
     /// Whether the session was closed properly, once this task has ended.
     pub(super) departed: watch::Sender<Option<bool>>,
@@ -72,7 +72,7 @@ pub(super) struct CoordinationTask {
     leader: Option<Option<String>>,
     /// The state in the last `Session` event.
     said: Option<SessionState>,
-    /// The session whose connection is gone. It may still exist, with our znode.
+    /// The session whose connection is lost. It may still exist, with our znode.
     earlier: Option<SessionInfo>,
     /// When that session must be assumed to have expired.
     lives_until: Option<Instant>,
@@ -82,7 +82,7 @@ pub(super) struct CoordinationTask {
 enum End {
     /// It broke. The session may be resumed on another connection.
     Broken,
-    /// We gave it up, and the session with it.
+    /// We closed it, together with the session.
     Abandoned,
 }
 
@@ -113,13 +113,13 @@ impl CoordinationTask {
         }
     }
 
-    /// Runs until it is told to stop, or until every handle is dropped.
+    /// Runs until it is asked to stop, or until every handle is dropped.
     pub(super) async fn run(mut self) {
         let mut stop = self.channels.stop.clone();
         let told = tokio::select! {
             biased;
             told = stop.wait_for(Option::is_some) => told.ok().and_then(|deadline| *deadline),
-            // This may be cut short anywhere, because the end of the session undoes what is half done.
+            // This can be cancelled at any point, because closing the session undoes partial work.
             never = self.serve_forever() => match never {},
         };
         let deadline = told.unwrap_or_else(|| Instant::now() + self.config.operation_timeout);
@@ -164,7 +164,7 @@ impl CoordinationTask {
         }
     }
 
-    /// Tries until there is a session: the earlier one if ZooKeeper still knows it, or else a new one.
+    /// Retries until there is a session: the previous one if ZooKeeper still knows it, or else a new one.
     async fn connect(&mut self) -> Session {
         let (sessions, pace) = (self.config.sessions(), Arc::clone(&self.pace));
         let mut establishing = pin!(establish(&sessions, &pace, self.earlier.clone()));
@@ -190,14 +190,14 @@ impl CoordinationTask {
                         establishing.set(establish(&sessions, &pace, None));
                     }
                 },
-                // The earlier session is asked for anyway, because servers that were away themselves give
-                // every session its full timeout again.
+                // Try to resume the previous session anyway: servers that were down themselves reset the
+                // timeout of every session.
                 () = lost => self.session_lost().await,
             }
         }
     }
 
-    /// The session is over, or must be assumed to be.
+    /// The session has expired, or must be assumed to have.
     async fn session_lost(&mut self) {
         warn!("ZooKeeper session lost");
         self.lives_until = None;
@@ -254,8 +254,8 @@ impl CoordinationTask {
         }
     }
 
-    /// Finds this node's place in the election, sends the events, and waits for something to do. Requests are
-    /// handled at any time if this node has a place: the look is then cut short, and begun anew.
+    /// Finds this node's rank in the election, sends the events, and waits for work. If this node has a
+    /// znode, a request preempts the check, which then restarts.
     async fn step(&mut self, session: &Session) -> Result<Wake, OperationError> {
         for _ in 0..ATTEMPTS_BEFORE_PAUSE {
             let policy = self.channels.policy.borrow_and_update().clone();
@@ -295,7 +295,7 @@ impl CoordinationTask {
         }
     }
 
-    /// Carries out a request. A caller that no longer waits learns the outcome from the events.
+    /// Executes a request. A caller that no longer waits learns the outcome from the events.
     async fn execute(&mut self, session: &Session, request: Request) {
         let interrupted = |error: OperationError| ResignError::Interrupted(error.to_string());
         match request {
@@ -323,7 +323,7 @@ impl CoordinationTask {
         }
     }
 
-    /// Sends the events that lead from the last reported state to the present one.
+    /// Sends the events that lead from the last reported state to the current one.
     async fn announce(&mut self) {
         let leads = self.enrolment.own.clone().filter(|_| self.enrolment.leads);
         if self.elected != leads {

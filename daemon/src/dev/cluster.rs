@@ -16,7 +16,7 @@ use super::DevError;
 use super::cluster_dir::ClusterDir;
 use super::coordination::Coordination;
 use super::events::{EventReporter, ExitCause, Reminder, RestartPlan};
-use super::process::{command, next_exit};
+use super::process::{command, wait_for_exit};
 use super::process_file::ProcessFile;
 use super::text::{Printer, ReadyMessage};
 use super::watch::{self, Observation};
@@ -27,17 +27,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check why the cluster does not serve yet.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often to check whether nodes that were started by hand have ended.
+/// How often to check whether nodes that were started manually have ended.
 const MANUAL_NODES_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often to check whether another program pauses and kills nodes on purpose.
+/// How often to check whether another program injects faults.
 const FAULTS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The most queued sightings for each node.
+/// The queue capacity for observations, per node.
 const QUEUED_OBSERVATIONS: usize = 16;
 
-/// The signals that end everything. They are caught as long as this process lives, so that a second one
-/// changes nothing.
+/// The shutdown signals. They are caught for the lifetime of the process, so that a second one has no effect.
 #[derive(Debug)]
 pub(super) struct Signals {
     interrupt: Signal,
@@ -83,17 +82,17 @@ pub(super) struct Cluster<'a> {
     binary: &'a Path,
     restart: bool,
     processes: Vec<Process>,
-    /// When to start nodes again that have ended.
+    /// When to restart the nodes that have exited.
     due: BTreeMap<usize, Instant>,
     keeper_restarts: Restarts,
-    /// When to start a failed keeper again.
+    /// When to restart a failed keeper.
     keeper_due: Option<Instant>,
     observations: Receiver<Observation>,
-    /// The tasks that watch the nodes. They end with this.
+    /// The tasks that poll the nodes. They are aborted on drop.
     _watchers: JoinSet<()>,
     turns: Interval,
     looks: Interval,
-    /// Whether another program pauses and kills nodes on purpose. Nodes are then always started again.
+    /// Whether another program injects faults. Nodes are then always restarted.
     has_faults: bool,
     process_file: ProcessFile,
     reminder: Reminder,
@@ -102,7 +101,7 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// A cluster of these nodes: all run already, or none.
+    /// A cluster of these nodes, of which either all or none are running.
     pub(super) fn new(
         cluster_dir: &'a ClusterDir,
         coordination: &'a mut Coordination,
@@ -140,7 +139,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Starts the nodes and reports what happens, until a signal comes or the cluster cannot go on.
+    /// Starts the nodes and reports what happens, until a signal comes or the cluster cannot continue.
     pub(super) async fn run(&mut self, mut signals: Signals) -> Result<(), DevError> {
         if !self.processes.iter().any(Process::is_running) {
             let [what, address, ..] = self.coordination.describe(self.cluster_dir);
@@ -188,7 +187,7 @@ impl<'a> Cluster<'a> {
         tokio::select! {
             name = signals.next() => Event::Stop(name),
             reason = self.coordination.failed() => Event::KeeperFailed(reason),
-            (node, cause) = next_exit(&mut self.processes) => Event::Ended(node, cause),
+            (node, cause) = wait_for_exit(&mut self.processes) => Event::Ended(node, cause),
             node = restart_due => Event::RestartDue(node),
             () = keeper_due => Event::KeeperDue,
             Some(observation) = self.observations.recv() => Event::ProbeResult(observation),
@@ -204,7 +203,7 @@ impl<'a> Cluster<'a> {
         self.printer.print_all(&lines);
     }
 
-    /// Says what to do now, if the cluster has just begun to serve.
+    /// Prints the usage instructions if the cluster has just become ready.
     fn announce_if_ready(&self, had_started: bool) {
         if self.reporter.has_started() && !had_started {
             let all_run = self.reporter.has_all_members();
@@ -245,7 +244,7 @@ impl<'a> Cluster<'a> {
         let restart_plan = if self.restart || self.has_faults {
             let mut pause = self.processes[node].next_pause();
             if self.has_faults {
-                // The other program ends the node this often on purpose.
+                // The fault injector kills the node this often on purpose.
                 pause = MIN_PAUSE;
             }
             self.due.insert(node, now + pause);
@@ -260,7 +259,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn start_again(&mut self, node: usize) {
-        // Somebody else has started the node already. When that process ends, this one can start it again.
+        // The node was already started manually. It can be restarted here when that process exits.
         if self.cluster_dir.is_in_use(node) {
             self.due.insert(node, Instant::now() + MIN_PAUSE);
             return;
@@ -290,8 +289,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Handles the moments when another program begins or ends to pause and kill nodes on purpose. Nodes that
-    /// had ended before are then started again, and those that are still paused in the end are resumed.
+    /// Handles the start and the end of fault injection by another program. Nodes that had exited before the
+    /// start are restarted, and those that are still paused at the end are resumed.
     fn poll_fault_injection(&mut self) {
         let has_faults = self.cluster_dir.has_faults();
         if has_faults == self.has_faults {
@@ -312,7 +311,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Reads and writes need no keeper, so the cluster goes on while the keeper is started again.
+    /// Reads and writes need no keeper, so the cluster keeps serving while the keeper restarts.
     async fn keeper_failed(&mut self, reason: String) -> Result<(), DevError> {
         if !self.reporter.has_started() {
             return Err(DevError::KeeperFailed(reason));
@@ -341,7 +340,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Stops everything that belongs to the cluster. Returns the nodes that were started by hand and could
+    /// Stops everything that belongs to the cluster. Returns the nodes that were started manually and could
     /// not be stopped.
     pub(super) async fn stop(mut self) -> Option<String> {
         let mut asked = BTreeSet::new();
@@ -379,7 +378,7 @@ impl<'a> Cluster<'a> {
         (0..self.processes.len()).filter(is_by_hand).collect()
     }
 
-    /// Asks nodes that were started by hand to stop, each until it agrees.
+    /// Sends stop requests to manually started nodes, until each has accepted one.
     async fn stop_manual_nodes(&self, asked: &mut BTreeSet<usize>) {
         for node in self.by_hand() {
             if !asked.contains(&node) && watch::request_stop(&self.cluster_dir.shape().endpoint(node)).await {

@@ -30,7 +30,7 @@ const TEMPORARY: &str = "kvd-dev-";
 /// Locked while a directory is in use: this one, or a node's.
 const LOCK_FILE: &str = "LOCK";
 
-/// Locked while another program pauses and kills nodes on purpose.
+/// Locked while another program injects faults.
 const FAULTS_FILE: &str = "FAULTS";
 
 /// The file with the cluster's shape, and its name while it is written.
@@ -73,7 +73,7 @@ struct ShapeFile {
 }
 
 impl ClusterDir {
-    /// Opens the directory of `--data-dir`, created if need be, or a temporary one.
+    /// Opens the directory of `--data-dir`, created if necessary, or a temporary one.
     pub(super) fn open(flags: &DevFlags) -> Result<Self, DevError> {
         let temporary = match &flags.data_dir {
             Some(_) => None,
@@ -118,7 +118,7 @@ impl ClusterDir {
             Some((shape, id)) => (Some(shape), id),
             None => (None, format!("{:08x}", rand::random::<u32>())),
         };
-        // Without a port that can be read, the default one is as good as any.
+        // If the port cannot be read, fall back to the default.
         let chosen = fs::read_to_string(path.join(KEEPER_PORT_FILE)).ok();
         let keeper_port = flags.keeper_port.or_else(|| chosen?.trim().parse().ok());
         // From here on, dropping `home` removes what was created.
@@ -210,7 +210,7 @@ impl ClusterDir {
         is_locked(&self.node(i), LOCK_FILE)
     }
 
-    /// Whether another program pauses and kills nodes on purpose.
+    /// Whether another program injects faults.
     pub(super) fn has_faults(&self) -> bool {
         is_locked(&self.path, FAULTS_FILE)
     }
@@ -273,7 +273,7 @@ fn delete_if_abandoned(path: &Path) -> bool {
         return false;
     }
     let Ok(entries) = fs::read_dir(path) else { return false };
-    // Nodes end by themselves when their parent is gone, except those that were started by hand.
+    // Nodes exit when their parent does, except those that were started manually.
     if entries.flatten().any(|entry| is_locked(&entry.path(), LOCK_FILE)) {
         return false;
     }

@@ -17,7 +17,7 @@ use super::cluster_dir::ClusterDir;
 use super::flags::{Coordination as Wanted, HOST, Keepers};
 use super::text;
 
-/// The time limit for deleting a temporary cluster's znodes.
+/// The timeout for deleting a temporary cluster's znodes.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keeper's tick. Sessions last at least two ticks, and short ones make it possible to watch an election.
@@ -66,7 +66,7 @@ impl Coordination {
         }
     }
 
-    /// The service in a sentence.
+    /// The name of the service, for use in a sentence.
     pub(super) fn title(&self) -> String {
         match self {
             Self::Keepers { .. } => "the embedded keeper".to_owned(),
@@ -98,7 +98,7 @@ impl Coordination {
         }
     }
 
-    /// Stops the rest after a keeper has failed, which frees ports and directories.
+    /// Stops the remaining keepers after one has failed, which frees ports and directories.
     pub(super) async fn clear(&mut self) {
         if let Self::Keepers { servers, .. } = self {
             // The reason for the failure is already known.
@@ -106,7 +106,7 @@ impl Coordination {
         }
     }
 
-    /// Starts cleared keepers again, with the content of their logs.
+    /// Restarts cleared keepers from their logs.
     pub(super) async fn start_again(&mut self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
         if let Self::Keepers { keepers, servers } = self {
             *servers = start_keepers(*keepers, cluster_dir).await?;
@@ -114,7 +114,7 @@ impl Coordination {
         Ok(())
     }
 
-    /// Stops what was started. The nodes that use it must have ended.
+    /// Stops what was started. The nodes that use it must have exited.
     pub(super) async fn stop(self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
         match self {
             Self::Keepers { servers, .. } => stop_all(servers).await,

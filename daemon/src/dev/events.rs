@@ -1,4 +1,4 @@
-//! Decides what to report about a cluster, from what is seen of its nodes. Pure: it uses no process and no
+//! Turns observations of the nodes into the events that `kvd dev` prints. Pure: it uses no process and no
 //! clock.
 
 use std::collections::BTreeMap;
@@ -12,32 +12,33 @@ use tokio::time::Instant;
 
 use super::watch::{Observation, ProbeResult};
 
-/// How a node's process ended.
+/// Why a node's process exited.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum ExitCause {
-    /// `kvctl kill-leader` or `kvctl kill` told it to stop.
+    /// It was stopped by `kvctl kill-leader` or `kvctl kill`.
     KilledByKvctl,
-    /// It was told to stop in another way, by SIGTERM.
+    /// It shut down gracefully after SIGTERM.
     Graceful,
-    /// By this signal.
+    /// It was terminated by this signal.
     Killed(i32),
     /// It was removed from the cluster, now or before this start.
     Removed,
-    /// It ended by itself.
+    /// It exited unexpectedly.
     Failed {
         /// The reason.
         reason: String,
-        /// The log, which says more.
+        /// The log with the details.
         log: PathBuf,
     },
 }
 
 impl ExitCause {
-    /// Whether somebody ended the node on purpose, so that it is no failure to start.
+    /// Whether the node was stopped deliberately, which does not count as a failure to start.
     pub(super) fn is_deliberate(&self) -> bool {
         match self {
             Self::KilledByKvctl | Self::Graceful | Self::Removed => true,
-            // A node that does not catch signals yet ends by SIGTERM, too. Others, such as SIGABRT, are crashes.
+            // SIGTERM also terminates a node that has no signal handlers yet. Other signals, such as SIGABRT,
+            // are crashes.
             Self::Killed(signal) => [Signal::KILL, Signal::TERM].map(Signal::as_raw).contains(signal),
             Self::Failed { .. } => false,
         }
@@ -58,12 +59,12 @@ impl ExitCause {
     }
 }
 
-/// The plan for a node that has ended.
+/// Whether and how a node that has exited is restarted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RestartPlan {
-    /// It is started again after this time.
+    /// It is restarted after this time.
     Restart(Duration),
-    /// The user can start it again with this command.
+    /// The user can restart it with this command.
     Manual(String),
     /// It never runs again.
     Never,
@@ -73,9 +74,9 @@ pub(super) enum RestartPlan {
 #[derive(Clone, Debug)]
 struct NodeView {
     endpoint: String,
-    /// Whether `kvd dev` started its process, and the process has not ended.
+    /// Whether `kvd dev` started its process, and the process has not exited.
     ours: bool,
-    /// When the last known process of the node ended. Answers to earlier requests are out of date.
+    /// When the node's last known process exited. Responses to earlier requests are stale.
     ended: Option<Instant>,
     state: State,
     role: NodeRole,
@@ -95,14 +96,14 @@ enum State {
     Removed,
 }
 
-/// The reports about a cluster so far.
+/// What has been reported about a cluster so far.
 #[derive(Debug)]
 pub(super) struct EventReporter {
     nodes: Vec<NodeView>,
     /// The last reported leader, and its epoch.
     leader: Option<(usize, Epoch)>,
-    /// Whether all nodes that run have served at once.
-    started: bool,
+    /// Whether all running nodes have been serving simultaneously.
+    is_ready: bool,
 }
 
 impl EventReporter {
@@ -117,15 +118,15 @@ impl EventReporter {
             epoch: Epoch::ZERO,
             remarks: String::new(),
         };
-        Self { nodes: endpoints.into_iter().map(view).collect(), leader: None, started: false }
+        Self { nodes: endpoints.into_iter().map(view).collect(), leader: None, is_ready: false }
     }
 
-    /// Whether all nodes that run have served at once.
+    /// Whether all running nodes have been serving simultaneously.
     pub(super) fn has_started(&self) -> bool {
-        self.started
+        self.is_ready
     }
 
-    /// The reasons of nodes that do not serve yet, in their own words.
+    /// The reasons that unready nodes report.
     pub(super) fn waits(&self) -> Vec<String> {
         let mut waits: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (node, view) in self.nodes.iter().enumerate().filter(|(_, view)| view.state == State::Starting) {
@@ -139,15 +140,15 @@ impl EventReporter {
         waits.into_iter().map(line).collect()
     }
 
-    /// The lines to report after this sighting.
+    /// The lines to print after this observation.
     pub(super) fn seen(&mut self, observation: &Observation) -> Vec<String> {
-        let started = self.started;
+        let is_ready = self.is_ready;
         let view = &mut self.nodes[observation.node];
         if view.ended.is_some_and(|ended| observation.asked <= ended) {
             return Vec::new();
         }
         let mut lines: Vec<String> = match &observation.seen {
-            ProbeResult::Status(status) => view.answers(status, started),
+            ProbeResult::Status(status) => view.answers(status, is_ready),
             ProbeResult::Gone => view.is_gone(),
             ProbeResult::Silent if view.state == State::Serving => {
                 view.state = State::Silent;
@@ -159,7 +160,7 @@ impl EventReporter {
         .into_iter()
         .collect();
         self.update_readiness();
-        if self.started {
+        if self.is_ready {
             lines.extend(self.new_leader());
         }
         lines
@@ -168,7 +169,7 @@ impl EventReporter {
     fn update_readiness(&mut self) {
         let serves = |view: &NodeView| view.state == State::Serving;
         let all_serve = self.members().filter(|view| view.is_up()).all(serves);
-        self.started |= all_serve && (self.has_all_members() || self.members().any(serves));
+        self.is_ready |= all_serve && (self.has_all_members() || self.members().any(serves));
     }
 
     /// Whether every member runs.
@@ -214,8 +215,8 @@ impl EventReporter {
         lines
     }
 
-    /// A node's process was started again at `now`. Returns what to report about the one before, whose end
-    /// may not have been seen.
+    /// A node was restarted at `now`. Returns the line to print for its previous process, whose exit may have
+    /// been missed.
     pub(super) fn started(&mut self, node: usize, now: Instant) -> Option<String> {
         let view = &mut self.nodes[node];
         let line = view.is_gone().map(|what| format!("{} {what}", view.name(node)));
@@ -247,7 +248,7 @@ impl EventReporter {
 
 impl NodeView {
     /// The node has sent its status.
-    fn answers(&mut self, status: &NodeStatus, started: bool) -> Option<&'static str> {
+    fn answers(&mut self, status: &NodeStatus, is_ready: bool) -> Option<&'static str> {
         (self.role, self.epoch) = (status.role, status.epoch);
         self.remarks.clone_from(&status.remarks);
         let state = self.state;
@@ -258,7 +259,7 @@ impl NodeView {
         match state {
             State::Silent => Some("is responsive again"),
             State::Ended | State::Removed => Some("serves again, started manually"),
-            State::Starting if started => Some("serves again"),
+            State::Starting if is_ready => Some("serves again"),
             State::Starting | State::Serving => None,
         }
     }
@@ -284,7 +285,7 @@ impl NodeView {
     }
 }
 
-/// Reports what the cluster waits for: news at once, and the same again less and less often.
+/// Reports what the cluster is waiting for: changes immediately, and repetitions with backoff.
 #[derive(Debug)]
 pub(super) struct Reminder {
     view: Vec<String>,
@@ -294,7 +295,7 @@ pub(super) struct Reminder {
 }
 
 impl Reminder {
-    /// The most turns without a report.
+    /// The maximum number of turns without a report.
     const MAX_SILENT_TURNS: u32 = 12;
 
     pub(super) fn new() -> Self {

@@ -36,11 +36,11 @@ pub struct DevFlags {
     /// Port of the keeper [default: 2181, or as --data-dir has it]
     #[arg(long, value_name = "PORT")]
     pub keeper_port: Option<u16>,
-    /// Number of keepers, which elect a leader among themselves: 1, 3, 5, 7 or 9. They have the ports from
-    /// --keeper-port on, and use ports 100 higher among themselves [default: 1, or as many as --data-dir has]
+    /// Number of keepers in the ensemble: 1, 3, 5, 7 or 9. Their client ports start at --keeper-port, and
+    /// their peer ports are 100 higher [default: 1, or as many as --data-dir has]
     #[arg(long, value_name = "N", conflicts_with = "zookeeper")]
     pub keepers: Option<usize>,
-    /// Start nodes again that have ended, whatever the reason
+    /// Restart nodes that exit, for any reason
     #[arg(long)]
     pub restart: bool,
     /// Whether the cluster gets a znode of its own below the root that `zookeeper` names, too.

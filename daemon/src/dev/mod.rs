@@ -110,10 +110,10 @@ pub enum DevError {
     /// The keeper has failed.
     #[error("the keeper has failed, and so the cluster was stopped: {0}")]
     KeeperFailed(String),
-    /// Nodes that were started by hand still run.
+    /// Nodes that were started manually still run.
     #[error("some manually started nodes are still running, and must be stopped manually: {0}")]
     Left(String),
-    /// A node ended before the cluster was ready.
+    /// A node exited before the cluster was ready.
     #[error("node {node} did not start: it {cause}")]
     Start {
         /// The node.
@@ -137,7 +137,7 @@ impl DevError {
     }
 }
 
-/// Runs a cluster until Ctrl-C or SIGTERM. Everything that it started has ended when this returns.
+/// Runs a cluster until Ctrl-C or SIGTERM. Everything that it started has exited when this returns.
 ///
 /// # Errors
 /// See [`DevError`].
@@ -146,7 +146,7 @@ pub async fn run(flags: DevFlags) -> Result<(), DevError> {
 }
 
 /// Runs the guided tour on a temporary cluster, which then serves until Ctrl-C if stdout is a terminal.
-/// Everything that it started has ended when this returns.
+/// Everything that it started has exited when this returns.
 ///
 /// # Errors
 /// See [`DevError`].

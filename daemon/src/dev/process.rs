@@ -17,7 +17,7 @@ use crate::shell::REMOVED;
 /// laptop.
 const SESSION_TIMEOUT: &str = "3s";
 
-/// A node logs this when a client tells it to stop. Its exit code is then the same as after SIGTERM.
+/// A node logs this when a client requests its shutdown. Its exit code is then the same as after SIGTERM.
 const KILLED: &str = " shutdown requested from=";
 
 /// Node `i` of the cluster, not started yet.
@@ -43,8 +43,9 @@ pub(super) fn command(process: &Process) -> String {
     process.command_line().map(|word| text::quoted(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
 }
 
-/// Waits until one of the nodes has ended, and returns which and how. Waits for ever if none runs. Cancel safe.
-pub(super) async fn next_exit(processes: &mut [Process]) -> (usize, ExitCause) {
+/// Waits until a node exits, and returns its index and the cause. Never completes if none is running. Cancel
+/// safe.
+pub(super) async fn wait_for_exit(processes: &mut [Process]) -> (usize, ExitCause) {
     let (index, status) = next_exit(processes).await;
     (index, cause(&processes[index], status))
 }
@@ -64,7 +65,7 @@ fn cause(process: &Process, status: io::Result<ExitStatus>) -> ExitCause {
     }
 }
 
-/// The line in which a node says why it ends, or else its last line.
+/// The log line with a node's reason for exiting, or else its last line.
 fn exit_reason(log: &str) -> Option<&str> {
     let mut lines = log.lines().rev().filter(|line| !line.trim().is_empty());
     let last = lines.clone().next();

@@ -1,4 +1,4 @@
-//! A file that tells other programs of this machine which processes the nodes are.
+//! A file that lists the nodes' process ids for other local programs.
 //!
 //! It is in the system's directory for temporary files, and named after the first node's port. So it can be
 //! found without knowing the cluster's own directory. `kvctl verify --chaos` reads it, and holds the lock
@@ -33,7 +33,7 @@ struct Content<'a> {
 #[derive(Serialize)]
 struct Node {
     endpoint: String,
-    /// The node's process; none if it does not run, or was started by hand.
+    /// The node's process; none if it does not run, or was started manually.
     pid: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! Asks a node for its status, again and again.
+//! Polls a node's status.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Observation {
     pub(super) node: usize,
-    /// When the node was asked. A process that ended before then has not answered.
+    /// When the request was sent. The response cannot come from a process that exited before then.
     pub(super) asked: Instant,
     pub(super) seen: ProbeResult,
 }
@@ -30,11 +30,11 @@ pub(super) enum ProbeResult {
     Status(Box<NodeStatus>),
     /// Nobody listens at its endpoint.
     Gone,
-    /// Somebody accepts connections there, but does not answer.
+    /// The endpoint accepts connections, but does not respond.
     Silent,
 }
 
-/// Reports what is seen of node `node` until nobody listens any more.
+/// Sends observations of `node` until the receiver is dropped.
 pub(super) async fn watch(node: usize, endpoint: String, observations: Sender<Observation>) {
     loop {
         let mut asked = Instant::now();
@@ -50,8 +50,8 @@ pub(super) async fn watch(node: usize, endpoint: String, observations: Sender<Ob
     }
 }
 
-/// Asks over one connection until it breaks, or until nobody listens any more. Stores in `asked` when it last
-/// asked.
+/// Polls over one connection until it breaks or the receiver is dropped. Stores the time of the last request
+/// in `asked`.
 async fn follow(
     node: usize,
     endpoint: &str,
@@ -81,7 +81,7 @@ async fn follow(
     Ok(())
 }
 
-/// Asks a node to stop. Returns whether it will.
+/// Sends a stop request. Returns whether the node accepted it.
 pub(super) async fn request_stop(endpoint: &str) -> bool {
     let asked = async {
         let (mut reader, mut writer, _) = frames::connect(endpoint, &hello(), CLIENT_FRAME_LIMIT).await?;

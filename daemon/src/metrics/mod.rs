@@ -118,7 +118,7 @@ impl FrequentRequests {
     }
 }
 
-/// Recent log syncs in microseconds: those of the present window, and those of the one before.
+/// Recent log syncs in microseconds: those of the current window, and those of the one before.
 #[derive(Debug)]
 struct RecentSyncs {
     present: Recorder<u64>,
@@ -169,7 +169,7 @@ impl Metrics {
             syncs: Mutex::new(RecentSyncs { present: recorder(), past: recorder(), since: Instant::now() }),
         };
         metrics.register();
-        // A counter that first appears with its first event shows no increase.
+        // Prometheus sees no increase in a counter that first appears with its first event.
         for part in [DamagedPart::State, DamagedPart::Log] {
             let part = Part { part: part.name() };
             drop(metrics.damage_found.get_or_create(&part));
@@ -324,12 +324,12 @@ impl Metrics {
         self.elections.inc();
     }
 
-    /// This node removed a leader from the election, because a majority did not hear it.
+    /// This node deposed a leader that a majority could not reach.
     pub(crate) fn impeached(&self) {
         self.impeachments.inc();
     }
 
-    /// This node gave up the lead because of a problem of its own.
+    /// This node stepped down because it is degraded.
     pub(crate) fn gave_up(&self) {
         self.gave_up.inc();
     }

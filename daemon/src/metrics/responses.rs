@@ -1,4 +1,4 @@
-//! Counts the answers to clients: how long they took by kind, and errors by code.
+//! Metrics of the responses to clients: latency by kind of request, and errors by code.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,14 +11,14 @@ use prometheus_client::registry::Unit;
 use quorumkv_protocol::client::{Consistency, Request};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 
-/// The kinds of requests that are told apart.
+/// The kinds of requests that the metrics distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Write,
     Get,
     GetLocal,
     Scan,
-    /// Status, members, and what changes them.
+    /// Status, member list and membership changes.
     Other,
 }
 
@@ -62,7 +62,7 @@ const FIRST_BOUND_LOG2: usize = 6;
 /// The buckets, each twice as wide as the one before, up to 34 s. Longer times are in a further one.
 const BUCKETS: usize = 20;
 
-/// The latencies of one kind of requests. It takes no lock, because each answer is counted.
+/// The latencies of one kind of requests. It takes no lock, because each response is counted.
 #[derive(Debug, Default)]
 struct Latencies {
     buckets: [AtomicU64; BUCKETS + 1],

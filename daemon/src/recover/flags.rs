@@ -14,7 +14,7 @@ use clap::Args;
     Name the directories of all nodes that are left, stopped: the best of them is taken. Nodes of the old cluster that turn up later \
     are no part of the new one: do not start them.")]
 pub struct RecoverFlags {
-    /// Data directories of the nodes that are left; they are not changed
+    /// Data directories of the surviving nodes; they are not changed
     #[arg(required = true, value_name = "DIR")]
     pub directories: Vec<PathBuf>,
     /// Directory for the first node of the new cluster; absent or empty, also a mount point
@@ -26,7 +26,7 @@ pub struct RecoverFlags {
     /// Only report what would be kept, and what lost
     #[arg(long)]
     pub dry_run: bool,
-    /// Make a new cluster even if the nodes that are left could go on as the old one, or from a damaged state
+    /// Create a new cluster even if the surviving nodes are a quorum of the old one, or from a damaged state
     #[arg(long)]
     pub force: bool,
     /// Write the report as JSON

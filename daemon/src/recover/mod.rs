@@ -1,10 +1,10 @@
-//! `kvd recover`: makes a new cluster from what is left of one that has lost its quorum for good, offline
-//! (docs/kvd/recovery.md).
+//! `kvd recover`: creates a new cluster, offline, from the surviving data of one that has permanently lost
+//! its quorum (docs/kvd/recovery.md).
 //!
 //! It takes the directory with the best log, as a new leader would: the one whose last entry has the highest
 //! epoch, and then the highest version. Everything in it is kept, committed or not. Writes that were
 //! acknowledged only by missing nodes are lost. The report says whether there can be any: if the missing
-//! nodes are too few to have committed anything without one of the nodes that are left, nothing is lost.
+//! nodes are too few to have committed anything without one of the surviving nodes, nothing is lost.
 
 mod flags;
 mod new;
@@ -100,7 +100,7 @@ pub enum RecoverError {
         /// The reason.
         reason: String,
     },
-    /// The nodes that are left can go on as the old cluster.
+    /// The surviving nodes can continue as the old cluster.
     #[error(
         "{present} of the {voters} nodes that vote are here, and {quorum} are a quorum: start them, at the addresses that they had or at \
          others, and nothing is lost (--force makes a new cluster all the same)"

@@ -34,8 +34,8 @@ pub(super) struct NewCluster {
 }
 
 impl NewCluster {
-    /// Makes the directory `to` from the best that is left: its state, with all of its log applied, and one
-    /// more entry.
+    /// Creates the directory `to` from the best survivor: its state, with its whole log applied, and one more
+    /// entry.
     pub(super) fn make(
         best: &Survivor,
         survivors: &[Survivor],

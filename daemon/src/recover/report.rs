@@ -23,7 +23,7 @@ impl<'a> Report<'a> {
         Self { survivors, best, configurations: best.configurations() }
     }
 
-    /// The newest configuration of the best log, which counts.
+    /// The newest configuration of the best log, which is in effect.
     fn latest(&self) -> &Configuration {
         self.configurations.last().expect("the state has one")
     }
@@ -60,7 +60,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    /// The report for people.
+    /// The human-readable report.
     pub(super) fn text(&self, made: Option<&NewCluster>, to: &Path) -> String {
         let best = self.best;
         let mut text = String::new();
@@ -106,8 +106,8 @@ impl<'a> Report<'a> {
             format!("versions up to {last}, all of them committed")
         } else {
             format!(
-                "versions up to {last}; up to {applied} they are known to be committed, those after it may be writes that nobody \
-                 was told to be done"
+                "versions up to {last}; up to {applied} they are known to be committed, those after it may be writes that were \
+                 never acknowledged"
             )
         }
     }

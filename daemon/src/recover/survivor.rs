@@ -1,4 +1,4 @@
-//! The data directory of a node that is left.
+//! The data directory of a surviving node.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,12 +31,12 @@ pub(super) struct Survivor {
     pub(super) last: EntryId,
     /// The highest epoch that the node has promised, or that its log contains.
     pub(super) promise: Epoch,
-    /// Set if the log does not say what was committed after the state: the reason.
+    /// Why the log does not show what was committed after the state, if it does not.
     pub(super) log_lost: Option<String>,
     /// Whether the node has promised more than this directory says. Others may have acknowledged writes with
     /// its votes.
     pub(super) is_older_copy: bool,
-    /// Set if the state may be wrong: the reason.
+    /// Why the state may be wrong, if it may.
     pub(super) state_doubt: Option<String>,
     /// The entries after the state.
     pub(super) unapplied: Vec<Arc<Entry>>,

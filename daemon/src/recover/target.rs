@@ -72,7 +72,7 @@ fn check_free(to: &Path) -> Result<(), RecoverError> {
 }
 
 impl Target {
-    /// Creates the directory if need be, locks it, and clears what an interrupted recovery has left.
+    /// Creates the directory if necessary, locks it, and clears what an interrupted recovery has left.
     pub(super) fn claim(path: &Path) -> Result<Self, RecoverError> {
         let is_created = match DirBuilder::new().mode(0o700).create(path) {
             Ok(()) => true,
@@ -145,7 +145,7 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         if !self.is_finished {
-            // The error that has ended the recovery is reported. The next recovery clears what remains.
+            // The error that aborted the recovery is reported. The next recovery clears what remains.
             let _ = self.remove_all();
         }
     }

@@ -1,8 +1,9 @@
-//! Forwards requests that only the leader can answer: writes, and changes of the members.
+//! Forwards requests that only the leader can answer: writes, and membership changes.
 //!
-//! A forwarded request stays here until it is answered or its client stops waiting. When the leader changes,
-//! or the connection to it breaks, everything unanswered is sent to the next leader. Request ids make that
-//! harmless. If this node cannot reach the leader, it soon says so, because other nodes may reach it.
+//! A forwarded request stays here until it is answered or its deadline passes. When the leader changes, or
+//! the connection to it breaks, all pending requests are resent to the next leader. Request ids make that
+//! idempotent. If this node cannot reach the leader, it soon redirects its clients, because other nodes may
+//! reach it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -26,29 +27,29 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use crate::shared::replies::failure;
 use crate::shared::{Event, Leadership, Node, ReplyTo};
 
-/// The most requests that wait here. Beyond it, they are refused as `overloaded`.
+/// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
 const QUEUED_REQUESTS: usize = 16_384;
 
-/// How often to check deadlines. An answer may come this much late.
+/// How often to check deadlines. A response may come this much late.
 const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 
 /// The pause before another try at a leader that refused or could not be reached.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Time-outs are answered this long before the client stops waiting, so that it still gets the answer.
+/// Timeouts are sent this long before the client's deadline, so that the client still receives them.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
 
-/// If the leader has been out of reach for this long, clients are told to ask other nodes. With little time
-/// left, they are told sooner.
+/// Clients are redirected to other nodes after the leader has been unreachable for this long, or sooner if
+/// their deadline is near.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// With less time left than this, a client could not ask another node, so its request waits for the leader
-/// until the deadline. This is longer than the longest pause of clients, so the last answer that they get is
-/// the outcome of that wait.
+/// With less time left than this, a client could not try another node, so its request waits for the leader
+/// until the deadline. This exceeds the clients' maximum backoff, so their last response is the outcome of
+/// that wait.
 pub(crate) const MIN_REDIRECT_TIME: Duration = Duration::from_millis(600);
 
-/// A leader that owes answers and has sent none for this long is asked for its status, which it sends at
-/// once.
+/// A leader that has been silent for this long with requests outstanding is probed with a status request,
+/// which it answers immediately.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 
 /// The correlation of that request. No forwarded request has it.
@@ -77,14 +78,13 @@ impl Forward {
         Self { request, deadline, reply, sent: 0, _unanswered: unanswered.token() }
     }
 
-    /// Whether the client should ask another node, because this one has been without a leader for the time
-    /// `lost`.
+    /// Whether to redirect the client, because this node has been without a leader for the duration `lost`.
     fn should_redirect(&self, now: Instant, lost: Duration) -> bool {
         let left = self.deadline.saturating_duration_since(now);
         left > MIN_REDIRECT_TIME && lost >= LEADER_TIMEOUT.min(left / 3)
     }
 
-    /// Answers that the client should ask another node.
+    /// Redirects the client to another node.
     fn redirect(self, leader: Option<String>) {
         let may_be_done = self.sent > 0 && !matches!(self.request, LeaderRequest::Members);
         let (code, message) = if may_be_done {
@@ -99,7 +99,7 @@ impl Forward {
         self.reply.send(Response::Failed(failure));
     }
 
-    /// Extra time for its bytes on a slow link: a microsecond for each.
+    /// Extra time for transmission on a slow link: one microsecond per byte.
     fn allowance(&self) -> Duration {
         let bytes = match &self.request {
             LeaderRequest::Write(write) => {
@@ -110,7 +110,7 @@ impl Forward {
         Duration::from_micros(bytes as u64)
     }
 
-    /// Answers that the time is up.
+    /// Responds with a timeout.
     fn time_out(self) {
         if self.sent > 0 {
             let message =
@@ -144,8 +144,8 @@ impl Forwarder {
     }
 }
 
-/// Corrects the answer to a request that was sent more than once. A failure speaks only of the last time. The
-/// client has sent the request once, and would conclude that nothing was done.
+/// Corrects the response to a request that was sent more than once. A failure describes only the last
+/// attempt, but the client sent the request once, and would conclude that it had no effect.
 pub(crate) fn mark_uncertain(response: &mut Response) {
     let of_several = |last: &dyn std::fmt::Display| {
         format!("the request was sent to more than one leader, and the last one answered: {last}")
@@ -162,7 +162,7 @@ pub(crate) fn mark_uncertain(response: &mut Response) {
     }
 }
 
-/// The node is about to end, so there are no clients left to forward for.
+/// The node is shutting down, so there is nothing left to forward.
 struct ShuttingDown;
 
 /// The unanswered requests, by the correlation under which they are sent.
@@ -172,15 +172,15 @@ struct Pending {
     leadership: watch::Receiver<Leadership>,
     forwards: BTreeMap<u64, Forward>,
     next: u64,
-    /// Since when the present leader has been out of reach.
+    /// Since when the current leader has been unreachable.
     lost: Option<Instant>,
-    /// When the leader last answered, or when it was first asked something after it had answered everything.
+    /// When the leader last responded, or when a request was sent while none was outstanding.
     heard: Instant,
-    /// Whether it was asked for its status since then.
+    /// Whether it has been probed since then.
     probed: bool,
 }
 
-/// Forwards the requests in `queue` until the node ends.
+/// Forwards the requests in `queue` until the node exits.
 pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
     let leadership = node.watch_leadership();
     let mut pending = Pending {
@@ -203,7 +203,7 @@ impl Pending {
         self.next
     }
 
-    /// Serves the present leader until there is another.
+    /// Serves the current leader until there is another.
     async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
         let leader = self.leadership.borrow_and_update().clone();
         self.lost = None;
@@ -218,7 +218,7 @@ impl Pending {
     }
 
     /// Connects to the leader and forwards to it. Returns false if there is another leader, and true if this
-    /// one has to be tried again.
+    /// one has to be retried.
     async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
         let started = *self.lost.get_or_insert_with(Instant::now);
         let hello = Hello::new(self.node.cluster(), Role::Forwarder { node: self.node.id });
@@ -231,7 +231,7 @@ impl Pending {
                     return Ok(false);
                 };
                 self.lost = Some(match &error {
-                    // The leader was there, but did not do what it was asked.
+                    // The leader was reachable, but refused the requests.
                     ConnectionError::Refused(_) => started.max(self.heard),
                     ConnectionError::Io(error) if error.kind() == io::ErrorKind::TimedOut => self.heard,
                     _ => Instant::now(),
@@ -243,8 +243,8 @@ impl Pending {
         Ok(self.wait_for(sleep(PAUSE)).await?.is_some())
     }
 
-    /// Waits for `something`, and meanwhile accepts requests and answers those that are too late. `None` if
-    /// the leadership changed first.
+    /// Waits for `something`, and meanwhile accepts requests and expires overdue ones. `None` if the
+    /// leadership changed first.
     async fn wait_for<F: Future>(&mut self, something: F) -> Result<Option<F::Output>, ShuttingDown> {
         tokio::pin!(something);
         let mut expiry = interval(EXPIRY_SCAN);
@@ -319,20 +319,20 @@ impl Pending {
         }
     }
 
-    /// The leader has answered, or owes nothing.
+    /// The leader has responded, or has no outstanding request.
     fn on_sign_of_life(&mut self) {
         (self.heard, self.probed) = (Instant::now(), false);
     }
 
-    /// Whether to ask the leader for a sign of life. Fails if it was asked and is silent. A long silence
-    /// alone proves nothing, because a write waits for its quorum.
+    /// Whether to probe the leader. Fails if a probe went unanswered. A long silence alone proves nothing,
+    /// because a write waits for its quorum.
     fn should_probe(&mut self) -> Result<bool, ConnectionError> {
         if self.forwards.is_empty() {
             self.on_sign_of_life();
         }
         let quiet = self.heard.elapsed();
         // The leader reads no more than this many requests from one connection, so it would not read the
-        // question.
+        // probe.
         if quiet < PROBE_AFTER || self.forwards.len() >= Limits::DEFAULT.in_flight as usize {
             return Ok(false);
         }
@@ -353,7 +353,7 @@ impl Pending {
         buffer: &mut BytesMut,
     ) -> Result<bool, ConnectionError> {
         let now = Instant::now();
-        // Before these requests, the leader owed nothing.
+        // No request was outstanding before these.
         if self.forwards.len() == numbers.len() {
             self.on_sign_of_life();
         }
@@ -380,8 +380,8 @@ impl Pending {
         }
     }
 
-    /// Hands an answer to its client. Fails if the answer shows that this is not the leader (any more). The
-    /// requests that it refused are sent to the next one.
+    /// Hands a response to its client. Fails if the response shows that this is not the leader (any more).
+    /// The requests that it refused are sent to the next one.
     fn answer(&mut self, response: ResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
         if let Response::Failed(Failure { code, message, .. }) = &response.body
             && matches!(code, ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::NotReady)

@@ -1,8 +1,8 @@
-//! Tells a client that this node is at work on its requests.
+//! Sends keepalives to a client whose requests are in progress.
 //!
-//! If a node owes answers and sends nothing for half a second, a client considers it gone. The client asks
-//! before that. But its question has to wait behind its earlier requests: behind a long value on its way, or
-//! one that waits here for memory.
+//! A client considers a node dead if it is silent for half a second with requests outstanding. The client
+//! probes before that, but the probe queues behind its earlier requests: a large value in transit, or one
+//! that waits here for memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::shared::replies::Connection;
 
-/// How often to tell the client. This is more often than a client asks.
+/// The keepalive interval. It is shorter than the client's probe interval.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Decides when to tell a client that this node is at work.
+/// The keepalive timer of one connection.
 pub(crate) struct Keepalive {
     connection: Arc<Connection>,
     /// `None` for clients that do not understand the message.
     timer: Option<Pin<Box<Sleep>>>,
-    /// Whether the timer runs. It only runs while an answer is owed, because there may be thousands of idle
-    /// connections.
+    /// Whether the timer runs. It only runs while a request is outstanding, because there may be thousands of
+    /// idle connections.
     is_running: bool,
 }
 
@@ -36,8 +36,8 @@ impl Keepalive {
         Self { connection, timer, is_running: false }
     }
 
-    /// Waits until the client has to be told. Whether an answer is owed is checked whenever the connection's
-    /// task wakes up.
+    /// Waits until a keepalive is due. Outstanding requests are checked whenever the connection's task wakes
+    /// up.
     pub(crate) async fn due(&mut self) {
         std::future::poll_fn(|context| self.poll(context)).await;
     }
@@ -58,7 +58,7 @@ impl Keepalive {
         if self.connection.has_pending_request() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Tells the client.
+    /// Sends a keepalive.
     pub(crate) async fn send(
         &self,
         writer: &mut tokio::net::tcp::OwnedWriteHalf,

@@ -11,7 +11,7 @@ use super::Node;
 /// The latest configurations in this node's log.
 #[derive(Debug)]
 pub(crate) struct Configurations {
-    /// The newest one, which counts.
+    /// The newest one, which is in effect.
     pub(crate) latest: Configuration,
     /// The newest one that is known to be committed. Some of its members may be about to go.
     pub(crate) committed: Configuration,
@@ -23,7 +23,7 @@ impl Configurations {
         self.latest.member(node).or_else(|| self.committed.member(node))
     }
 
-    /// Whether the node is a member, and no other leader can know better.
+    /// Whether the node's membership is committed, so that no later leader can revert it.
     pub(crate) fn is_settled(&self, node: NodeId) -> bool {
         self.committed.member(node).is_some()
     }

@@ -39,7 +39,7 @@ impl Node {
         self.change(|published| published.undecided = Some((what, Instant::now())));
     }
 
-    /// A part of this node's data was lost before it started, so it begins anew.
+    /// Some of this node's data was lost before it started, so it rejoins with a new identity.
     pub(crate) fn lost(&self, part: DamagedPart, what: String) {
         self.is_rejoining.store(true, Ordering::Relaxed);
         self.damage_found(part, what);

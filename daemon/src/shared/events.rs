@@ -21,7 +21,7 @@ use crate::state::{Scrub, Scrubbed, Shortage, View};
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// Something was heard of another node.
+    /// A message or a link event from another node.
     Peer(PeerEvent),
     /// A client's request that only the leader can answer: a write, or one about the members. `retried` says
     /// whether another leader may have received it before.
@@ -29,12 +29,11 @@ pub(crate) enum Event {
     /// This node is not a member. These are the members, according to the leader. The one that will restore
     /// this node must be reachable.
     KnownMembers(Vec<Member>),
-    /// This node leads, and was started at another address than the configuration has. It changes that
-    /// itself.
+    /// This node leads, and its address differs from the configuration's. It proposes the change itself.
     Moved(ChangeRequest),
-    /// Serve no clients and do not lead; with `undo`, do so again.
+    /// Stop serving clients and leading; with `undo`, resume both.
     Drain { undo: bool },
-    /// A client's request has shown that the state in this database is damaged. `what` is for people.
+    /// A client's request has shown that the state in this database is damaged. `what` describes the damage.
     StateDamaged { database: u64, what: String },
     /// A client's quorum read.
     Read { key: Bytes, evidence: bool, deadline: Instant, reply: ReplyTo },
@@ -60,8 +59,8 @@ impl Event {
     }
 }
 
-/// A task of the owner is done. The queue needs no bound, because it holds no more than the owner has asked
-/// for.
+/// The completion of a task that the owner started. The queue needs no bound, because it holds at most one
+/// item per task.
 #[derive(Debug)]
 pub(crate) enum Done {
     /// The log is durable up to this batch.
@@ -74,17 +73,17 @@ pub(crate) enum Done {
     StateAt { task: DigestTask, view: View },
     /// A part of the state in this database was digested.
     Digested { database: u64, epoch: Epoch, round: u64, digest: Digest, next: Option<Bytes> },
-    /// A task has shown that the state in this database is damaged. `what` is for people.
+    /// A task has shown that the state in this database is damaged. `what` describes the damage.
     StateDamaged { database: u64, what: String },
     /// Nothing can be applied to the state any more, because it is damaged.
     StateBroken { database: u64, what: String },
-    /// A part of the data on disk was read back.
+    /// A part of the data on disk was scrubbed.
     Scrubbed(Box<ScrubReport>),
     /// Entries were read from the log.
     LogRead { read: LogRead, entries: Vec<Arc<Entry>> },
-    /// A piece of a snapshot was stored.
+    /// A chunk of a snapshot was stored.
     ChunkWritten { snapshot: EntryId, next: Option<Bytes> },
-    /// A piece of a snapshot could not be stored.
+    /// A chunk of a snapshot could not be stored.
     ChunkRejected { snapshot: EntryId },
     /// A snapshot has replaced the state.
     Installed { snapshot: EntryId },
@@ -92,19 +91,19 @@ pub(crate) enum Done {
     Epoch(Option<u64>),
     /// An attempt to impeach the leader has ended.
     Impeached,
-    /// An attempt to resign has ended. True if the place in the election was given up.
+    /// An attempt to resign has finished. True if it succeeded.
     Resigned(bool),
-    /// The free space of the disk was checked. It says what the disk lacks.
+    /// The result of a free-space check.
     DiskChecked(Option<Shortage>),
 }
 
-/// The result of reading back a part of log and state.
+/// The result of scrubbing a part of log and state.
 #[derive(Debug)]
 pub(crate) struct ScrubReport {
     pub(crate) scrub: Scrub,
     /// `None` if no table was read.
     pub(crate) state: Option<Timed<std::io::Result<Scrubbed>>>,
-    /// The sequence of the segment that was read back; 0 after the last one. `None` if none was read.
+    /// The sequence of the segment that was scrubbed; 0 after the last one. `None` if none was read.
     pub(crate) log: Option<Timed<Result<u64, VerifyError>>>,
 }
 

@@ -13,7 +13,7 @@ use super::Node;
 /// A node that has reached no majority for this long is cut off.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// The present leader, as this node knows it.
+/// The current leader, as this node knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Leadership {
     /// This node knows no leader.
@@ -48,7 +48,7 @@ impl Node {
         self.leadership.subscribe()
     }
 
-    /// This node gives up its lead of `epoch`, because it has a problem.
+    /// Records that this node steps down from `epoch` because it is degraded.
     pub(crate) fn record_step_down(&self, epoch: Epoch, why: &str) {
         self.metrics.gave_up();
         self.change(|published| {
@@ -57,12 +57,12 @@ impl Node {
         });
     }
 
-    /// Whether this node gave up the lead by itself within this time.
+    /// Whether this node stepped down voluntarily within this time.
     pub(crate) fn stepped_down_within(&self, time: Duration) -> bool {
         self.published().gave_up.is_some_and(|(_, _, at)| at.elapsed() < time)
     }
 
-    /// There is a leader again, so the problem of the one that gave up no longer matters.
+    /// There is a leader again, so the reason for the last step-down no longer matters.
     pub(crate) fn clear_degraded(&self) {
         self.change(|published| published.degraded = None);
     }

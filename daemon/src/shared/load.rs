@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The load of clients, to which background work gives way.
+/// The client load, to which background work yields.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     leads: AtomicBool,

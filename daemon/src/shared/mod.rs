@@ -38,7 +38,7 @@ use damage::DamageRecord;
 use snapshots::ClientSnapshots;
 use status::role;
 
-/// The name of a ZooKeeper session's good state, for people.
+/// The display name of a connected ZooKeeper session.
 pub(crate) const CONNECTED: &str = "connected";
 
 /// The state that the tasks of a node share.
@@ -60,7 +60,7 @@ pub(crate) struct Node {
     pub(crate) tasks: Tasks,
     /// The writes that this node has to forward to the leader.
     pub(crate) forwarded: TaskTracker,
-    /// Cancelled when the node is told to stop.
+    /// Cancelled when the node is asked to stop.
     pub(crate) stopping: CancellationToken,
     /// Whether this node is not a member of its cluster, or not yet.
     outsider: AtomicBool,
@@ -242,7 +242,7 @@ impl Node {
         self.published.read().unwrap_or_else(PoisonError::into_inner).zookeeper == CONNECTED
     }
 
-    /// Notes, as a sentence, what the node waits for before it takes part in the protocol.
+    /// Records what the node is waiting for before it joins the protocol.
     pub(crate) fn set_forming(&self, what: String) {
         self.change(|published| published.forming = what);
     }

@@ -1,4 +1,5 @@
-//! Answers on their way to clients, and the memory and slot that a request takes until its answer is written.
+//! The reply queue of a connection, and the slot and memory that a request holds until its response is
+//! written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,15 +14,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::budget::{Budget, Charge};
 use crate::metrics::Received;
 
-/// The memory that small requests and the values of answers may take, over all connections, in bytes. Large
-/// ones may take as much again. Beyond it, no more requests are read until something was answered.
+/// The memory budget for small requests and response values across all connections, in bytes. Large ones have
+/// a second budget of this size. When it is exhausted, backpressure stops the reading of requests.
 pub(crate) const CLIENT_MEMORY: usize = 128 << 20;
 
-/// The memory that the values of answers on one connection may take until they are written. So a client that
-/// does not read its answers never takes the memory of all others.
+/// The memory budget for unwritten response values on one connection. It keeps a client that does not read
+/// its responses from starving the others.
 const CONNECTION_MEMORY: usize = CLIENT_MEMORY / 2;
 
-/// Sends the answer to one request, exactly once.
+/// Sends the response to one request, exactly once.
 #[derive(Debug)]
 pub(crate) struct ReplyTo {
     /// The queue is never longer than the number of requests in flight.
@@ -31,14 +32,14 @@ pub(crate) struct ReplyTo {
     slot: RequestSlot,
 }
 
-/// The resources that a request takes until its answer is being written: one of the connection's slots for
+/// The resources that a request takes until its response is being written: one of the connection's slots for
 /// requests in flight, and memory.
 #[derive(Debug)]
 pub(crate) struct RequestSlot {
     connection: Arc<Connection>,
-    /// The memory of the request, and then that of its answer.
+    /// The memory of the request, and then that of its response.
     charge: Option<Charge>,
-    /// The answer's share of the memory for this connection.
+    /// The response's share of the memory for this connection.
     share: Option<Charge>,
 }
 
@@ -68,7 +69,7 @@ impl Connection {
         !self.is_awaiting.load(Ordering::Relaxed) || self.in_flight.available_permits() < idle
     }
 
-    /// Remembers whether everything that was received has been read.
+    /// Records whether all received bytes have been consumed.
     pub(crate) fn set_awaiting(&self, is_awaiting: bool) {
         self.is_awaiting.store(is_awaiting, Ordering::Relaxed);
     }
@@ -84,14 +85,14 @@ impl Connection {
     }
 
     fn take(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> RequestSlot {
-        // Dropping the slot gives the permit back.
+        // Dropping the slot releases the permit.
         permit.forget();
         RequestSlot { connection: Arc::clone(self), charge: None, share: None }
     }
 }
 
 impl RequestSlot {
-    /// Takes memory for an answer with values of this many bytes, if there is enough.
+    /// Takes memory for a response with values of this many bytes, if there is enough.
     fn charge(&mut self, bytes: usize) -> Result<(), &'static str> {
         (self.charge, self.share) = (None, None);
         if bytes > 0 {
@@ -110,7 +111,7 @@ impl Drop for RequestSlot {
     }
 }
 
-/// A queued answer. It keeps the request's slot until it is being written, which bounds the queue of the
+/// A queued response. It keeps the request's slot until it is being written, which bounds the queue of the
 /// connection.
 #[derive(Debug)]
 pub(crate) struct Queued {
@@ -132,7 +133,7 @@ impl ReplyTo {
         Self { responses, correlation, received, slot }
     }
 
-    /// Sends the answer. It is dropped if the connection has ended.
+    /// Sends the response. It is dropped if the connection has ended.
     pub(crate) fn send(self, body: impl Into<AnyResponse>) {
         let mut body = body.into();
         let Self { responses, correlation, received, mut slot } = self;
@@ -143,13 +144,13 @@ impl ReplyTo {
         let _ = responses.send(Queued { response, received, _slot: slot });
     }
 
-    /// Answers why the request failed.
+    /// Sends a failure.
     pub(crate) fn fail(self, code: ErrorCode, message: impl Into<String>) {
         self.send(failure(code, message));
     }
 }
 
-/// The bytes of the values in an answer, roughly.
+/// The bytes of the values in a response, roughly.
 fn value_bytes(response: &AnyResponse) -> usize {
     let response = match response {
         AnyResponse::Base(response) => response,
@@ -175,7 +176,7 @@ fn value_bytes(response: &AnyResponse) -> usize {
     }
 }
 
-/// An answer that says why a request failed.
+/// A response that says why a request failed.
 pub(crate) fn failure(code: ErrorCode, message: impl Into<String>) -> Response {
     Response::Failed(Failure { code, message: message.into(), leader: None, evidence: None })
 }

@@ -16,10 +16,10 @@ use crate::fatal::die;
 use crate::shared::ReplyTo;
 use crate::state::{Page, ReadError, Record, Values, View};
 
-/// The size of a scan's page in bytes. It is well below that of a frame, whose overhead per item is small.
+/// The size of a scan's page in bytes. It leaves ample headroom in a frame for the per-item overhead.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The longest step of a count. A client gets an answer this soon, and a stop waits no longer.
+/// The maximum duration of one step of a count. It bounds the response time, and the delay of a shutdown.
 const COUNT_STEP: Duration = Duration::from_millis(100);
 
 /// A client's request for a page of keys.
@@ -35,9 +35,9 @@ pub(crate) struct Scan {
 /// The source of a page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Source {
-    /// The state as it is.
+    /// The current state.
     Present,
-    /// The state as it is, kept for the next pages.
+    /// A new snapshot, retained for the following pages.
     NewSnapshot,
     /// The snapshot that is kept under this number.
     Snapshot(u64),
@@ -117,7 +117,7 @@ impl Scan {
                 let next = match (last, self.source) {
                     (Some(after), _) => Some(CountCursor { snapshot: keep(true)?, after }),
                     (None, Source::Snapshot(_)) => keep(false).map(|_| None)?,
-                    // A count of one step takes none of the places for snapshots.
+                    // A count that finishes in one step occupies no snapshot slot.
                     (None, Source::Present | Source::NewSnapshot) => None,
                 };
                 ExtensionResponse::Counted(CountStep { keys, next, at: view.applied().version }).into()
@@ -148,7 +148,7 @@ impl Scan {
     }
 }
 
-/// The part of the state in this `database` that a client asked for cannot be read.
+/// Fails a request that could not read the state in `database`.
 pub(crate) fn fail_unreadable(node: &Node, error: &ReadError, database: u64, reply: ReplyTo) {
     if error.is_failed_write() {
         die(&error.to_string());

@@ -12,10 +12,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for one that was read to its end.
 const FINISHED_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most snapshots that a node keeps for clients.
+/// The maximum number of snapshots that a node keeps for clients.
 const MAX_SNAPSHOTS: usize = 16;
 
-/// The snapshots that clients read, by the number that stands for each in their requests.
+/// The snapshots that clients read, by the id that their requests carry.
 #[derive(Debug, Default)]
 pub(crate) struct ClientSnapshots {
     open: Mutex<HashMap<u64, Open>>,
@@ -25,7 +25,8 @@ pub(crate) struct ClientSnapshots {
 struct Open {
     view: Arc<View>,
     used: Instant,
-    /// Whether the last page was read. It is kept in case the answer is lost, unless others need its place.
+    /// Whether the last page was read. The snapshot is retained in case the response is lost, unless its slot
+    /// is needed.
     is_finished: bool,
 }
 
@@ -66,7 +67,7 @@ impl ClientSnapshots {
         }
     }
 
-    /// Drops unused snapshots, or all of them if the database `is_reopen_pending` because it has to be reopened.
+    /// Drops idle snapshots, or all of them if the database has to be reopened.
     pub(crate) fn expire(&self, is_reopen_pending: bool) {
         self.lock().retain(|_, snapshot| !is_reopen_pending && snapshot.is_current());
     }

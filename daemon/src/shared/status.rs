@@ -32,7 +32,7 @@ pub(crate) fn quorum_lost(lost: usize, members: usize) -> String {
 }
 
 impl Node {
-    /// Why this node is not ready or has a problem. Empty if all is well.
+    /// Why this node is unready or degraded. Empty if it is healthy.
     pub(crate) fn remarks(&self) -> String {
         match (self.problem(), self.disk_remark()) {
             (problem, None) => problem,
@@ -41,7 +41,7 @@ impl Node {
         }
     }
 
-    /// The gravest problem of this node, apart from disk space. Empty if there is none.
+    /// The most severe problem of this node, apart from disk space. Empty if there is none.
     fn problem(&self) -> String {
         let published = self.published();
         let Some((status, now)) = published.replica else {

@@ -2,7 +2,7 @@
 //!
 //! The identity of the node is in its data directory, so it stays the same. The node registers its new
 //! address in ZooKeeper, where members look that cannot reach it, and asks the leader to change the
-//! configuration. Two processes must never have one identity, from a copied directory: the later one ends.
+//! configuration. Two processes must never have one identity, from a copied directory: the later one exits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::coordination::{Coordinator, HostPort, RegistryError};
 use crate::fatal::end;
 use crate::shared::{Event, Leadership, Node};
 
-/// The longest wait at the start for ZooKeeper, or for another node, to show whether another process has this
+/// The maximum wait at the start for ZooKeeper, or for another node, to show whether another process has this
 /// identity.
 const DUPLICATE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -58,7 +58,7 @@ pub(super) async fn check(
     }
 }
 
-/// Makes sure, as long as the node runs, that it finds the other members, and that they find it.
+/// Keeps this node's address and those of the other members up to date while the node runs.
 pub(super) async fn keep(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
     tokio::join!(find_others(&node, cluster, &coordinator), update_address(&node, cluster));
 }
@@ -78,8 +78,8 @@ async fn find_others(node: &Node, cluster: ClusterId, coordinator: &Coordinator)
     }
 }
 
-/// Has the configuration changed if it has another address for this node. Its own log shows that, or the
-/// other members say it if no leader contacts this node.
+/// Requests a configuration change if it has another address for this node. The node learns that from its own
+/// log, or from the other members if no leader contacts it.
 async fn update_address(node: &Node, cluster: ClusterId) {
     let (mut leaderless_checks, mut refused, mut logged) = (0, 0, None);
     loop {
@@ -140,7 +140,7 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
     };
     if node.leadership() == Leadership::Leading {
         let force = identity_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id == node.id);
-        // The owner has ended only if the process is about to end.
+        // The owner stops only when the process is about to exit.
         let _ = node.events.send(Event::Moved(change(node.committed(), force))).await;
         return Ok(());
     }
@@ -191,7 +191,7 @@ async fn fetch_members(node: &Node, cluster: ClusterId) -> Result<(Box<Members>,
     if others.is_empty() {
         return Err("there is no other member".to_owned());
     }
-    select_ok(others.into_iter().map(asked)).await.map(|(fetch_members, _)| fetch_members)
+    select_ok(others.into_iter().map(asked)).await.map(|(members, _)| members)
 }
 
 /// Fails if another process with this node's identity answers at `address`.

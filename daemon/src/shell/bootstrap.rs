@@ -1,5 +1,5 @@
-//! The first start of a cluster. The nodes register in ZooKeeper. When enough have, one of them creates the
-//! first configuration there, exactly once.
+//! Bootstraps a cluster. The nodes register in ZooKeeper. When enough have, one of them creates the initial
+//! configuration there, exactly once.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a failed operation is repeated.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
-/// Why a node has no place in the cluster.
+/// Why a node cannot join the cluster.
 #[derive(Debug, Error)]
 pub enum FormError {
     /// The membership cannot be stored.

@@ -1,5 +1,5 @@
-//! Nodes without a disk that come back. They join their cluster if some of its members still live, or form a
-//! new one if none do.
+//! Restarts of diskless nodes. They rejoin their cluster if any member has survived, and otherwise form a new
+//! one.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::shared::Node;
 ///
 /// If all voters of the configuration in ZooKeeper came back without their data, nothing is left of that
 /// cluster. The first node that notices makes a new cluster of them. A voter that is absent may still come
-/// back with its data, so nobody goes on without it.
+/// back with its data, so nobody continues without it.
 pub(super) async fn find(
     node: &Node,
     coordinator: &Coordinator,

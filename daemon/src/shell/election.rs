@@ -12,24 +12,23 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::coordination::{Coordinator, EnrolPolicy, Event, SessionState};
 use crate::shared::{CONNECTED, Done, Node};
 
-/// The longest that ZooKeeper may take to allocate an epoch or to accept a resignation, unless it is known to
-/// be slow.
+/// The timeout for allocating an epoch or resigning, unless ZooKeeper is known to be slow.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// After this time without a leader, the node with the lowest znode takes over, even without another event
 /// from ZooKeeper.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A leader that is elected again within this time after it gave up for lack of room stays.
+/// A leader that is re-elected within this time after stepping down for a full disk stays leader.
 const RESIGN_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// The pause before a request that ZooKeeper did not carry out is repeated.
+/// The pause before a request that ZooKeeper did not execute is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// After all sessions were lost, a leader that was heard within this time may enrol first.
 const INCUMBENT_SILENCE: Duration = Duration::from_secs(1);
 
-/// An order of the election to the replica.
+/// A command from the election to the replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ElectionAction {
     /// Lead an epoch with this counter.
@@ -44,7 +43,7 @@ pub(super) struct Election {
     node: Arc<Node>,
     coordinator: Coordinator,
     done: UnboundedSender<Done>,
-    /// How long the others wait for the present leader to enrol.
+    /// How long the others wait for the current leader to enrol.
     grace: Duration,
     /// Whether our znode is the lowest.
     is_lowest: bool,
@@ -95,7 +94,7 @@ impl Election {
                 tracing::info!("elected: this node's znode is the lowest");
                 self.node.metrics.elected();
                 (self.is_lowest, self.resigning) = (true, false);
-                // A node that leads already, and outlived its session, simply goes on.
+                // A leader that has outlived its session keeps leading.
                 if status.role == NodeRole::Follower {
                     self.allocate(status);
                 }
@@ -103,8 +102,8 @@ impl Election {
             }
             Event::Unseated => {
                 self.is_lowest = false;
-                // A leader goes on as long as it holds a quorum. A node that gathers promises has nothing to
-                // lose.
+                // A leader continues as long as it holds a quorum. A node that gathers promises has nothing
+                // to lose.
                 (status.role == NodeRole::Contender).then_some(ElectionAction::StandDown)
             }
             Event::Leader(address) => {
@@ -140,9 +139,9 @@ impl Election {
                 self.resign();
                 None
             }
-            // While ZooKeeper is away, no successor could be elected, and a leader with a problem is better
-            // than none. If this node was elected again after it gave up, the nodes with more room do not
-            // take over, and each new attempt would cost an election.
+            // While ZooKeeper is unavailable, no successor could be elected, and a degraded leader is better
+            // than none. If this node was re-elected after stepping down, the nodes with more space are not
+            // taking over, and each further attempt would cost an election.
             Notice::Degraded(Degraded::DiskFull) if self.node.stepped_down_within(RESIGN_COOLDOWN) => None,
             Notice::Degraded(degraded) if self.node.has_zookeeper() => {
                 let why = describe(degraded);
@@ -167,7 +166,7 @@ impl Election {
         }
     }
 
-    /// Handles the passing of time. Tells the coordination whether to let the present leader enrol first.
+    /// Handles the passing of time. Tells the coordination whether to let the current leader enrol first.
     /// Takes over if this node's znode is the lowest and nobody has led for a while, for instance because a
     /// resignation failed. Begins a new session if another znode is the lowest and nobody leads.
     pub(super) fn tick(&mut self, status: &Status, now: Timestamp) {
@@ -199,8 +198,8 @@ impl Election {
     }
 
     /// Whether another node has been first in the election for so long without leading that this node's view
-    /// of the election may be wrong. A ZooKeeper server that was killed at a bad moment can show, for ever
-    /// and as the only one, ephemeral znodes of sessions that have ended. A node that reads there waits for
+    /// of the election may be wrong. A ZooKeeper server that was killed at a bad moment can show, forever and
+    /// as the only one, ephemeral znodes of expired sessions. A node that reads there waits for
     /// their owners, and the other nodes wait for that node.
     fn is_stuck(&mut self, status: &Status, hears_a_leader: bool, now: Timestamp) -> bool {
         let waits = status.role == NodeRole::Follower
@@ -228,8 +227,8 @@ impl Election {
         self.impeaching = false;
     }
 
-    /// Leaves the election until told otherwise, or takes part in it again. A leader goes on until its
-    /// successor's epoch fences it, so that the cluster is hardly ever without one.
+    /// Leaves the election if `drained`, and otherwise rejoins it. A leader continues until its successor's
+    /// epoch fences it, which minimises the time without a leader.
     pub(super) fn drain(&mut self, drained: bool) {
         self.node.set_drained(drained);
         if drained {
@@ -238,7 +237,7 @@ impl Election {
         }
     }
 
-    /// Leaves the election for good, so that a successor takes over at once.
+    /// Leaves the election permanently, so that a successor takes over at once.
     pub(super) async fn withdraw(coordinator: Coordinator) {
         if let Err(error) = coordinator.withdraw(ZOOKEEPER_TIMEOUT.min(Duration::from_secs(2))).await {
             tracing::warn!("{error}");
@@ -309,7 +308,7 @@ impl Election {
 }
 
 impl Election {
-    /// The name of a session's state, for people.
+    /// The name of a session's state, for display.
     pub(super) const fn session_name(session: SessionState) -> &'static str {
         match session {
             SessionState::Connecting => "connecting",

@@ -1,4 +1,4 @@
-//! The errors with which a node ends, and their exit codes.
+//! The errors that stop a node, and their exit codes.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use crate::state::OpenStateError;
 /// The exit code of a node that was removed from its cluster.
 pub(crate) const REMOVED: u8 = 3;
 
-/// Why a node did not start, or could not go on.
+/// Why a node did not start, or could not continue.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// The data directory cannot be used.
@@ -37,7 +37,7 @@ pub enum RunError {
     /// A thread could not be started, or a signal handler not installed.
     #[error("cannot start a thread or install a signal handler: {0}")]
     System(#[from] io::Error),
-    /// This node has no place in the cluster.
+    /// This node cannot join the cluster.
     #[error(transparent)]
     Form(#[from] FormError),
     /// The node advertises the address of another node.
@@ -73,7 +73,7 @@ pub enum RunError {
 }
 
 impl RunError {
-    /// The exit code of the process. Scripts can tell from it which nodes need not be started again.
+    /// The exit code of the process. Scripts can tell from it which nodes need not be restarted.
     #[must_use]
     pub const fn exit_code(&self) -> u8 {
         match self {

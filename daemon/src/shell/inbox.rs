@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::shared::Event;
 
-/// The most requests and messages to take before their effects are carried out.
+/// The maximum number of requests and messages to take before their effects are executed.
 pub(super) const BATCH: usize = 1024;
 
 /// Events in the order in which they came.

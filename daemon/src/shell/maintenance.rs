@@ -1,4 +1,4 @@
-//! Maintains the data on disk: keeps the log short, reads back log and state, and has damage repaired.
+//! Disk maintenance: trims the log, monitors free space, and scrubs the log and the state.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,14 +19,14 @@ use crate::storage::{Applier, Job, LogWriter, SnapshotServer};
 /// How often maintenance runs.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the size of the data is measured, which looks at every file.
+/// How often the size of the data is measured, which visits every file.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A full disk is reported for at least this long. Free space swings while the state is compacted, and writes
 /// should not be accepted and refused in turn.
 const MIN_FULL_TIME: Duration = Duration::from_secs(5);
 
-/// The bytes of tables to read back each time.
+/// The bytes of tables to scrub each time.
 const SCRUB_BYTES: u64 = 8 << 20;
 
 /// The pause after the last table, and after the last segment of the log, before the first is read again. It
@@ -34,13 +34,13 @@ const SCRUB_BYTES: u64 = 8 << 20;
 const SCRUB_PAUSE: Duration = Duration::from_secs(10);
 
 /// The pause after a part is this many times as long as its reading took, up to [`SCRUB_PAUSE`], because
-/// clients need the processor and the disk.
+/// clients need the CPU and the disk.
 const SCRUB_PAUSE_RATIO: u32 = 99;
 
-/// The log is not read back if it grows so fast that all of it is replaced within this time.
+/// The log is not scrubbed if it grows so fast that all of it is replaced within this time.
 const MIN_LOG_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The progress of the maintenance.
+/// Schedules the maintenance tasks, and handles their results.
 #[derive(Debug)]
 pub(super) struct Maintenance {
     node: Arc<Node>,
@@ -58,7 +58,7 @@ pub(super) struct Maintenance {
     scrub: Option<Scrub>,
     /// When to continue with the tables.
     scrub_due: Instant,
-    /// The last segment of the log that was read back, and when to read the next one.
+    /// The last segment of the log that was scrubbed, and when to read the next one.
     verified: u64,
     verify_due: Instant,
     /// Where the log ended, and when.
@@ -149,12 +149,12 @@ impl Maintenance {
             Ok(disk) => {
                 let _ = done.send(Done::DiskChecked(disk.shortage));
                 node.metrics.disk_free(disk.free_bytes);
-                // A database may be removed while its files are counted. The next time has the number.
+                // A database may be removed while its files are counted. The next measurement will succeed.
                 if is_measured && let Ok(state_bytes) = node.state().disk_bytes() {
                     node.metrics.data(state_bytes, log_bytes);
                 }
             }
-            // Files that are open go on to work, but nothing of them is there after a restart.
+            // Open files keep working, but their data would be gone after a restart.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !node.stopping.is_cancelled() => {
                 die(&format!(
                     "the data directory {} is gone; start the node again, and the others restore it",
@@ -165,7 +165,7 @@ impl Maintenance {
         });
     }
 
-    /// Reads back a part of the state's tables, and a segment of the log.
+    /// Scrubs a part of the state's tables, and a segment of the log.
     fn scrub(&mut self, log: &LogWriter) {
         let Some(mut scrub) = self.scrub.take() else { return };
         let (reader, done, verified) = (log.reader(), self.done.clone(), self.verified);
@@ -182,7 +182,7 @@ impl Maintenance {
     }
 
     /// Whether other entries will soon replace all of the log. It is then not read back, because clients need
-    /// the disk. Its entries are soon durable in the state, which is read back.
+    /// the disk. Its entries are soon durable in the state, which is scrubbed.
     fn is_log_short_lived(&mut self, log: &LogWriter) -> bool {
         let (reader, now) = (log.reader(), Instant::now());
         let (end, at) = std::mem::replace(&mut self.log_end, (reader.end(), now));
@@ -245,7 +245,8 @@ impl Maintenance {
         Some(base)
     }
 
-    /// Reports what the disk lacks, and logs a change. Returns whether it counts as full.
+    /// Publishes the result of a free-space check, and logs a change. Returns whether this node's disk counts
+    /// as full. `is_any_disk_full` is the replica's view of all voters.
     pub(super) fn on_disk_checked(&mut self, found: Option<Shortage>, is_any_disk_full: bool) -> bool {
         let before = self.node.disk_shortage();
         if before.is_none() && found.is_some() {

@@ -1,4 +1,4 @@
-//! The copy of the configuration in ZooKeeper. It is for people, and for nodes that know no members yet. The
+//! The copy of the configuration in ZooKeeper. It is for display, and for nodes that know no members yet. The
 //! log decides.
 
 use quorumkv_protocol::ClusterId;

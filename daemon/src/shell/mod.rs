@@ -1,4 +1,4 @@
-//! The shell around the replica. One owner task gives the replica all events, and carries out its effects.
+//! The shell around the replica. One owner task gives the replica all events, and executes its effects.
 
 mod address;
 mod bootstrap;

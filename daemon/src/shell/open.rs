@@ -33,7 +33,7 @@ pub(super) struct Opened {
 /// Opens this node's data on disk.
 ///
 /// If a part of it is lost, the node may have made promises that it no longer knows. So it must not keep its
-/// identity: all data is set aside, and it begins anew, to be restored by the others
+/// identity: all data is set aside, and it starts over, to be restored by the others
 /// (docs/design/recovery.md#amnesia). The same happens if the data is known to be `outdated`.
 pub(super) fn open(
     data_dir: DataDir,
@@ -68,7 +68,7 @@ pub(super) fn open(
                 metrics.log_synced(records, bytes, took);
             }
             if let Some(last) = last {
-                // The owner has ended only if the process is about to end.
+                // The owner stops only when the process is about to exit.
                 let _ = done.send(Done::Persisted(last));
             }
         };

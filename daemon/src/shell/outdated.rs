@@ -29,23 +29,23 @@ use crate::shared::{Leadership, Node};
 /// A leader is asked only after this time, so that ZooKeeper is heard first if both are there.
 const ZOOKEEPER_HEAD_START: Duration = Duration::from_secs(2);
 
-/// A node that finds neither ZooKeeper nor a leader goes on after this time, because reads need neither.
+/// A node that finds neither ZooKeeper nor a leader continues after this time, because reads need neither.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// How often the number grows while the node runs.
 const COUNT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The longest time for which a node that stops waits for ZooKeeper.
+/// The maximum time for which a node that stops waits for ZooKeeper.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
-/// The result of checking a node's directory, if the node may go on.
+/// The result of checking a node's directory, if the node may continue.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirectoryCheck {
     /// The directory holds all of the node's promises.
     Intact,
     /// The directory is an older copy, as are those of all voters.
     OnlyCopies,
-    /// The directory is an older copy, and others lead. The text is for people.
+    /// The directory is an older copy, and others lead. The text is for display.
     Outdated(String),
     /// The directory is an older copy, and the node itself runs at this address.
     RunsAt(String),
@@ -56,7 +56,7 @@ pub(super) enum DirectoryCheck {
 enum Count {
     /// It was counted with this number, and the directory is the latest.
     Latest(u64),
-    /// It was counted with this number. The node has already gone on from an older copy, because all voters
+    /// It was counted with this number. The node has already continued from an older copy, because all voters
     /// had one, and there was no leader since.
     OnlyCopies(u64),
     /// It was not counted, because ZooKeeper has this higher number.
@@ -76,16 +76,16 @@ pub(super) struct StartCounter {
     /// Whether ZooKeeper has already shown that the directory is an older copy. Then the word of a leader
     /// does not suffice.
     pub(super) is_known_outdated: bool,
-    /// Cancelled if ZooKeeper shows that after the node has gone on. The owner then stops at once, and the
-    /// node starts again.
+    /// Cancelled if ZooKeeper shows that after the node has continued. The owner then stops at once, and the
+    /// node restarts.
     pub(super) outdated_signal: CancellationToken,
 }
 
-/// Finds out whether a node may go on with its directory, and counts this start.
+/// Finds out whether a node may continue with its directory, and counts this start.
 ///
 /// If ZooKeeper does not answer, a leader suffices that has a quorum without this node, because others then
-/// know all that was acknowledged. After a time, the node goes on without either, because reads need neither.
-/// The question to ZooKeeper is repeated in the background.
+/// know all that was acknowledged. After a time, the node continues without either, because reads need
+/// neither. The question to ZooKeeper is repeated in the background.
 pub(super) async fn check(
     node: &Arc<Node>,
     counter: StartCounter,
@@ -147,8 +147,8 @@ impl StartCounter {
         }
     }
 
-    /// Counts a start, first in the directory and then in ZooKeeper. If this is cut short, the directory
-    /// knows of one start too many, which is harmless. If the directory has no room for it, the start is not
+    /// Counts a start, first in the directory and then in ZooKeeper. If this is interrupted, the directory
+    /// knows of one start too many, which is harmless. If the directory has no space for it, the start is not
     /// counted at all.
     async fn count_start(&self, starts: Starts) {
         match write_atomic(&self.file, format!("{}\n", starts.count).as_bytes()) {
@@ -164,7 +164,7 @@ impl StartCounter {
         retry(|| self.coordinator.store_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT)).await;
     }
 
-    /// Describes a directory that knows of fewer starts than ZooKeeper, for people.
+    /// Describes a directory that knows of fewer starts than ZooKeeper, for display.
     fn describe(&self, known: u64) -> String {
         let ours = self.read();
         format!("the data directory is an older copy: it has the number {ours}, and the latest {known}")
@@ -240,8 +240,8 @@ impl StartCounter {
         DirectoryCheck::OnlyCopies
     }
 
-    /// Goes on counting while the node runs. So a copy of the directory that is made now is recognised if it
-    /// is put back later.
+    /// Continues counting while the node runs. So a copy of the directory that is made now is recognised if
+    /// it is put back later.
     fn keep_counting(&self, node: &Node, count: u64) {
         let (counter, mut leadership) = (self.clone(), node.watch_leadership());
         let stopping = node.stopping.clone();
@@ -285,7 +285,7 @@ impl StartCounter {
     }
 
     /// Counts this start once ZooKeeper answers. If the directory turns out to be an older copy, the node
-    /// starts again.
+    /// restarts.
     async fn count_late(&self, node: &Node) {
         let known = match node.stopping.run_until_cancelled(self.count()).await {
             Some(Count::Older(known)) => known,

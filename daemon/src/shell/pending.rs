@@ -1,4 +1,4 @@
-//! Clients that wait for the replica, and the meaning of its answers for them.
+//! Clients that wait for the replica, and the meaning of its responses for them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::shared::{Node, ReplyTo, Scan};
 #[derive(Debug)]
 pub(super) struct Pending {
     node: Arc<Node>,
-    /// The place of an answered request is used again.
+    /// The slots of answered requests are reused.
     requests: SlotMap<DefaultKey, Waiting>,
     /// Whether waiting reads were sent to other nodes since this node was cut off.
     redirected: bool,
@@ -30,8 +30,7 @@ struct Waiting {
 /// The kind of a request, by which the replica's answer is interpreted.
 #[derive(Debug)]
 enum Kind {
-    /// A write, or a change of the members. `retried` says whether another leader may have received it
-    /// before.
+    /// A write, or a membership change. `retried` says whether another leader may have received it before.
     Write { retried: bool },
     /// A read of one key.
     Read,
@@ -83,7 +82,7 @@ impl Pending {
         self.redirected = is_cut_off;
     }
 
-    /// Passes on an answer of the replica.
+    /// Passes on a response of the replica.
     pub(super) fn answer(&mut self, token: Token, reply: Reply) {
         let key = KeyData::from_ffi(token.0).into();
         let Some(Waiting { reply: to, kind }) = self.requests.remove(key) else { return };

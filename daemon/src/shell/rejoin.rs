@@ -38,7 +38,7 @@ enum Outcome {
     Lost(String),
 }
 
-/// Runs until this node is a member for good. A configuration that is not committed may be lost with the
+/// Runs until this node is a member permanently. A configuration that is not committed may be lost with the
 /// leader that proposed it: the next leader does not know this node then, and never speaks to it.
 pub(super) async fn run(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
     let mut logged = None;
@@ -136,7 +136,7 @@ async fn replace_predecessor(node: &Node, members: &Members, via: &str) -> Outco
     let is_member = members.members.iter().any(|member| is_this(&member.member));
     if is_member {
         let all = members.members.iter().map(|member| member.member.clone()).collect();
-        // The owner has ended only if the process is about to end.
+        // The owner stops only when the process is about to exit.
         let _ = node.events.send(Event::KnownMembers(all)).await;
     }
     let Some(known) = here.find(|known| !is_this(&known.member)) else {

@@ -1,4 +1,4 @@
-//! Runs a node, from its start to its end.
+//! The life cycle of a node, from start to shutdown.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -39,18 +39,17 @@ use crate::serve::{Clients, Forwarder, listen, run_forwarder};
 use crate::shared::{Node, Parts};
 use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
 
-/// The most events that wait for the owner. Each may be as many requests as a client's connection hands over
-/// together.
+/// The capacity of the owner's queues. Each event may be a batch of requests from one connection.
 const QUEUED_EVENTS: usize = 1024;
 
-/// How long a starting node waits for an answer that would show that its directory is a copy of a running
+/// How long a starting node waits for a response that would show that its directory is a copy of a running
 /// node's.
 const DUPLICATE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long connections and background tasks have to end.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// A node that is being started: the parts that have to be ended in order.
+/// A starting node: the components that have to be shut down in order.
 struct Start {
     node: Arc<Node>,
     config: Config,
@@ -63,25 +62,25 @@ struct Start {
     outdated_signal: CancellationToken,
 }
 
-/// How a node has ended.
+/// Why a run of the node finished.
 enum End {
-    /// It was told to stop.
+    /// It was asked to stop.
     Stopped,
-    /// It has to start again at once.
+    /// It has to restart at once.
     Restart(Staleness),
 }
 
-/// The problem with a node's data on disk, as its last start has shown.
+/// Whether the last start found the data directory to be stale.
 enum Staleness {
-    /// There is none.
+    /// It did not.
     None,
     /// ZooKeeper shows that it is an older copy.
     Older,
-    /// It is an older copy, and others lead that can restore this node. The text is for people.
+    /// It is an older copy, and others lead that can restore this node. The text is for display.
     Outdated(String),
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it is asked to stop.
 ///
 /// # Errors
 /// See [`RunError`].
@@ -98,7 +97,7 @@ pub async fn run(config: Config) -> Result<(), RunError> {
     }
 }
 
-/// A node that was told to stop may still finish its work. The next one on its directory waits for that long.
+/// How long to wait for the previous process on this directory, which may still be shutting down.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
@@ -181,8 +180,7 @@ pub(super) async fn refuse_duplicate(node: NodeId, address: &str) -> Result<(), 
     }
 }
 
-/// Waits for something that must be done before the node takes part in the protocol; `None` if the node was
-/// told to stop first.
+/// Runs `work` while tracking the ZooKeeper session; `None` if the node was stopped first.
 async fn run_before_joining<T>(
     node: &Node,
     election: &mut mpsc::Receiver<coordination::Event>,
@@ -203,7 +201,7 @@ async fn run_before_joining<T>(
 }
 
 impl Start {
-    /// SIGTERM and SIGINT stop the node in good order. A second signal ends it at once.
+    /// SIGTERM and SIGINT stop the node gracefully. A second signal terminates it immediately.
     fn stop_on(&self, mut signals: StopSignals) {
         let (stopping, closing) = (self.node.stopping.clone(), self.closing.clone());
         self.node.tasks.spawn(async move {
@@ -297,7 +295,7 @@ impl Start {
         Ok(if outdated_signal.is_cancelled() { End::Restart(Staleness::Older) } else { End::Stopped })
     }
 
-    /// Finds this node's cluster; `None` if the node was told to stop first.
+    /// Finds this node's cluster; `None` if the node was asked to stop first.
     async fn form(
         &mut self,
         coordinator: &Coordinator,
@@ -310,8 +308,8 @@ impl Start {
         Ok(run_before_joining(&node, election, forming).await.transpose()?)
     }
 
-    /// Why this node cannot take part in the protocol, if there is a reason: its address, its data on disk,
-    /// or a signal to stop.
+    /// Checks the node's address and data directory. Returns the outcome of this run if the node must not
+    /// join the protocol, or was stopped meanwhile.
     async fn preflight(
         &self,
         owner: &mut Owner,
@@ -399,8 +397,8 @@ impl Start {
         }
     }
 
-    /// Ends the remaining parts in order. Everything acknowledged is on disk already, but the next start is
-    /// quicker this way.
+    /// Shuts down the remaining components in order. Everything acknowledged is on disk already, but this
+    /// makes the next start faster.
     async fn end(self, log: LogWriter, applier: Option<Applier>) -> Result<(), RunError> {
         let closed = tokio::task::spawn_blocking(move || {
             log.close();

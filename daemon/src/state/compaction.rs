@@ -1,7 +1,7 @@
 //! Compacts a keyspace into its last level, in steps that each need little space.
 //!
 //! A deleted row frees its space when its tombstone is merged with it. fjall merges by the sizes of levels,
-//! and tombstones are small, so they may wait for ever. Its major compaction needs space for all live rows,
+//! and tombstones are small, so they may wait forever. Its major compaction needs space for all live rows,
 //! and stops all flushes meanwhile. Here, the top level is pushed down a few tables at a time. A table that
 //! overlaps too much of the next level is first split.
 //!
@@ -26,10 +26,10 @@ pub(super) const MANIFEST_BYTES: u64 = 1 << 20;
 /// The last level. Only a merge into it drops tombstones.
 const LAST: u8 = 6;
 
-/// The most bytes that a step should write. No memtable is flushed during a step.
+/// The maximum number of bytes that a step should write. No memtable is flushed during a step.
 const MAX_STEP_BYTES: u64 = 4 * TABLE_BYTES;
 
-/// The most pieces into which a table is split.
+/// The maximum number of parts into which a table is split.
 const MAX_SPLITS: u64 = 16;
 
 /// A table up to this size is split only if it overlaps several tables.
@@ -293,7 +293,7 @@ fn protruding<'a>(upper: &'a [Table], lower: &[Table]) -> Option<(&'a Table, &'a
     (range(last).max() > range(lower.last()?).max()).then(|| (last, range(last).max()))
 }
 
-/// Whether pieces of the table could be merged into the level `lower` in smaller steps.
+/// Whether parts of the table could be merged into the level `lower` in smaller steps.
 fn is_worth_splitting(table: &Table, lower: &[Table]) -> bool {
     let overlapped = lower.iter().filter(|other| range(other).overlaps_with_key_range(range(table))).count();
     table.metadata.data_block_count > 1 && (overlapped > 1 || size(table) > SMALL_TABLE_BYTES)

@@ -45,7 +45,7 @@ pub struct DiskStatus {
     pub shortage: Option<Shortage>,
 }
 
-/// What a disk lacks. Its text is for people.
+/// What a disk lacks. Its text is for display.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shortage {
     /// Bytes.
@@ -88,7 +88,7 @@ pub(super) struct DiskSpace {
     due: Mutex<(Instant, Instant)>,
 }
 
-/// Space that was found for some work. The reserve does not take it while this is held.
+/// Space that is set aside for some work. The reserve does not take it while this is held.
 #[derive(Debug)]
 pub(super) struct Claim<'a>(&'a AtomicUsize);
 
@@ -145,7 +145,7 @@ impl DiskSpace {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Whether there is space to write to the database. Frees a part of the reserve if need be.
+    /// Whether there is space to write to the database. Frees a part of the reserve if necessary.
     pub(super) fn suffices(&self) -> bool {
         self.has(MIN_FREE_BYTES) || {
             self.was_short.store(true, Ordering::Relaxed);
@@ -183,8 +183,8 @@ impl DiskSpace {
         !self.is_tight() && self.has(AMPLE_BYTES) && self.free().inodes >= INODES_FOR_PUTS
     }
 
-    /// Whether there is space for a piece of another node's state. The reserve does not count: it is for the
-    /// state that is there, and only ends a write of a piece that has begun.
+    /// Whether there is space for a chunk of another node's state. The reserve does not count: it is for the
+    /// state that is there, and only ends a write of a chunk that has begun.
     pub(super) fn permits_restore(&self) -> bool {
         self.has(2 * MIN_FREE_BYTES)
     }
@@ -252,7 +252,7 @@ impl DiskSpace {
         self.was_short.load(Ordering::Relaxed) || self.is_tight()
     }
 
-    /// A write has failed for lack of space, which may be over when somebody looks.
+    /// Records that a write failed for lack of space, which a later measurement might miss.
     pub(super) fn record_exhausted(&self) {
         self.was_short.store(true, Ordering::Relaxed);
         let free = self.free();
@@ -298,7 +298,8 @@ impl DiskSpace {
         free
     }
 
-    /// Notes a lack of space unless so many bytes can be allocated. A disk that reports fewer is not probed.
+    /// Records a lack of space unless so many bytes can be allocated. A disk that reports fewer is not
+    /// probed.
     fn probe(&self, bytes: u64) {
         if self.free().bytes >= bytes && !self.can_allocate(bytes) {
             self.record_exhausted();
@@ -314,7 +315,7 @@ impl DiskSpace {
         !allocated.is_err_and(|error| quorumkv_wal::is_out_of_space(&error))
     }
 
-    /// Gives up the reserve piece by piece until `is_enough`. Returns `false` if it is used up before.
+    /// Releases the reserve incrementally until `is_enough`. Returns `false` if it is exhausted first.
     fn release_until(&self, is_enough: impl Fn() -> bool) -> bool {
         loop {
             let released = match self.free().inodes < MIN_FREE_INODES {
@@ -340,7 +341,7 @@ impl DiskSpace {
         if missing > 0 && self.has(needed) {
             self.reserve().refill_bytes(missing)?;
         } else if missing > RELEASE_BYTES && is_used && self.has(RELEASE_BYTES + MIN_FREE_BYTES * 5 / 4) {
-            // What is free could go to others before the deletes come.
+            // Other programs could take the free space before the deletes arrive.
             self.reserve().refill_bytes(RELEASE_BYTES)?;
         }
         let mut reserve = self.reserve();
@@ -400,7 +401,7 @@ mod tests {
         use super::*;
         use crate::state::reserve::RESERVE;
 
-        /// The disk of the chaos tests cannot allocate room in advance.
+        /// The disk of the chaos tests cannot allocate space in advance.
         #[test]
         fn without_a_way_to_refill_it_there_is_no_reserve() {
             let directory = tempfile::tempdir().expect("a directory");

@@ -42,9 +42,8 @@ pub enum OpenStateError {
     /// The database is damaged.
     #[error("the database is damaged: {0}")]
     Content(#[from] Malformed),
-    /// The database cannot be opened: it is damaged, or its files cannot be used. After a loss of power (but
-    /// never after the end of a process), the cause may be a journal that was written in part and out of
-    /// order.
+    /// The database cannot be opened: it is damaged, or its files cannot be used. After a power loss (but
+    /// never after a process crash), the cause may be a journal that was written in part and out of order.
     #[error("cannot open the database: {0}")]
     Database(#[source] fjall::Error),
 }
@@ -123,7 +122,7 @@ pub enum ApplyError {
     /// The database failed.
     #[error("cannot store applied entries: {0}")]
     Database(#[from] fjall::Error),
-    /// The database had no room, and could not be reopened when there was some.
+    /// The database had no space, and could not be reopened when there was some.
     #[error("cannot reopen the state after the disk was full: {0}")]
     Reopen(#[from] OpenStateError),
 }
@@ -131,7 +130,7 @@ pub enum ApplyError {
 /// Why the applied entries were not made durable.
 #[derive(Debug, Error)]
 pub enum PersistError {
-    /// The disk has no room. Nothing is lost, and it can be tried again.
+    /// The disk has no space. Nothing is lost, and it can be retried.
     #[error("the disk has no space for the state")]
     NoSpace,
     /// The entries could not be stored. No more entries can be applied to this state.
@@ -154,7 +153,7 @@ pub enum ReadError {
     /// The latest entries could not be moved to where they can be read, because a write failed.
     #[error(transparent)]
     Move(ApplyError),
-    /// The latest entries are only in memory, because the disk has no room for them.
+    /// The latest entries are only in memory, because the disk has no space for them.
     #[error("the disk has no space for the buffered entries")]
     NoSpace,
 }
@@ -178,7 +177,7 @@ impl ReadError {
         self.cause() == Cause::Damage
     }
 
-    /// Whether a write has failed, so that the process must end.
+    /// Whether a write has failed, so that the process must exit.
     #[must_use]
     pub fn is_failed_write(&self) -> bool {
         matches!(self, Self::Move(error) if error.cause() == Cause::Disk)
@@ -192,16 +191,16 @@ pub enum Cause {
     Damage,
     /// An earlier operation in the background had failed, which was not reported then.
     Earlier,
-    /// The disk has no room. Nothing is lost.
+    /// The disk has no space. Nothing is lost.
     NoSpace,
-    /// The disk has failed. It is unknown which of the last writes it has, so the process must end.
+    /// The disk has failed. It is unknown which of the last writes it has, so the process must exit.
     Disk,
 }
 
 impl Cause {
     fn of(error: &fjall::Error) -> Self {
         match error {
-            // A large value that was to be copied is not as it was written.
+            // A large value that was to be copied is corrupt.
             fjall::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Damage,
             fjall::Error::Storage(error) if is_content(error) => Self::Damage,
             fjall::Error::Poisoned => Self::Earlier,
@@ -243,7 +242,7 @@ fn is_damage(error: &fjall::Error) -> bool {
     }
 }
 
-/// Whether the content of a table is not as it was written.
+/// Whether the content of a table is corrupt.
 const fn is_content(error: &fjall::LsmError) -> bool {
     matches!(
         error,
@@ -264,7 +263,7 @@ fn is_refused(error: &io::Error) -> bool {
     error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
-/// Why a piece of a snapshot cannot be made.
+/// Why a chunk of a snapshot cannot be made.
 #[derive(Debug, Error)]
 pub enum ChunkError {
     /// The other node's cursor is not one that this node made.
@@ -292,18 +291,18 @@ impl From<fjall::Error> for ChunkError {
     }
 }
 
-/// Why a piece of a snapshot was refused. Nothing of the piece is kept, and the restore must begin again.
+/// Why a chunk of a snapshot was refused. Nothing of the chunk is kept, and the restore must begin again.
 #[derive(Debug, Error)]
 pub enum RestoreError {
-    /// The piece belongs to another snapshot.
+    /// The chunk belongs to another snapshot.
     #[error("received a chunk of snapshot {found} for snapshot {expected}")]
     OtherSnapshot {
         /// The snapshot that is being restored.
         expected: EntryId,
-        /// The snapshot of the piece.
+        /// The snapshot of the chunk.
         found: EntryId,
     },
-    /// The piece was changed on its way.
+    /// The chunk was corrupted in transit.
     #[error("the checksum of the chunk is {found:08x}, not {expected:08x}")]
     Checksum {
         /// The checksum that the source computed.
@@ -311,10 +310,10 @@ pub enum RestoreError {
         /// The checksum of the received bytes.
         found: u32,
     },
-    /// The piece is malformed.
+    /// The chunk is malformed.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// The disk has no room for it.
+    /// The disk has no space for it.
     #[error("the disk has no space for it")]
     NoSpace,
     /// The storage failed.
@@ -325,7 +324,7 @@ pub enum RestoreError {
 /// Why a restored snapshot did not replace the state.
 #[derive(Debug, Error)]
 pub enum InstallError {
-    /// Pieces are missing. The state is unchanged.
+    /// Chunks are missing. The state is unchanged.
     #[error("the snapshot is not complete")]
     Incomplete,
     /// The state is ahead of the snapshot. It is unchanged.
@@ -339,7 +338,7 @@ pub enum InstallError {
     /// The snapshot could not be stored. The state is unchanged.
     #[error("cannot store the snapshot")]
     Database(#[from] fjall::Error),
-    /// It is unknown which of the two will be the state after a restart. The process must end.
+    /// It is unknown which of the two will be the state after a restart. The process must exit.
     #[error("cannot switch to the snapshot")]
     Switch(#[source] io::Error),
 }

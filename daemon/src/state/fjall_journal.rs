@@ -1,4 +1,4 @@
-//! Repairs fjall's journal after a loss of power.
+//! Repairs fjall's journal after a power loss.
 //!
 //! The state is not synced while entries are applied, so the last batches of a journal can reach the disk in
 //! part and out of order. fjall 3.1 drops a batch that ends too soon. But if a batch has a hole in it, fjall
@@ -11,7 +11,7 @@
 //! |---|---|
 //! | start of a batch | 1, count of items u32, sequence number u64 |
 //! | item | 2, type u8, compression u8 (0: none), keyspace u64, key's length u16, value's u32, stored value's u32, key, value |
-//! | clearing of a keyspace, which counts as an item | 4, keyspace u64 |
+//! | clearing of a keyspace, which is in effect as an item | 4, keyspace u64 |
 //! | end | 3, XXH3 of the items u64, `FJL` 3 |
 
 use std::fs::{self, File};
@@ -31,7 +31,7 @@ const CLEAR_LENGTH: usize = 8;
 const END_LENGTH: usize = 1 + 8 + 4;
 const MAGIC: &[u8] = b"FJL\x03";
 
-/// Cuts the journal that was being written when the process ended. Older journals were synced before it was
+/// Cuts the journal that was being written when the process exited. Older journals were synced before it was
 /// begun. Returns the sequence number of the last complete batch, if anything was cut now, or earlier without
 /// [a check](cut_is_checked) since.
 ///
@@ -50,7 +50,7 @@ pub(super) fn repair(database: &Path) -> io::Result<Option<u64>> {
     let (whole, last) = whole(BufReader::with_capacity(1 << 16, &file), length)?;
     let note = cut_marker(database);
     if whole < length {
-        // If the process ends before the tables were compared with what is left, the next one does it.
+        // If the process exits before the tables were compared with what is left, the next one does it.
         if let Some(last) = last
             && let Err(error) = write_atomic(&note, last.to_string().as_bytes())
             && !is_out_of_space(&error)

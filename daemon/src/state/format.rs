@@ -6,7 +6,7 @@
 //! | keyspace | key | value |
 //! |---|---|---|
 //! | data | user's key | epoch's counter u64, epoch's node u64, version u64, then the user's value |
-//! | data | user's key | the same with the highest bit of the counter set, then the [place](ValuePointer) of the value: file u64, offset u64, length there u32, value's length u32, CRC32C u32 |
+//! | data | user's key | the same with the highest bit of the counter set, then the [pointer](ValuePointer) to the value: file u64, offset u64, length there u32, value's length u32, CRC32C u32 |
 //! | places | file u64, offset u64 | the key for which the value there was written |
 //! | meta | `a` | the last applied entry: counter, node, version |
 //! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that has not been told any |
@@ -50,7 +50,7 @@ const POINTER_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
 /// Set in the first byte of a row whose value is in a file. No epoch's counter comes near it.
 const IN_VALUE_FILE: u8 = 0x80;
 
-/// Where a [large value](super::values) is.
+/// The location of a [large value](super::values).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ValuePointer {
     pub(super) file: u64,
@@ -209,12 +209,12 @@ pub(super) fn decode_pointer(stored: &[u8]) -> Result<Option<(EntryId, ValuePoin
     Ok(Some((id, ValuePointer { file, offset, length, value_length, checksum })))
 }
 
-/// The length of a whole record with the value at this place.
+/// The length of a whole record with the value at this pointer.
 pub(super) const fn record_length(pointer: &ValuePointer) -> usize {
     ID_LENGTH + pointer.value_length as usize
 }
 
-/// The key of a place in the keyspace `places`.
+/// The key of a pointer in the keyspace `places`.
 pub(super) fn place_key(file: u64, offset: u64) -> [u8; 2 * NUMBER] {
     (u128::from(file) << 64 | u128::from(offset)).to_be_bytes()
 }

@@ -7,7 +7,7 @@ use super::worker::Mode;
 use super::{DiskStatus, ReadError, Scrub, Scrubbed, Shared, State};
 
 impl State {
-    /// Maintains the room on the disk: refills the reserve, and unblocks the database if it had no room.
+    /// Refills the reserve, and unblocks the database if it ran out of space.
     pub fn maintain_disk_space(&self) {
         let Shared { space, staged, .. } = &*self.shared;
         space.refresh();
@@ -25,7 +25,7 @@ impl State {
     /// The file system cannot be measured.
     pub fn disk_status(&self, least: u64) -> std::io::Result<DiskStatus> {
         let store = self.store();
-        // A quota may be too small ever to leave `least` free. Deletes must make puts possible all the same.
+        // A quota may be too small ever to leave `least` free. Deletes must make puts possible anyway.
         self.shared.space.require_under_quota(if store.has_deleted() { 0 } else { least });
         self.shared.space.status(least, store.worker().mode() == Mode::Manual)
     }
@@ -36,7 +36,7 @@ impl State {
         self.shared.space.suffices();
     }
 
-    /// Whether the log should give up the entries that it retains, because the disk stays full after deletes.
+    /// Whether the log should release the entries that it retains, because the disk stays full after deletes.
     #[must_use]
     pub fn needs_log_space(&self) -> bool {
         self.shared.needs_log_space.load(Ordering::Relaxed)
@@ -60,7 +60,7 @@ impl State {
         self.store().search(stop)
     }
 
-    /// Whether the database has to be opened anew, and waits for those who hold a [`View`] of it for long.
+    /// Whether the database has to be reopened, and is waiting for long-lived [`View`]s to be dropped.
     #[must_use]
     pub fn is_reopen_pending(&self) -> bool {
         self.shared.is_reopen_pending.load(Ordering::Relaxed)

@@ -11,10 +11,10 @@
 //! <dir>/CURRENT      which database is the state; replaced atomically
 //! <dir>/state-<n>/   a fjall database with three keyspaces:
 //!     data           user's key → record, or the place of its value
-//!     places         place of a large value → user's key
+//!     places         pointer to a large value → user's key
 //!     meta           last applied entry, configuration, results of requests and their horizon
 //! <dir>/state-<n>/values/   files of large values
-//! <dir>/reserve*     space and inodes that are given up on a full disk
+//! <dir>/reserve*     space and inodes that are released on a full disk
 //! <dir>/state-<n>.damaged   exists if damage was found in the database, which must then be replaced
 //! ```
 //!
@@ -84,7 +84,7 @@ use worker::Mode;
 /// The longest key in bytes, because fjall keeps the length in 16 bits. The shortest key has one byte.
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
 
-/// The file system that Linux keeps in memory. It gets no reserve.
+/// Linux's tmpfs for shared memory. It gets no reserve.
 const MEMORY: &str = "/dev/shm";
 
 /// The applied state. Clones are handles to the same state.
@@ -102,8 +102,8 @@ struct Shared {
     options: Options,
     /// Held while entries are applied or a snapshot is installed.
     writer: Mutex<()>,
-    /// Replaced as a whole when a snapshot is installed. Readers go on with the one that they began with. It
-    /// is `None` only while the database is reopened, and the write lock is held during that time.
+    /// Replaced as a whole when a snapshot is installed. Readers continue with the one that they began with.
+    /// It is `None` only while the database is reopened, and the write lock is held during that time.
     store: RwLock<Option<Arc<Store>>>,
     /// The database in which a snapshot is being stored.
     staged: Mutex<Weak<Store>>,
@@ -119,7 +119,8 @@ struct Shared {
 }
 
 impl State {
-    /// Opens the state in `dir`, which is created if need be, and removes the rest of an interrupted restore.
+    /// Opens the state in `dir`, which is created if necessary, and removes the rest of an interrupted
+    /// restore.
     ///
     /// # Errors
     /// See [`OpenStateError`]. Damage is never repaired here. To repair it, remove the directory, and have
@@ -128,7 +129,7 @@ impl State {
         let state_dir = StateDir::open(dir)?;
         let is_persistent = !dir.starts_with(MEMORY);
         let space = DiskSpace::new(dir, if is_persistent { options.reserve_bytes } else { 0 });
-        // Opening the state writes to it. With too little room, that may fail.
+        // Opening the state writes to it. With too little space, that may fail.
         space.probe_for_quota();
         space.suffices();
         let number = match state_dir.current()? {
@@ -154,8 +155,8 @@ impl State {
         })
     }
 
-    /// Has the state in `dir` begin anew when it is opened next: after the first entry of its log, which must
-    /// have all entries.
+    /// Resets the state in `dir`, so that the next open starts empty. The log must have all entries from the
+    /// first one on.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -173,7 +174,7 @@ impl State {
     /// [`persist`](Self::persist).
     ///
     /// # Errors
-    /// The storage failed. It is unknown which of the entries are visible, so the process must end.
+    /// The storage failed. It is unknown which of the entries are visible, so the process must exit.
     ///
     /// # Panics
     /// If the entries do not follow [`applied`](Self::applied) without a gap, or if a key's length is not
@@ -196,7 +197,7 @@ impl State {
         self.store().gather(entries)
     }
 
-    /// Moves the applied entries from memory into the database, if there is room for them, and frees some of
+    /// Moves the applied entries from memory into the database, if there is space for them, and frees some of
     /// the space that replaced values take. Returns whether [`clean`](Self::clean) has more to do.
     ///
     /// # Errors
@@ -232,7 +233,7 @@ impl State {
     /// Gives a new state the first configuration of its cluster. Does nothing if the state has one.
     ///
     /// # Errors
-    /// The storage failed, and the process must end.
+    /// The storage failed, and the process must exit.
     pub fn begin_with(&self, first: &Configuration) -> Result<(), ApplyError> {
         let _writer = self.shared.lock_writer();
         self.store().begin_with(first)
@@ -261,7 +262,7 @@ impl State {
     /// was [applied](Self::applied) when the call began. No entries can be applied during the sync.
     ///
     /// # Errors
-    /// There is no room, or the sync failed. After a failed sync, the process must end, because another try
+    /// There is no space, or the sync failed. After a failed sync, the process must exit, because another try
     /// can lose data silently.
     pub fn persist(&self) -> Result<EntryId, PersistError> {
         let applied = self.applied();
@@ -277,7 +278,7 @@ impl State {
         self.shared.persist_stored()?.ok_or(PersistError::NoSpace)
     }
 
-    /// The number of the present database. Each installed snapshot has a new one.
+    /// The number of the current database. Each installed snapshot has a new one.
     #[must_use]
     pub fn database(&self) -> u64 {
         self.store().directory().number()
@@ -294,13 +295,12 @@ impl Shared {
         store.clone().expect("the process ends if a database cannot be opened anew")
     }
 
-    /// The lock guards no data of its own. A thread that panicked with it has left nothing important half
-    /// done.
+    /// The lock guards no data of its own, so poisoning can be ignored.
     fn lock_writer(&self) -> std::sync::MutexGuard<'_, ()> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The path of a new database. No other database has had its number since the state was opened.
+    /// The number of a new database, unique since the state was opened.
     fn next_database(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::Relaxed)
     }

@@ -13,7 +13,7 @@ pub struct Options {
     pub(super) recent_bytes: usize,
     /// Values of this many bytes are kept in files of their own.
     pub(super) large_value_bytes: usize,
-    /// The size of the reserve file, which frees room on a full disk.
+    /// The size of the reserve file, which frees space on a full disk.
     pub(super) reserve_bytes: u64,
 }
 

@@ -1,8 +1,8 @@
-//! Applied entries that are not in the database yet.
+//! The write buffer: applied entries that are not in the database yet.
 //!
 //! Entries are applied here, and go into the database together. Most values are soon replaced, above all
 //! results of requests, so they never reach the database. Nothing is lost by that: the log has all entries
-//! that the database lacks when the process ends.
+//! that the database lacks when the process exits.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl Recent {
         }
         if self.open.applied != self.open.before {
             let mut next = Batch::after(self.open.applied);
-            // Keys that were written lately are likely to be written again.
+            // Keys that were written recently are likely to be written again.
             next.data.reserve(self.open.data.len());
             let batch = std::mem::replace(&mut self.open, next);
             self.moving = Some(Arc::new(Batch { results, ..batch }));

@@ -18,7 +18,7 @@ use super::store::Store;
 use super::worker::Mode;
 use super::{Shared, State, fjall_journal};
 
-/// How much garbage is left alone.
+/// How much garbage is tolerated.
 #[derive(Clone, Copy, Debug)]
 struct Allowance {
     percent: u64,
@@ -34,39 +34,40 @@ const WHILE_FULL: Allowance = Allowance { percent: 1, bytes: 1 << 20 };
 const QUIET: Duration = Duration::from_secs(4);
 const QUIET_WHILE_FULL: Duration = Duration::from_secs(1);
 
-/// The longest time from a change of the database to the next pass.
+/// The maximum time from a change of the database to the next pass.
 const MAX_DELAY: Duration = Duration::from_secs(15);
 
 /// No further step of a compaction is begun after fjall's worker has been paused for this long.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause before work that had to wait is tried again.
+/// The pause before work that had to wait is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Without a worker, level 0 is compacted at this many runs, and nothing is flushed beyond twice as many.
 /// fjall delays commits at 20.
 const MAX_LEVEL_0_RUNS: usize = 8;
 
-/// The least size of journals for which the database is reopened, and of a state's loss that counts.
+/// The minimum size of the journals that justifies a reopen, and the minimum shrinkage of the state that
+/// counts.
 const SIGNIFICANT_BYTES: u64 = 4 << 20;
 
 /// Beside a state below this size, the log and the journals take most of the space.
 const SMALL_STATE_BYTES: u64 = 64 << 20;
 
-/// Frees the space of deleted and replaced rows. One thread calls [`run`](Self::run) again and again.
+/// Frees the space of deleted and replaced rows. One thread calls [`run`](Self::run) repeatedly.
 #[derive(Debug)]
 pub struct Reclaimer {
     shared: Arc<Shared>,
     /// The database that the other fields describe.
     store: Weak<Store>,
-    /// Its commits and memtable when it was last looked at, and when others last changed them.
+    /// Its commit count and memtable at the last check, and when other threads last changed them.
     seen: (u64, u64),
     changed_at: Instant,
     flushed_at: Option<Instant>,
     /// Since when a pass is needed.
     pending_since: Option<Instant>,
     retry_at: Option<Instant>,
-    /// The compactions under way in `data` and `places`.
+    /// The compactions in progress in `data` and `places`.
     sweeps: [Option<Sweep>; 2],
     /// The largest size of the state since the disk became full; `None` while it is not full.
     peak_bytes: Option<u64>,
@@ -114,7 +115,7 @@ impl Reclaimer {
     /// that fails makes the database fail, and the next move of entries reports that.
     ///
     /// # Errors
-    /// The database could not be reopened, and the process must end.
+    /// The database could not be reopened, and the process must exit.
     pub fn run(&mut self, stop: &AtomicBool) -> Result<(), ApplyError> {
         if !self.is_due() {
             return Ok(());
@@ -138,7 +139,7 @@ impl Reclaimer {
         self.sweeps.iter().any(Option::is_some)
     }
 
-    /// Notes what has changed, and returns whether a pass is due.
+    /// Records what has changed, and returns whether a pass is due.
     fn is_due(&mut self) -> bool {
         let (store, now) = (self.shared.store(), Instant::now());
         self.follow(&store);
@@ -157,8 +158,8 @@ impl Reclaimer {
         if let Some(retry_at) = self.retry_at {
             return now >= retry_at;
         }
-        // On a disk that puts have just filled there is little to free, and freeing it at once would have
-        // puts accepted and refused in turn.
+        // A disk that puts have just filled has little garbage, and freeing it immediately would make the
+        // node flap between accepting and refusing puts.
         let quiet = match is_full {
             true => store.has_deleted().then_some(QUIET_WHILE_FULL),
             false => Some(QUIET),
@@ -209,8 +210,9 @@ impl Reclaimer {
         Ok(pass)
     }
 
-    /// Decides whether the log and the journals should give up their space, because deleted values are in
-    /// them too. Returns whether to reopen the database, which empties the journals and may restart the worker.
+    /// Decides whether the log and the journals should release their space, because deleted values are in
+    /// them too. Returns whether to reopen the database, which empties the journals and may restart the
+    /// worker.
     fn plan_logs(&self, store: &Store, pass: Pass) -> bool {
         let bytes = state_bytes(store);
         let has_shrunk = |peak| bytes < SMALL_STATE_BYTES || bytes + SIGNIFICANT_BYTES < peak;
@@ -219,7 +221,7 @@ impl Reclaimer {
             .is_some_and(|peak| pass == Pass::NoSpace || (store.has_deleted() && has_shrunk(peak)));
         self.shared.needs_log_space.store(is_needed, Ordering::Relaxed);
         let journals = fjall_journal::disk_bytes(store.directory().path()).unwrap_or(0);
-        // Without need, reopening must delay no client and cancel no backup.
+        // An optional reopen must not delay clients or cancel a backup.
         let is_mostly_journal = store.has_deleted()
             && journals > 4 * bytes.max(SIGNIFICANT_BYTES)
             && self.changed_at.elapsed() >= QUIET
@@ -255,7 +257,7 @@ impl Reclaimer {
                 pass = pass.max(swept);
             }
         }
-        // Space that others free is no change of the database, so it has to be looked for.
+        // Space that other programs free does not change the database, so it has to be polled.
         Ok(if has_backlog && !store.can_run_worker(&shared.space) { pass.max(Pass::NoSpace) } else { pass })
     }
 

@@ -2,7 +2,7 @@
 //!
 //! After a failed write, fjall accepts no more writes, even if the disk was only full. Nothing is lost by
 //! that, because memory and the log have everything that the database lacks. So the database is closed and
-//! reopened when there is space, as after the end of a process.
+//! reopened when there is space, as after a process crash.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -19,19 +19,19 @@ use super::worker::Mode;
 /// How long readers of the old database have to finish. New readers wait meanwhile.
 const READER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The least time between two reopenings. If the database fails again at once, there is too little room for
-/// its work, and readers would wait for nothing.
+/// The minimum time between two reopenings. If the database fails again at once, there is too little space
+/// for its work, and readers would wait for nothing.
 const MIN_REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// Moves the applied entries from memory into the database. Returns `false` if there is no room for them.
-    /// They then stay in memory, and nothing is lost.
+    /// Moves the applied entries from memory into the database. Returns `false` if there is no space for
+    /// them. They then stay in memory, and nothing is lost.
     pub(super) fn move_to_database(&self) -> Result<bool, ApplyError> {
         let Some(bytes) = self.store().buffered_bytes() else { return Ok(true) };
         // The rows go to the journal, and then to a table.
         let has_room = || self.space.permits_writes(2 * bytes as u64 + MANIFEST_BYTES);
         if !has_room() {
-            // What a failed compaction has left may be all that takes the space.
+            // The leftovers of a failed compaction may be what fills the disk.
             let has_failed = self.store().check().is_err_and(|error| self.space.explains(&error));
             if !(has_failed && self.reopen()? && has_room()) {
                 return Ok(false);
@@ -69,7 +69,7 @@ impl Shared {
         }
     }
 
-    /// Makes all applied entries durable. Returns `false` if there is no room for them.
+    /// Makes all applied entries durable. Returns `false` if there is no space for them.
     pub(super) fn persist(&self) -> Result<bool, PersistError> {
         if !self.move_to_database()? {
             return Ok(false);
@@ -102,7 +102,7 @@ impl Shared {
     /// Closes and reopens a database that has failed. Returns `false` if that is not possible now.
     fn reopen(&self) -> Result<bool, ApplyError> {
         if !self.store().has_leftover_tables() && !self.space.permits_writes(MANIFEST_BYTES) {
-            // Readers need not give way to what cannot be done now.
+            // Do not block readers for a reopen that cannot succeed now.
             self.is_reopen_pending.store(false, Ordering::Relaxed);
             return Ok(false);
         }

@@ -1,7 +1,7 @@
-//! The reserve: space and inodes that the state holds, for when others have taken all the rest.
+//! The reserve: disk space and inodes that the state holds back in case other programs fill the disk.
 //!
-//! The space is a preallocated file, which is given up in pieces. A file that is shorter than it should be
-//! shows that it has to be refilled. The inodes are empty files beside it.
+//! The space is a preallocated file, which is released incrementally. A short file shows that it has to be
+//! refilled. The inodes are empty files beside it.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,11 +13,11 @@ use rustix::fs::FallocateFlags;
 /// The name of the reserve file.
 pub(super) const RESERVE: &str = "reserve";
 
-/// The name of the reserve file while it is made for the first time. A process that ends then leaves nothing
-/// that looks like a reserve in use.
+/// The name of the reserve file while it is first created, so that a crash leaves nothing that looks like a
+/// partly used reserve.
 const DRAFT: &str = "reserve.new";
 
-/// The bytes to give up, or to take back, at a time.
+/// The bytes to release or refill at a time.
 pub(super) const RELEASE_BYTES: u64 = 16 << 20;
 
 /// The number of reserved inodes.
@@ -37,7 +37,7 @@ pub(super) struct Reserve {
 
 impl Reserve {
     pub(super) fn open(directory: &Path, whole: u64) -> Self {
-        // It is there only if a process ended while it made the reserve. It would hold space for nothing.
+        // It exists only after a crash during the creation of the reserve, and would waste space.
         let draft = directory.join(DRAFT);
         if let Err(error) = fs::remove_file(&draft)
             && error.kind() != io::ErrorKind::NotFound
@@ -66,12 +66,12 @@ impl Reserve {
         self.inodes
     }
 
-    /// Whether a part of the space was given up and is not refilled.
+    /// Whether a part of the space was released and is not refilled.
     pub(super) fn is_used(&self) -> bool {
         self.is_gone || fs::metadata(&self.path).is_ok_and(|reserve| reserve.len() < self.whole)
     }
 
-    /// Frees a piece of the space. Returns `false` if nothing is left.
+    /// Releases a part of the space. Returns `false` if nothing is left.
     pub(super) fn release_bytes(&mut self) -> io::Result<bool> {
         let held = self.bytes();
         if held == 0 {
@@ -107,7 +107,7 @@ impl Reserve {
         let file = File::options().create(true).truncate(false).write(true).open(&path)?;
         let held = file.metadata()?.len();
         if let Err(error) = allocate(&file, held + bytes) {
-            // A reserve that this file system can never refill would have writes refused for ever.
+            // A reserve that this file system can never refill would have writes refused forever.
             if is_new || error.kind() == io::ErrorKind::Unsupported {
                 fs::remove_file(path)?;
             } else {
@@ -138,7 +138,7 @@ impl Reserve {
     }
 }
 
-/// Extends a file to `length` allocated bytes. Each piece is allocated by itself, because btrfs frees an
+/// Extends a file to `length` allocated bytes. Each part is allocated separately, because btrfs frees an
 /// extent only as a whole.
 fn allocate(file: &File, length: u64) -> io::Result<()> {
     let mut offset = file.metadata()?.len();

@@ -19,22 +19,22 @@ pub struct Staging {
     shared: Arc<Shared>,
     store: Arc<Store>,
     identity: EntryId,
-    /// The cursor of the next piece; `None` after the last one.
+    /// The cursor of the next chunk; `None` after the last one.
     next: Option<Bytes>,
 }
 
-/// The result of writing a piece.
+/// The result of writing a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// The piece was there already, or comes too early. It changed nothing.
+    /// The chunk is a duplicate or out of order, and was ignored.
     Ignored,
-    /// The piece was stored, and others follow.
+    /// The chunk was stored, and others follow.
     Continues,
-    /// The piece was stored, and it was the last one.
+    /// The chunk was stored, and it was the last one.
     Complete,
 }
 
-/// A moment in [`Staging::install`] after which the process may end.
+/// A crash point in [`Staging::install`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     Sealed,
@@ -66,13 +66,13 @@ impl Staging {
         self.identity
     }
 
-    /// The position of the next piece; `None` if the snapshot is complete.
+    /// The position of the next chunk; `None` if the snapshot is complete.
     #[must_use]
     pub fn position(&self) -> Option<SnapshotPosition> {
         self.next.clone().map(|cursor| SnapshotPosition { snapshot: self.identity, cursor })
     }
 
-    /// Stores a piece, if it is the next one. Pieces may arrive repeatedly and in any order.
+    /// Stores a chunk, if it is the next one. Chunks may arrive repeatedly and in any order.
     ///
     /// # Errors
     /// See [`RestoreError`]. After any of them, this snapshot can only be dropped.
@@ -88,7 +88,7 @@ impl Staging {
         if found != *checksum {
             return Err(RestoreError::Checksum { expected: *checksum, found });
         }
-        // Cursors must grow, so that no source can keep a restore going for ever.
+        // Cursors must grow, so that no source can keep a restore going forever.
         if next.as_ref().is_some_and(|next| *next <= position.cursor) {
             return Err(Malformed("a cursor that does not advance").into());
         }
@@ -105,8 +105,8 @@ impl Staging {
         Ok(if next.is_some() { Progress::Continues } else { Progress::Complete })
     }
 
-    /// Makes the snapshot the state, durably. All handles to the state see it from then on. Open views go on
-    /// with the old state, which is removed after the last of them.
+    /// Makes the snapshot the state, durably. All handles to the state see it from then on. Open views
+    /// continue with the old state, which is removed after the last of them.
     ///
     /// # Errors
     /// See [`InstallError`].

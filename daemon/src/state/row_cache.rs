@@ -47,7 +47,7 @@ impl RowCache {
     pub(super) fn moved(&self, batch: &Batch) {
         for (key, record) in batch.data() {
             match record {
-                // A row that was cached before stays, because it is read now and then.
+                // A row that was cached before stays, because it is read occasionally.
                 Some(record) => drop(self.cache.replace(key.clone(), record.clone(), true)),
                 None => drop(self.cache.remove(key)),
             }

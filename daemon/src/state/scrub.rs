@@ -1,4 +1,4 @@
-//! Reads back the tables on disk, a little at a time, to find damage before the data is needed.
+//! Scrubs the tables on disk incrementally, to find damage before the data is needed.
 //!
 //! A table is written once, and its checksum is stored apart from it. So is a large value. Memory and fjall's
 //! journal are not checked. The journal is read only after a crash, and damaged parts of it are applied again
@@ -20,7 +20,7 @@ use super::{Shared, State};
 /// The bytes to read at once.
 const BUFFER: usize = 256 << 10;
 
-/// Goes through the tables of a state, again and again.
+/// Cycles through the tables of a state.
 #[derive(Debug)]
 pub struct Scrub {
     shared: Arc<Shared>,
@@ -28,7 +28,7 @@ pub struct Scrub {
     database: u64,
     left: Vec<Table>,
     current: Option<Current>,
-    /// Where to go on with the large values, which come after the tables.
+    /// Where to continue with the large values, which come after the tables.
     next_value: Option<Slice>,
 }
 
@@ -64,14 +64,14 @@ impl std::fmt::Debug for Current {
 pub enum Scrubbed {
     /// There is more to read.
     Continues,
-    /// Everything is undamaged. The next step begins anew.
+    /// Everything is undamaged. The next step starts over.
     Intact,
-    /// A table or a large value is damaged. The text is for people.
+    /// A table or a large value is damaged. The text is for display.
     Damaged(String),
 }
 
 impl Scrub {
-    /// Begins with the present tables.
+    /// Begins with the current tables.
     #[must_use]
     pub fn new(state: &State) -> Self {
         let shared = Arc::clone(&state.shared);
@@ -138,7 +138,7 @@ impl Scrub {
         }
     }
 
-    /// The present table, or the next one; `None` after the last. A table that was merged with others since
+    /// The current table, or the next one; `None` after the last. A table that was merged with others since
     /// is gone.
     fn next(&mut self) -> io::Result<Option<&mut Current>> {
         while self.current.is_none() {

@@ -1,6 +1,6 @@
-//! The state in pieces, for another node to be restored from.
+//! Splits the state into chunks, from which another node is restored.
 //!
-//! A piece is a sequence of rows, those of the keyspace `data` first:
+//! A chunk is a sequence of rows, those of the keyspace `data` first:
 //!
 //! | bytes | meaning |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | | key, value, as [stored](super::format) |
 //!
 //! The last applied entry is not among the rows: it is the snapshot's identity. A cursor is the keyspace and
-//! the key of the last row before it, so cursors grow from piece to piece; the empty one begins.
+//! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins.
 
 use std::ops::Bound;
 
@@ -31,7 +31,7 @@ const META: u8 = 1;
 /// Bytes before the key of a row.
 const ROW_HEADER: usize = 1 + 2 + 4;
 
-/// A snapshot of the state. Other nodes can copy it piece by piece while the state changes.
+/// A snapshot of the state. Other nodes can copy it chunk by chunk while the state changes.
 #[derive(Debug)]
 pub struct SnapshotSource {
     view: View,
@@ -58,7 +58,7 @@ impl SnapshotSource {
         self.view.database()
     }
 
-    /// The piece that begins at `cursor`, which is empty or the `next` of the piece before. Its data has at
+    /// The chunk that begins at `cursor`, which is empty or the `next` of the chunk before. Its data has at
     /// most `max_bytes`, or a single row.
     ///
     /// # Errors
@@ -83,7 +83,7 @@ impl SnapshotSource {
 }
 
 impl View {
-    /// The digest of the piece that begins at `cursor`, and the cursor of the next one. The piece is the same
+    /// The digest of the chunk that begins at `cursor`, and the cursor of the next one. The chunk is the same
     /// as that of a [`SnapshotSource`].
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl View {
     }
 }
 
-/// A piece that is being read.
+/// A chunk that is being read.
 struct Walk<F> {
     length: usize,
     /// The cursor of its last row.
@@ -133,7 +133,7 @@ struct Walk<F> {
 }
 
 impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
-    /// Adds the rows of a keyspace after `key` to the piece. Returns whether these were all of them.
+    /// Adds the rows of a keyspace after `key` to the chunk. Returns whether these were all of them.
     fn fill(&mut self, view: &View, keyspace: u8, key: &[u8]) -> Result<bool, ChunkError> {
         let store = view.store();
         let handle = if keyspace == DATA { store.data() } else { store.meta() };
@@ -141,20 +141,20 @@ impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
         let mut last = None;
         for row in view.snapshot().range::<&[u8], _>(handle, (begin, Bound::Unbounded)) {
             let (key, stored) = row.into_inner()?;
-            // A large value is read only if the piece has room for it.
-            let in_value_file = match keyspace {
+            // A large value is read only if the chunk has space for it.
+            let large_value = match keyspace {
                 DATA => format::decode_pointer(&stored).map_err(ReadError::from)?,
                 _ => None,
             };
             let value_length =
-                in_value_file.map_or(stored.len(), |(_, pointer)| format::record_length(&pointer));
+                large_value.map_or(stored.len(), |(_, pointer)| format::record_length(&pointer));
             let length = ROW_HEADER + key.len() + value_length;
             if self.length > 0 && self.length + length > self.max_bytes {
                 self.last =
                     last.map_or_else(|| self.last.clone(), |key: Slice| [&[keyspace], &*key].concat().into());
                 return Ok(false);
             }
-            let value = match in_value_file {
+            let value = match large_value {
                 Some((id, pointer)) => {
                     format::record_value(id, &view.files().read(&pointer).map_err(fjall::Error::Io)?)
                 }
@@ -195,7 +195,7 @@ pub(super) enum Table {
     Meta(MetaRow),
 }
 
-/// Decodes a piece of the snapshot `identity`. The rows share its memory.
+/// Decodes a chunk of the snapshot `identity`. The rows share its memory.
 pub(super) fn decode(mut chunk: Bytes, identity: EntryId) -> Result<Vec<StoredRow>, Malformed> {
     let mut rows = Vec::new();
     while !chunk.is_empty() {

@@ -1,4 +1,4 @@
-//! The directory of the state. It says which of its databases is the state, and how another one replaces it.
+//! The directory of the state. It records which database is current, and switches to another one atomically.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ const DATABASE_PREFIX: &str = "state-";
 const DAMAGED_SUFFIX: &str = ".damaged";
 const FORMAT_LINE: &str = "quorumkv state format ";
 
-/// Stands in `CURRENT` while the first database is not complete yet.
+/// The content of `CURRENT` until the first database is complete.
 const NONE: u64 = 0;
 
 /// The directory of the state.
@@ -27,7 +27,7 @@ pub(super) struct StateDir {
 }
 
 impl StateDir {
-    /// Opens `path`, which is created if need be.
+    /// Opens `path`, which is created if necessary.
     pub(super) fn open(path: &Path) -> Result<Self, OpenStateError> {
         let state_dir = Self { path: path.to_owned() };
         fs::create_dir_all(path).map_err(|source| state_dir.failed("", source))?;
@@ -46,7 +46,7 @@ impl StateDir {
         let text = match fs::read_to_string(self.path.join(CURRENT)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // The first database is made only after `CURRENT`. So a database without `CURRENT` is no new
+                // The first database is created after `CURRENT`, so a database without `CURRENT` is not a new
                 // state.
                 return match self.databases()?.as_slice() {
                     [] => self.set_current(NONE).map(|()| None),
@@ -66,7 +66,7 @@ impl StateDir {
             return Err(damaged("the database that it names is missing"));
         }
         if format != VERSION {
-            // The database is about to get rows that earlier programs would misread.
+            // The database is about to get rows that earlier releases would misread.
             self.set_current(number)?;
         }
         Ok(Some(number).filter(|number| *number != NONE))
@@ -209,7 +209,7 @@ pub(super) fn parse_current(text: &str) -> Result<(u32, u64), InvalidCurrent> {
     if text == text_of(format, number) {
         Ok((format, number))
     } else {
-        Err(InvalidCurrent::Damaged("it is not as it was written"))
+        Err(InvalidCurrent::Damaged("it has unexpected content"))
     }
 }
 

@@ -1,15 +1,15 @@
-//! Ranges of keys in which every key was deleted. Scans skip them.
+//! Key ranges that contain only tombstones (gaps). Scans skip them.
 //!
-//! The database keeps a tombstone for each deleted key until its tables are merged, and a search for the next
-//! key passes all tombstones. Without this, the first key of a queue would take longer to find, the more keys
-//! have gone through the queue.
+//! The database keeps a tombstone for each deleted key until its tables are compacted, and a seek passes over
+//! all of them. Without this, finding the first key of a queue would get slower with every key that has gone
+//! through it.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// The most gaps to remember.
+/// The maximum number of gaps to remember.
 const MAX_RANGES: usize = 1000;
 
 /// Walking through fewer deleted keys than this is cheaper than skipping them.
@@ -18,7 +18,7 @@ pub(super) const MIN_TOMBSTONES: usize = 64;
 /// Gaps between longer keys are not kept, so that all gaps take a few megabytes at most.
 pub(super) const MAX_BOUND_LENGTH: usize = 1 << 10;
 
-/// Ranges without keys.
+/// The known ranges without live keys.
 #[derive(Clone, Default, Debug)]
 pub(super) struct TombstoneRanges {
     by_start: BTreeMap<Bytes, TombstoneRange>,
@@ -122,8 +122,8 @@ impl TombstoneRanges {
             else {
                 continue;
             };
-            // It is unknown how the deleted keys are spread. In this way, a gap that is written to again and
-            // again is dropped in time.
+            // The distribution of the tombstones is unknown. This way, a gap that is written to repeatedly is
+            // eventually dropped.
             let deleted = deleted / 2;
             if deleted >= MIN_TOMBSTONES {
                 self.insert(start, first, deleted);

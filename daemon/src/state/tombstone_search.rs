@@ -1,4 +1,4 @@
-//! Finds gaps: where keys were deleted lately, and where a scan was slow.
+//! Finds tombstone ranges (gaps): where keys were deleted recently, and where a scan was slow.
 
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ const MAX_RECORDED_BYTES: usize = 32 << 20;
 /// The approximate memory of a recorded key, besides its own bytes.
 const OVERHEAD: usize = 64;
 
-/// The most slow ranges to record for a search.
+/// The maximum number of slow ranges to record for a search.
 const MAX_SLOW_RANGES: usize = 64;
 
 /// The known gaps, and hints where to find others.
@@ -41,7 +41,7 @@ struct Hints {
     deleted: Keys,
     /// Ranges in which it took long to find the next key.
     slow: Vec<KeyRange>,
-    /// Keys that were written since the present search began. Its findings may be out of date there.
+    /// Keys that were written since the current search began. Its findings may be out of date there.
     written: Option<Keys>,
 }
 

@@ -1,9 +1,9 @@
-//! Frees the room of large values that were replaced or deleted.
+//! Garbage collection of large values that were replaced or deleted.
 //!
-//! A value that is replaced stays in its [file](super::values). To note that at once, each write would have
-//! to look up what it replaces. Instead, a few values of each file are looked up now and then, and say how
-//! much of it is still in use. When too much is not, the values in use are copied out of the file that has
-//! the fewest, a few at a time, and the file is removed.
+//! A replaced value stays in its [file](super::values). Tracking that exactly would cost each write a lookup.
+//! Instead, a few values of each file are sampled periodically to estimate its live fraction. When there is
+//! too much garbage, the live values of the emptiest file are copied out incrementally, and the file is
+//! removed.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,8 +17,8 @@ use super::format::{self, DataRow, ValuePointer};
 use super::store::Store;
 use super::values::Files;
 
-/// Replaced values may take this part of the room of those in use, and so many bytes more. Less is freed
-/// while values are written, because each copy delays them.
+/// The tolerated garbage: a fraction of the live bytes, plus a constant. More is tolerated under load,
+/// because each copy delays writes.
 const GARBAGE_WHILE_BUSY: (f64, u64) = (0.5, 32 << 20);
 const GARBAGE_WHILE_IDLE: (f64, u64) = (0.1, 4 << 20);
 const GARBAGE_WHILE_FULL: (f64, u64) = (0.01, 1 << 20);
@@ -26,7 +26,8 @@ const GARBAGE_WHILE_FULL: (f64, u64) = (0.01, 1 << 20);
 /// The space that a step needs for its rows, besides the values that it copies.
 const ROW_BYTES: u64 = 1 << 20;
 
-/// The files to look into after each move of entries into the database, and the values to look up in each.
+/// The number of files to sample after each move of entries into the database, and of values to look up in
+/// each.
 const SAMPLED_FILES: usize = 2;
 const SAMPLED_VALUES: usize = 24;
 
@@ -37,17 +38,17 @@ const SAMPLES_WHILE_IDLE: usize = 4;
 /// The bytes to copy at a time if nothing was written since the last time.
 const IDLE_BYTES: u64 = 4 << 20;
 
-/// The most bytes to copy at a time. Views wait meanwhile.
+/// The maximum number of bytes to copy at a time. Views wait meanwhile.
 const MAX_BYTES: u64 = 32 << 20;
 
-/// The share that counts as in use where a sample of a file has found nothing, but there is something after
-/// all, and no space to copy it.
+/// The live fraction assumed for a file whose sample missed its live values, when there is no space to copy
+/// them.
 const MIN_IN_USE: f64 = 0.01;
 
-/// The most values to go through at a time.
+/// The maximum number of values to examine in one step.
 const MAX_VALUES: usize = 2048;
 
-/// The notes on the files of values.
+/// The garbage collector of the value files.
 #[derive(Default, Debug)]
 pub(super) struct ValueGc {
     usage: Mutex<Usage>,
@@ -55,8 +56,7 @@ pub(super) struct ValueGc {
 
 #[derive(Default, Debug)]
 struct Usage {
-    /// How much of each file is in use, by its samples: from 0 to 1. Files without a sample count as
-    /// completely used.
+    /// The estimated live fraction of each file, from 0 to 1. Files without a sample count as fully live.
     in_use: BTreeMap<u64, f64>,
     /// The number of samples of each file since entries were last moved into the database.
     samples: BTreeMap<u64, u32>,
@@ -101,7 +101,7 @@ impl Usage {
         (length.saturating_sub(offset) as f64 * self.in_use.get(&file).copied().unwrap_or(1.0)) as u64
     }
 
-    /// The file to empty: the one with the least in use, if all of them together have too much that is not.
+    /// The file to evacuate: the one with the least live data, if the total garbage exceeds the allowance.
     fn choose(&self, files: &Files, excluded: Option<u64>, (share, more): (f64, u64)) -> Option<u64> {
         let in_use = |number: u64| self.in_use.get(&number).copied().unwrap_or(1.0);
         #[expect(clippy::cast_precision_loss, reason = "it is an estimate")]
@@ -116,17 +116,17 @@ impl Usage {
     }
 }
 
-/// How far a file was emptied.
+/// How far a file was evacuated.
 enum Evacuation {
     /// It is removed.
     Intact,
-    /// Up to this offset, where a value is that was too much to copy.
+    /// Up to this offset, where a value exceeded the copy budget.
     UpToValue(u64),
     /// Up to this offset, after [`MAX_VALUES`].
     UpToLimit(u64),
 }
 
-/// How far large values were read back.
+/// How far large values were scrubbed.
 #[derive(Debug)]
 pub(super) enum CheckProgress {
     /// Up to this row of `places`.
@@ -206,7 +206,7 @@ impl Store {
         usage.due = SAMPLES_WHILE_IDLE * self.values().files().lengths().len();
     }
 
-    /// How much of a file is in use: what a few of its bytes belong to.
+    /// Estimates the live fraction of a file from the values at a few offsets.
     fn sample(&self, file: u64, length: u64) -> fjall::Result<f64> {
         let snapshot = self.database().snapshot();
         let first = format::place_key(file, 0);
@@ -223,7 +223,7 @@ impl Store {
         Ok(f64::from(in_use) / SAMPLED_VALUES as f64)
     }
 
-    /// The record's id and the place, if the value at this place is still that of its key.
+    /// The record's id and pointer, if the value at this position is still live.
     fn live_pointer(
         &self,
         pointer: &[u8],
@@ -238,8 +238,8 @@ impl Store {
         })
     }
 
-    /// Copies values out of a file, from this offset on, up to so many bytes. Returns how far it got
-    /// and the copied bytes. If nothing is left in the file, it is removed.
+    /// Copies up to so many bytes of live values out of a file, from this offset. Returns the progress and
+    /// the copied bytes. Removes the file if nothing is left in it.
     fn empty(&self, file: u64, offset: u64, max_bytes: u64) -> fjall::Result<(Evacuation, u64)> {
         let (snapshot, files) = (self.database().snapshot(), self.values().files());
         let mut batch =
@@ -250,7 +250,7 @@ impl Store {
             let (pointer, key) = row.into_inner()?;
             let in_use = self.live_pointer(&pointer, &key)?;
             let length = in_use.as_ref().map_or(0, |(_, pointer)| u64::from(pointer.length));
-            // One is always copied if any may be: it can be longer than what is copied at a time.
+            // A nonzero budget always copies one value, which may be larger than the budget.
             let is_too_much = length > 0 && (max_bytes == 0 || copied > 0 && copied + length > max_bytes);
             if number == MAX_VALUES || is_too_much {
                 let (_, offset) = format::decode_place_key(&pointer).unwrap_or((file, offset));
@@ -274,7 +274,7 @@ impl Store {
             self.count_commit();
         }
         if matches!(next, Evacuation::Intact) {
-            // After a loss of power, the disk may have an earlier state, which still needs the file.
+            // After a power loss, the disk may have an earlier state, which still needs the file.
             self.database().persist(PersistMode::SyncData)?;
             self.values().remove(file);
         }

@@ -1,12 +1,11 @@
 //! The files that hold large values.
 //!
-//! Merging tables copies everything in them several times. So a large value is not in a table: it is written
-//! once to a file, and its row in the database says where it is. A file is a sequence of values and nothing
-//! else. Rows of the keyspace `places` say which key each of its values was written for, so that the room of
-//! replaced values can be [freed](super::value_gc).
+//! Compaction rewrites everything in a table several times. So a large value is written once to a file, and
+//! its row in the database points to it. A file is a plain sequence of values. The keyspace `places` maps
+//! each of them to its key, so that replaced values can be [garbage-collected](super::value_gc).
 //!
-//! A value is on the disk before any row refers to it, and a file is removed only after no row on the disk
-//! refers to it. So the state is whole after a loss of power, whichever of the last batches the disk has.
+//! A value is durable before any row refers to it, and a file is removed only after no durable row refers to
+//! it. So the state is consistent after a power loss, whichever of the last batches have reached the disk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,8 +24,8 @@ use super::format::{self, DataRow, ValuePointer};
 /// The directory of the files, in that of the database.
 const DIRECTORY: &str = "values";
 
-/// The size at which a file is complete. Its room is free only after everything in use was copied out of it,
-/// so on a disk that is nearly full, it must not be larger than what may still be copied.
+/// The size at which a file is sealed. Its space is freed only after all live values were copied out, so it
+/// must not exceed what a nearly full disk can still copy.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// The part of a value that is compressed first, to see whether the rest is worth it.
@@ -42,8 +41,7 @@ pub(super) struct Values {
     written: AtomicU64,
 }
 
-/// The files that there were at one moment. They can be read for as long as this exists, even if they are
-/// removed meanwhile.
+/// A snapshot of the set of files. They stay readable while this exists, even if they are removed meanwhile.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Files(Arc<BTreeMap<u64, Arc<ValueFile>>>);
 
@@ -120,7 +118,7 @@ impl Values {
         self.directory.join(number.to_string())
     }
 
-    /// The present files.
+    /// The current files.
     pub(super) fn files(&self) -> Files {
         self.lock_files().clone()
     }
@@ -294,8 +292,8 @@ impl Files {
     }
 }
 
-/// The value in fewer bytes, if that saves an eighth of it. A part of the value shows whether it is worth a
-/// try.
+/// The compressed value, if that saves an eighth. A prefix is compressed first, to see whether it is
+/// worthwhile.
 fn compressed(value: &[u8]) -> Option<Vec<u8>> {
     let is_smaller = |value: &[u8]| {
         let compressed = lz4_flex::block::compress(value);

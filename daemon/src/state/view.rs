@@ -25,7 +25,7 @@ pub struct View {
     files: Files,
     /// The ranges without keys in the snapshot.
     tombstone_ranges: Arc<TombstoneRanges>,
-    /// The entries for which the database has no room: keys and their records.
+    /// The entries for which the database has no space: keys and their records.
     recent: Option<BTreeMap<Bytes, Option<Record>>>,
     applied: EntryId,
     store: Arc<Store>,

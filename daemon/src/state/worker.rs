@@ -50,7 +50,7 @@ impl Mode {
     }
 
     /// The number of worker threads. fjall keeps one of several workers free for flushing memtables, and that
-    /// worker spins while the others merge tables. That costs a third more processor time in total.
+    /// worker spins while the others merge tables. That costs a third more CPU time in total.
     /// [`Store::pause_worker`] also needs a single worker.
     pub(super) const fn threads(self) -> usize {
         match self {
@@ -104,7 +104,7 @@ impl Store {
         self.worker().commits.load(Ordering::Relaxed)
     }
 
-    /// Waits until a commit would not be delayed. fjall itself would wait for ever if its worker has failed.
+    /// Waits until a commit would not be delayed. fjall itself would wait forever if its worker has failed.
     pub(super) fn wait_for_flushes(&self) -> fjall::Result<()> {
         loop {
             self.check()?;
@@ -137,16 +137,16 @@ impl Store {
     pub(super) fn seal_full_memtables(&self) -> fjall::Result<()> {
         for keyspace in self.full_keyspaces().filter(|_| self.worker().mode == Mode::Background) {
             // fjall syncs its journal and then flushes all sealed memtables, including those that were sealed
-            // since the sync. If a table reached the disk before its part of the journal, a loss of power
-            // would leave a state that has later entries without earlier ones.
+            // since the sync. If a table reached the disk before its part of the journal, a power loss would
+            // leave a state that has later entries without earlier ones.
             self.database().persist(PersistMode::SyncData)?;
             keyspace.rotate_memtable()?;
         }
         Ok(())
     }
 
-    /// A commit that was under way when a flush failed may wait for that flush for ever. So the memtables are
-    /// flushed here when there is space again, and the next commit reports the failure.
+    /// A commit that was in progress when a flush failed may wait for that flush forever. So the memtables
+    /// are flushed here when there is space again, and the next commit reports the failure.
     pub(super) fn unblock(&self, space: &DiskSpace) {
         for keyspace in self.keyspaces() {
             if keyspace.sealed_memtable_count() >= MAX_SEALED_MEMTABLES
@@ -230,7 +230,7 @@ impl Store {
         Ok(self.watermark())
     }
 
-    /// A sequence number than which no snapshot is older.
+    /// A lower bound on the sequence numbers of all snapshots.
     pub(super) fn watermark(&self) -> SeqNo {
         self.database().supervisor.snapshot_tracker.get_seqno_safe_to_gc()
     }
@@ -257,7 +257,7 @@ impl Store {
         Ok(self)
     }
 
-    /// Whether there are tables outside the present version, as a failed flush or compaction leaves them.
+    /// Whether there are tables outside the current version, as a failed flush or compaction leaves them.
     /// Reopening the database removes them.
     pub(super) fn has_leftover_tables(&self) -> bool {
         self.keyspaces().into_iter().any(|keyspace| {

@@ -18,7 +18,7 @@ use crate::fatal::die;
 use crate::shared::Done;
 use crate::state::{ApplyError, Cause, PersistError, Progress, RestoreError, Staging, State};
 
-/// The most entries in one batch of the state.
+/// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;
 
 /// Up to this many bytes of entries are applied by the owner itself if the thread is idle. That takes a
@@ -35,17 +35,17 @@ const MAX_TIME_BEFORE_MOVE: Duration = Duration::from_secs(10);
 /// The pause between two steps that free the space of replaced values, while there are no jobs.
 const VALUE_GC_PAUSE: Duration = Duration::from_millis(20);
 
-/// The pause after a snapshot had no room on the disk. The next attempt begins with its first piece again.
+/// The pause after a snapshot had no space on the disk. The next attempt begins with its first chunk again.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A job for the thread. Jobs are done in order.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Hand out a view of the state when it is at the task's version.
+    /// Send a view of the state when it reaches the task's version.
     Digest(DigestTask),
     /// Apply these entries, which follow the earlier ones.
     Apply(Vec<Arc<Entry>>),
-    /// Store a piece of a snapshot beside the state.
+    /// Store a chunk of a snapshot beside the state.
     WriteChunk(SnapshotChunk),
     /// Replace the state with the snapshot.
     Install(EntryId),
@@ -56,7 +56,7 @@ pub(crate) enum Job {
 }
 
 /// Applies entries in order, either directly or in its thread. The queue needs no bound: the replica accepts
-/// no more entries than its backlog permits, and one piece of a snapshot at a time.
+/// no more entries than its backlog permits, and one chunk of a snapshot at a time.
 #[derive(Debug)]
 pub(crate) struct Applier {
     state: State,
@@ -330,7 +330,7 @@ impl Worker {
     }
 
     fn report(&self, done: Done) {
-        // The owner has ended only if the process is about to end.
+        // The owner stops only when the process is about to exit.
         let _ = self.done.send(done);
     }
 }

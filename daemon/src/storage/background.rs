@@ -1,5 +1,5 @@
-//! The background threads that maintain the state: one finds gaps between keys, one frees the space of
-//! deleted keys, and one keeps the reserve. So neither clients nor the applier wait for that.
+//! The background threads that maintain the state: one finds tombstone ranges, one reclaims the space of
+//! deleted keys, and one maintains the reserve. So neither clients nor the applier wait for that work.
 
 use std::io;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use crate::state::{Reclaimer, State};
 /// The pause between two rounds. Most rounds find nothing to do, and cost next to nothing.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Ends its threads when it is dropped. The order matters: a search for gaps may wait for a commit, and a
-/// commit for room on the disk.
+/// Stops its threads on drop. The order matters: a search for tombstone ranges may wait for a commit, and a
+/// commit for disk space.
 #[derive(Debug)]
 pub(crate) struct BackgroundThreads {
     _tombstone_search: PeriodicThread,
     _reclaim: PeriodicThread,
-    /// A commit may wait until this thread has made room, and everything else may wait for the commit. So
+    /// A commit may wait until this thread has freed space, and everything else may wait for the commit. So
     /// this thread does nothing else, and takes no lock that is held during a commit.
     _disk_space: PeriodicThread,
 }
@@ -44,7 +44,7 @@ impl BackgroundThreads {
     }
 }
 
-/// A thread that does one task again and again, until this is dropped.
+/// A thread that runs one task periodically, until this is dropped.
 #[derive(Debug)]
 struct PeriodicThread {
     stop: Arc<AtomicBool>,

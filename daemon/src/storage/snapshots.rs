@@ -12,13 +12,13 @@ use crate::fatal::die;
 use crate::shared::Load;
 use crate::state::{ChunkError, ReadError, SnapshotSource, State};
 
-/// The size of a piece in bytes.
+/// The size of a chunk in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A snapshot that was not used for this long is dropped, because it keeps replaced values on the disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest pause before a piece is sent. Replicas repeat their request only after several times as long.
+/// The maximum pause before a chunk is sent. Replicas repeat their request only after several times as long.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// One open snapshot for each replica that is being restored.
@@ -32,7 +32,7 @@ pub(crate) struct SnapshotServer {
 #[derive(Clone, Debug)]
 struct Open {
     source: Arc<SnapshotSource>,
-    /// When the last piece was sent.
+    /// When the last chunk was sent.
     used: Instant,
     /// The number of client requests until then.
     requests: u64,
@@ -41,7 +41,7 @@ struct Open {
     total: u64,
 }
 
-/// Why a piece cannot be sent.
+/// Why a chunk cannot be sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServeError {
     /// The state cannot be read.
@@ -67,10 +67,10 @@ impl SnapshotServer {
         Self { state, load, open: Arc::default() }
     }
 
-    /// The piece at `resume`, if this node still holds that snapshot for the replica; otherwise the first
-    /// piece of a new one. Blocks.
+    /// The chunk at `resume`, if this node still holds that snapshot for the replica; otherwise the first
+    /// chunk of a new one. Blocks.
     ///
-    /// While this node leads and clients write or read, it pauses before each piece for as long as the piece
+    /// While this node leads and clients write or read, it pauses before each chunk for as long as the chunk
     /// before took. So the restore gets half of the time, and the clients get the other half of the disks and
     /// processors. There is no pause for a replica that needs the state in order to lead.
     pub(crate) fn chunk(
@@ -89,7 +89,7 @@ impl SnapshotServer {
                     other => other,
                 })?;
                 let source = Arc::new(source);
-                // This is only shown to people.
+                // This is only for display.
                 let total = self.state.disk_bytes().unwrap_or_default();
                 let requests = self.load.requests();
                 (Open { source, used: Instant::now(), requests, sent: 0, total }, bytes::Bytes::new())

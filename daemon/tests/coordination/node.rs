@@ -10,7 +10,7 @@ use zookeeper_client::Client;
 
 use crate::proxy::Proxy;
 
-/// The time limit for expected events. A test that passes never reaches it.
+/// The timeout for expected events. A test that passes never reaches it.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A ZooKeeper, and a part of its tree that no other test uses, in this run or another.
@@ -172,7 +172,7 @@ impl Observer {
         }
     }
 
-    /// Full path of the lowest contender.
+    /// Full path of the lowest candidate.
     pub(crate) async fn lowest(&self) -> String {
         format!("{}/election/{}", self.place.root, self.znodes().await.first().expect("a contender"))
     }

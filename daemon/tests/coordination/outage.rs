@@ -23,7 +23,7 @@ async fn a_connection_that_breaks_keeps_its_session_and_its_place() {
         a.until(&Event::Session(SessionState::Disconnected)).await;
         a.proxy.restore();
         assert_eq!(a.until_connected().await, session);
-        // An answer shows that the connection serves again, and is not just accepted.
+        // A response shows that the connection serves again, and is not just accepted.
         a.coordinator.members(WAIT_TIMEOUT).await.expect("list members");
     }
     assert_eq!(observer.lowest().await, znode);

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-/// The most pieces of 16 KiB on their way in one direction of a slow connection.
+/// The maximum number of chunks of 16 KiB on their way in one direction of a slow connection.
 const UNDER_WAY: usize = 64;
 
 /// Forwards to one of the servers until it is cut, and again when it is restored. Ends with its owner.
@@ -50,7 +50,7 @@ impl Proxy {
         self.servers.send_replace(servers.to_owned());
     }
 
-    /// From now on, an answer takes this much longer.
+    /// From now on, a response takes this much longer.
     pub(crate) fn slow_down(&self, round_trip: Duration) {
         self.round_trip.send_replace(round_trip);
     }
@@ -95,7 +95,7 @@ async fn forward(
     }
 }
 
-/// Passes on the bytes, each piece after half of a round trip, until either side ends.
+/// Passes on the bytes, each chunk after half of a round trip, until either side ends.
 async fn pass_on(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -121,6 +121,6 @@ async fn pass_on(
             }
         }
     };
-    // Bytes that were read before the end are still passed on, such as a server's last answer.
+    // Bytes that were read before the end are still passed on, such as a server's last response.
     tokio::join!(read, write);
 }

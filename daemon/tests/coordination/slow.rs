@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use crate::node::{LONG_SESSION, Node, Observer, ValuePointer, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
-/// Takes this long for an answer, which is more than everything else here together.
+/// Takes this long for a response, which is more than everything else here together.
 const ROUND_TRIP: Duration = Duration::from_secs(1);
 
 #[tokio::test]

@@ -47,7 +47,7 @@ async fn one_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
     dev.signal(Signal::INT)?;
     ensure!(dev.end().await?.code() == Some(1), "{}", dev.printed());
     let complaint = dev.complaint()?;
-    ensure!(complaint.starts_with("kvd: some nodes were started by hand, still run"), "{complaint}");
+    ensure!(complaint.starts_with("kvd: some manually started nodes are still running"), "{complaint}");
     ensure!(!dev.printed().contains("nothing is left running"), "{}", dev.printed());
     dev.until(&format!("the data stays in {}", directory.display())).await?;
     ensure!(directory.join("dev.json").exists());

@@ -29,7 +29,7 @@ async fn a_follower_whose_tables_change_is_repaired_by_the_leader() -> Result<()
     let found = repaired(&cluster, follower, DamagedPart::State).await?;
     // By the table that is read back, or by a task that needs its content: a comparison, or a merge of
     // tables.
-    let known = ["not as it was written", "cannot read the state", "cannot store applied entries"];
+    let known = ["does not match its checksum", "cannot read the state", "cannot store applied entries"];
     ensure!(known.iter().any(|known| found.what.contains(known)), "it says {:?}", found.what);
     load.progress(100).await?;
     let output = cluster.kvctl(&["status", "-o", "table"]).await?;

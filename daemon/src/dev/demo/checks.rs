@@ -1,4 +1,4 @@
-//! Decides whether an answer is right. Pure: each error is a sentence that says what is wrong.
+//! Decides whether a response is right. Pure: each error is a sentence that says what is wrong.
 
 use quorumkv_protocol::client::{Evidence, Got, Members, Versioned, Written};
 use quorumkv_protocol::entry::Outcome;
@@ -58,7 +58,7 @@ pub(super) fn local_read(got: &Got, puts: &[Versioned]) -> Result<bool, String> 
     }
 }
 
-/// The result of a read, for people.
+/// The result of a read, for display.
 pub(super) fn describe(value: Option<&Versioned>) -> String {
     value.map_or_else(
         || "no such key".to_owned(),

@@ -3,7 +3,7 @@
 //! | Module | What it does |
 //! |---|---|
 //! | `tour` | the steps, and what they print |
-//! | `checks` | decides whether an answer is right |
+//! | `checks` | decides whether a response is right |
 
 mod checks;
 mod tour;

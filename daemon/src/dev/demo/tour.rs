@@ -1,4 +1,4 @@
-//! The steps of the demo. Each sends real requests with the client library, checks the answers, and prints
+//! The steps of the demo. Each sends real requests with the client library, checks the responses, and prints
 //! them.
 
 use std::fmt::Display;
@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep};
 use super::checks::{self, describe};
 use crate::dev::DevError;
 use crate::dev::flags::Shape;
-use crate::dev::process::next_exit;
+use crate::dev::process::wait_for_exit;
 use crate::dev::text::say;
 
 const KEY: &str = "greeting";
 
-/// The longest time for one request or one wait. A step takes milliseconds, but the machine may be busy.
+/// The maximum time for one request or one wait. A step takes milliseconds, but the machine may be busy.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a long wait says what it waits for.
@@ -140,7 +140,7 @@ impl Tour<'_> {
     async fn failover(&mut self, old: Leader, follower: usize) -> Result<Leader, String> {
         let killed = Instant::now();
         self.processes[old.node].signal(Signal::KILL);
-        let (ended, cause) = next_exit(self.processes).await;
+        let (ended, cause) = wait_for_exit(self.processes).await;
         if ended != old.node {
             return Err(format!("node {ended} {}", cause.describe()));
         }
@@ -209,7 +209,7 @@ impl Tour<'_> {
         let mut reminder = Instant::now() + REMINDER_INTERVAL;
         loop {
             let reason = tokio::select! {
-                (node, cause) = next_exit(self.processes) => return Err(format!("node {node} {}", cause.describe())),
+                (node, cause) = wait_for_exit(self.processes) => return Err(format!("node {node} {}", cause.describe())),
                 agreed = poll_leader(&client, shape, nodes) => match agreed {
                     Ok(agreed) => return Ok(agreed),
                     Err(reason) => reason,

@@ -59,11 +59,11 @@ impl ClientConnection {
     }
 }
 
-/// Ends the process as SIGKILL from outside does.
+/// Terminates the process as SIGKILL from outside does.
 fn die_at_once() -> ! {
     logging::flush();
     let sent = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
-    // The first process of a container cannot end itself by a signal.
+    // The first process of a container cannot kill itself by a signal.
     tracing::warn!("SIGKILL had no effect ({sent:?}); exiting");
     logging::flush();
     std::process::exit(137)

@@ -19,7 +19,7 @@ use crate::shared::replies::{ReplyTo, failure};
 use crate::shared::{Event, Leadership};
 
 impl ClientConnection {
-    /// Has a request answered, which was received `now`. Requests for the owner are added to `events`.
+    /// Dispatches a request that was received at `now`. Requests for the owner are added to `events`.
     pub(super) async fn handle(
         &self,
         request: AnyRequest,
@@ -55,7 +55,7 @@ impl ClientConnection {
         }
     }
 
-    /// Refuses a request that this node cannot serve now. Returns the way to answer any other.
+    /// Rejects a request that this node cannot serve now. Otherwise returns its `reply`.
     fn admit(&self, needs: Needs, timeout: Duration, reply: ReplyTo) -> Option<ReplyTo> {
         let node = &self.clients.node;
         let is_local = needs == Needs::Nobody;
@@ -113,7 +113,7 @@ impl ClientConnection {
     }
 }
 
-/// Refuses at once what no leader would accept.
+/// Rejects early what no leader would accept.
 fn check(request: &LeaderRequest) -> Result<(), Response> {
     match request {
         LeaderRequest::Write(write) => {

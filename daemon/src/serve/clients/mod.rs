@@ -26,7 +26,7 @@ use crate::metrics::{Kind, Metrics, Received};
 use crate::shared::replies::{CLIENT_MEMORY, Connection, Queued, ReplyTo, RequestSlot};
 use crate::shared::{Event, Node};
 
-/// The most requests that go to the owner in one event. They have come with one read of the socket.
+/// The maximum number of requests in one event for the owner. They arrived in one read from the socket.
 const MAX_REQUESTS_PER_EVENT: usize = 32;
 
 /// Serves the clients of this node.
@@ -54,8 +54,7 @@ impl Clients {
         Self { node, forwarder, memory: Budget::new(CLIENT_MEMORY) }
     }
 
-    /// Serves one connection until it ends, or until the node does. Answers that are ready are still sent
-    /// then.
+    /// Serves one connection until it closes or the node stops. Queued responses are still sent then.
     pub(crate) async fn serve(
         &self,
         mut reader: Reader,
@@ -77,7 +76,7 @@ impl Clients {
             // Comes first, because the requests that were read may need it.
             biased;
             read = client.read(reader, &connection, responses) => {
-                // The answers to the last requests must still be sent.
+                // The responses to the last requests must still be sent.
                 written.await?;
                 read
             }
@@ -87,7 +86,7 @@ impl Clients {
     }
 }
 
-/// Writes answers as they come, until no more can come.
+/// Writes responses until their queue is closed.
 async fn write(
     mut writer: OwnedWriteHalf,
     mut queue: UnboundedReceiver<Queued>,
@@ -135,8 +134,8 @@ impl ClientConnection {
                 Err(error) => {
                     self.send_events(&mut events).await;
                     if let ConnectionError::Frame(_) = &error {
-                        // No request can be recognised in this frame, so the answer has the correlation that
-                        // no request has.
+                        // No request can be recognised in this frame, so the response has the correlation
+                        // that no request has.
                         let received = Received { at: Instant::now(), kind: Kind::Other };
                         let reply = ReplyTo::new(responses, 0, received, slot, None);
                         reply.fail(ErrorCode::Malformed, format!("{error}; the connection is closed"));
@@ -146,14 +145,14 @@ impl ClientConnection {
             };
             let received = Received { at: Instant::now(), kind: Kind::of(&envelope.body) };
             let reply = ReplyTo::new(responses.clone(), envelope.correlation, received, slot, charge);
-            // The client's time has run since it began to send.
+            // The client's timeout has been running since it started sending.
             let timeout = Duration::from_millis(u64::from(envelope.timeout_ms)).saturating_sub(reader.took());
             self.handle(envelope.body, (received.at, timeout), reply, &mut events).await;
         }
     }
 
     /// Receives the next request, and a slot for it. Before this waits for a slot or for the socket, it hands
-    /// the earlier requests to the owner, because their answers may free the slot.
+    /// the earlier requests to the owner, because their responses may free the slot.
     async fn next(
         &self,
         reader: &mut Reader,
@@ -187,7 +186,7 @@ impl ClientConnection {
             1 => events.remove(0),
             _ => Event::Batch(std::mem::take(events)),
         };
-        // The owner has ended only if the process is about to end. The connection ends with it.
+        // The owner stops only when the process is about to exit. The connection ends with it.
         let _ = self.clients.node.events.send(event).await;
     }
 }

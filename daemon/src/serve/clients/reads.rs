@@ -14,8 +14,8 @@ use super::ClientConnection;
 use crate::shared::replies::ReplyTo;
 use crate::shared::{Event, Projection, Scan, Source, fail_unreadable};
 
-/// A read of the state that took this long has waited for the disk. All other tasks on this thread have
-/// waited as well, so it is their turn then.
+/// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
+/// connection yields.
 const LONG_READ: Duration = Duration::from_micros(20);
 
 impl ClientConnection {
@@ -80,7 +80,8 @@ impl ClientConnection {
         self.scan(scan, (consistency, now + timeout.min(self.clients.node.read_timeout)), reply, events);
     }
 
-    /// Starts a scan. For a quorum scan of the present state, the owner first waits until that state is fresh.
+    /// Starts a scan. For a quorum scan of the current state, the owner first waits until that state is
+    /// fresh.
     fn scan(
         &self,
         scan: Scan,

@@ -8,7 +8,7 @@ use crate::shared::Done;
 use crate::state::View;
 
 impl Owner {
-    /// Handles damage that was found in a part of the state, if it is still the present state.
+    /// Handles damage that was found in a part of the state, if it is still the current state.
     pub(super) fn state_damaged(&mut self, database: u64, what: &str) {
         if database != self.node.state().database() {
             return;
@@ -66,7 +66,7 @@ impl Owner {
     }
 }
 
-/// The problem with the state, for people.
+/// Describes damage to the state.
 pub(super) const fn describe(damage: Damage) -> &'static str {
     match damage {
         Damage::Unreadable => "a part of the state cannot be read",

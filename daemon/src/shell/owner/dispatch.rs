@@ -33,7 +33,7 @@ impl Owner {
             Event::Drain { undo } => return self.election.drain(!undo),
             Event::StateDamaged { database, what } => return self.state_damaged(database, &what),
             Event::Moved(request) => {
-                // Nobody waits for the answer, because the configuration shows the result.
+                // Nobody waits for the reply, because the configuration shows the result.
                 let (token, deadline) = (Token(DefaultKey::null().data().as_ffi()), self.now());
                 Input::Change { token, request, dry_run: false, deadline }
             }
@@ -134,9 +134,8 @@ impl Owner {
         self.step_replica(input);
     }
 
-    /// The progress of the slowest replica that gets entries from this node. Without the entries after it,
-    /// that replica would need the whole state. Sending that takes longer than clients take to write as much
-    /// again.
+    /// The progress of the slowest live follower. Without the entries after it, that follower would need a
+    /// snapshot, and sending one takes longer than clients take to write as much again.
     fn slowest_follower(&self) -> Option<Version> {
         let replicas = self.replica.progress().into_iter();
         replicas.filter(|replica| replica.live && !replica.restoring).map(|replica| replica.matched).min()

@@ -16,7 +16,7 @@ use crate::shell::election::ElectionAction;
 use crate::storage::{Job, read_entries};
 
 impl Owner {
-    /// Carries out the replica's effects, until there are no more.
+    /// Executes the replica's effects, until there are no more.
     pub(super) fn execute_effects(&mut self) {
         loop {
             let effects = self.replica.flush(rand::random());
@@ -68,7 +68,7 @@ impl Owner {
         (applied, actions)
     }
 
-    /// Handles a notice about a change of the members.
+    /// Handles a notice about a membership change.
     fn on_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::Reconfigured { .. } => self.reconfigured(),
@@ -86,11 +86,11 @@ impl Owner {
         }
     }
 
-    /// Other configurations count from now on, or the commit of the same ones is known.
+    /// Updates the links and the shared state after a configuration was appended or committed.
     pub(super) fn reconfigured(&mut self) {
         let latest = self.replica.configuration().clone();
         let committed = self.replica.committed_configuration().clone();
-        // Links to members that are about to go are kept, because they have to hear of their removal.
+        // Links to departing members are kept, because they have to learn of their removal.
         if latest.member(self.node.id).is_some() {
             self.known_members.clear();
         }

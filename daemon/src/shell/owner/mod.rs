@@ -28,17 +28,17 @@ use crate::fatal::die;
 use crate::shared::{Done, Event, Node};
 use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
 
-/// How often the replica is told the time.
+/// The interval of the replica's ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// After this long, the effects of the events so far are carried out before the next event is handled,
-/// because others wait for them, above all for a heartbeat.
+/// The time budget for handling events before their effects are executed. Other nodes wait for those effects,
+/// above all for heartbeats.
 const TURN_TIME: Duration = Duration::from_millis(10);
 
 /// How long a stopping node waits for its requests to be answered.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Owns the replica, and everything that carries out its effects.
+/// Owns the replica, and everything that executes its effects.
 pub(super) struct Owner {
     pub(super) node: Arc<Node>,
     pub(super) replica: Replica<Keyed<StateHandle>>,
@@ -54,24 +54,23 @@ pub(super) struct Owner {
     pub(super) known_members: Vec<Member>,
     pub(super) mirror: Mirror,
     pub(super) done: mpsc::UnboundedSender<Done>,
-    /// The moment that timestamps count from.
+    /// The origin of timestamps.
     pub(super) origin: Instant,
     /// The time of the replica's last input.
     pub(super) last_input: Timestamp,
     pub(super) inbox: Inbox,
     pub(super) maintenance: Maintenance,
-    /// Set if no more entries can be applied: the reason. It is not yet clear whether the state will be
-    /// replaced.
+    /// Why no more entries can be applied, until it is clear whether the state will be replaced.
     pub(super) broken: Option<String>,
     /// The configuration that removed this node.
     pub(super) removed: Option<EntryId>,
-    /// Raises the number of the data directory when the node stops; `None` without a directory.
+    /// Increments the start counter when the node stops; `None` without a data directory.
     pub(super) counter: Option<StartCounter>,
     /// Cancelled if this node does not know all of its promises. It must then send nothing more.
     pub(super) outdated_signal: CancellationToken,
 }
 
-/// The parts that the owner hands back when it has ended.
+/// What the owner returns when it has stopped.
 pub(super) struct Stopped {
     pub(super) log: LogWriter,
     pub(super) applier: Applier,
@@ -81,17 +80,16 @@ pub(super) struct Stopped {
 
 /// The queues of events.
 pub(super) struct Sources {
-    /// Messages of other members. They are always taken, because otherwise the members would think that this
-    /// node is gone.
+    /// Messages from peers. They are exempt from backpressure, or the peers would suspect this node.
     pub(super) peers: mpsc::Receiver<Event>,
-    /// Requests of clients. They wait while the log is behind.
+    /// Client requests. They are subject to backpressure while the log is behind.
     pub(super) events: mpsc::Receiver<Event>,
     pub(super) done: mpsc::UnboundedReceiver<Done>,
     pub(super) election: mpsc::Receiver<coordination::Event>,
 }
 
 impl Owner {
-    /// Runs until the node was told to stop or was removed, and has finished its work.
+    /// Runs until the node is stopped or removed, and has drained its requests.
     pub(super) async fn run(mut self, mut sources: Sources) -> Stopped {
         self.reconfigured();
         let mut tick = interval(TICK_INTERVAL);
@@ -120,8 +118,7 @@ impl Owner {
                 () = stopping.cancelled(), if drain_until.is_none() => {
                     drain_until = Some(Instant::now() + STOP_TIMEOUT);
                     tracing::info!("stopping: leaving the election and draining in-flight requests");
-                    // Until another node leads, this one goes on serving, so that nobody waits for the
-                    // number.
+                    // This node keeps serving until another one leads, so no client waits for the counter.
                     let (counter, coordinator) = (self.counter.take(), self.election.coordinator().clone());
                     self.node.tasks.spawn(async move {
                         if let Some(counter) = counter {
@@ -151,7 +148,7 @@ impl Owner {
         Stopped { log: self.log, applier: self.applier, removed: self.removed }
     }
 
-    /// One round after the node has left the election. Nothing new is begun, and work under way goes on.
+    /// One iteration after the node has left the election: completes the work in flight.
     async fn finish(&mut self, sources: &mut Sources) {
         tokio::select! {
             done = sources.done.recv() => self.handle_events(done, &mut sources.done),
@@ -218,7 +215,8 @@ impl Owner {
     }
 
     fn tick(&mut self) {
-        // News of room in the log's queue comes with durable records, but a barrier alone brings none.
+        // The log's queue is normally refilled when records become durable, but a lone barrier causes no such
+        // event.
         self.log.push();
         self.step_replica(Input::Tick);
         self.election.tick(&self.replica.status(), self.now());

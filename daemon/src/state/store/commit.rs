@@ -37,7 +37,7 @@ impl Store {
 
     fn commit(&self, batch: &Batch) -> fjall::Result<()> {
         let items = batch.data().len() + batch.results.len() + 3;
-        // The batch goes to the system, not to the disk. If only the process ends, nothing of it is lost.
+        // The batch goes to the page cache, not to the disk. It survives a crash of the process.
         let mut out = OwnedWriteBatch::with_capacity(self.database.clone(), items)
             .durability(Some(PersistMode::Buffer));
         for (key, record) in batch.data() {
@@ -89,7 +89,7 @@ impl Store {
         self.seal_full_memtables()
     }
 
-    /// Stores rows of another state. Until the database is sealed, this is no state.
+    /// Stores rows of another state. The database is not a valid state until it is sealed.
     pub(in crate::state) fn restore(&self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
         let mut batch = self.database.batch();
         for StoredRow { table, key, value } in rows {

@@ -37,7 +37,7 @@ use super::{MAX_KEY_LENGTH, Options, Record};
 
 /// The size at which a memtable is sealed, and then flushed to a table. Up to four sealed memtables are kept
 /// as well, if entries come faster than the disk accepts them. fjall's default of 64 MiB would fill with old
-/// versions of a few thousand keys that are written again and again.
+/// versions of a few thousand keys that are written repeatedly.
 pub(super) const DATA_MEMTABLE_BYTES: u64 = 2 << 20;
 
 /// The same for results of requests. Each takes a tenth of a usual write.
@@ -48,12 +48,12 @@ pub(super) const META_MEMTABLE_BYTES: u64 = 1 << 20;
 pub(super) const TABLE_BYTES: u64 = 16 << 20;
 
 /// When old journals reach this size, fjall flushes the memtable that they are kept for. So a keyspace that
-/// is seldom written does not keep them for ever. This is the smallest size that fjall permits. Together with
-/// the present journal, it limits them to some 200 MiB of disk and a second of replay at the start.
+/// is seldom written does not keep them forever. This is the smallest size that fjall permits. Together with
+/// the current journal, it limits them to some 200 MiB of disk and a second of replay at the start.
 const JOURNALS_BYTES: u64 = 64 << 20;
 
-/// The most deleted keys to gather. A scan waits until the last of them are moved to the database, and walks
-/// through them until their range is known. That takes some milliseconds.
+/// The maximum number of deleted keys to gather. A scan waits until the last of them are moved to the
+/// database, and walks through them until their range is known. That takes some milliseconds.
 const MAX_DELETED_KEYS: usize = 4096;
 
 /// The entries in memory may take this many times their memory in the log, because most of their values were
@@ -63,10 +63,9 @@ pub(super) const REPLAY_FACTOR: usize = 12;
 /// A database in its directory. The fields must be dropped in this order.
 pub(super) struct Store {
     recent: RwLock<Recent>,
-    /// Rows of the database that were read lately. It changes together with the database, while the write
-    /// lock of `recent` is held.
+    /// The row cache. It changes together with the database, while the write lock of `recent` is held.
     rows: RowCache,
-    /// The most bytes of applied entries to keep only in memory.
+    /// The maximum number of bytes of applied entries to keep only in memory.
     recent_bytes: usize,
     /// Held while applied entries are moved into the database.
     moving: Mutex<()>,
@@ -85,7 +84,7 @@ pub(super) struct Store {
     worker: Worker,
     /// Whether the last batch that changed keys deleted some. It is assumed until there is such a batch.
     has_deleted: AtomicBool,
-    /// The least bytes of a large value.
+    /// The minimum size of a large value.
     large_value_bytes: usize,
     data: Keyspace,
     places: Keyspace,
@@ -101,15 +100,14 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Creates an empty database. It is no state before it is [sealed](Self::seal).
+    /// Creates an empty database. It is not a valid state until it is [sealed](Self::seal).
     pub(super) fn create(directory: Directory, options: Options) -> fjall::Result<Self> {
         Self::load(directory, options, Mode::Background)
     }
 
     /// Opens or creates fjall's database, and reads nothing from it.
     fn load(directory: Directory, options: Options, mode: Mode) -> fjall::Result<Self> {
-        // Journals are not compressed, because they live for seconds, and the processor is scarcer than the
-        // disk.
+        // Journals are not compressed, because they live for seconds, and the CPU is scarcer than the disk.
         let database = Database::builder(directory.path())
             .cache_size(options.cache_bytes / 4)
             .worker_threads_unchecked(mode.threads())
@@ -286,7 +284,8 @@ impl Store {
 
     /// The record of a key whose value is in a file.
     fn get_from_value_file(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        // The value may be moved to another file at any moment, and its file be removed. These fit together.
+        // The value may be relocated and its file removed at any moment. The snapshot and the files are
+        // consistent.
         let (stored, files) = {
             let _no_commit = self.no_commit();
             (self.data.get(key)?, self.values.files())
@@ -331,7 +330,7 @@ impl Store {
         &self.data
     }
 
-    /// The keyspace of the places of large values.
+    /// The keyspace that maps value pointers to keys.
     pub(super) const fn places(&self) -> &Keyspace {
         &self.places
     }
@@ -384,7 +383,7 @@ impl Store {
         for entry in entries {
             recent.add(entry.borrow(), &mut requests);
         }
-        // Readers have entries moved as well, and free no room.
+        // Readers have entries moved as well, and free no space.
         let is_much = recent.bytes() > self.recent_bytes
             || self.values.written() > self.recent_bytes as u64
             || recent.taken() > REPLAY_FACTOR * self.recent_bytes

@@ -39,7 +39,7 @@ fn applied_entries_are_there_and_survive_a_restart() {
     Model::at(1100).check(&state);
 }
 
-/// Applied entries are moved into the database now and then. Reads see them before that as well: values,
+/// Applied entries are moved into the database occasionally. Reads see them before that as well: values,
 /// deletes and results.
 #[test]
 fn what_is_not_in_the_database_yet_is_read_like_the_rest() {
@@ -76,7 +76,7 @@ fn what_was_made_durable_is_in_the_database() {
     Model::at(10).check(&open(dir.path()));
 }
 
-/// One key that is written again and again takes no memory, but the number of entries to replay is bounded.
+/// One key that is written repeatedly takes no memory, but the number of entries to replay is bounded.
 #[test]
 fn what_is_replaced_again_and_again_is_moved_in_the_end() {
     let dir = tempdir().expect("a directory");
@@ -128,7 +128,7 @@ fn a_batch_that_was_written_in_part_is_not_there() {
     }
 }
 
-/// A loss of power can leave a hole in a journal that was not synced, where pages of it were never written.
+/// A power loss can leave a hole in a journal that was not synced, where pages of it were never written.
 #[test]
 fn a_hole_in_the_journal_leaves_an_earlier_state() {
     let dir = tempdir().expect("a directory");

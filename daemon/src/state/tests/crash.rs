@@ -9,7 +9,7 @@ use crate::state::store::REPLAY_FACTOR;
 
 const DIRECTORY: &str = "KVD_TEST_STATE_DIRECTORY";
 
-/// The process that is killed. It applies entries for ever, and prints its progress.
+/// The process that is killed. It applies entries forever, and prints its progress.
 fn apply_until_killed(dir: &Path) {
     let state = open(dir);
     loop {

@@ -1,4 +1,4 @@
-//! Arbitrary bytes into what is stored and into the pieces of snapshots.
+//! Arbitrary bytes into what is stored and into the chunks of snapshots.
 
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
@@ -89,7 +89,7 @@ fn current_file() {
     });
 }
 
-/// A row of a piece: its keyspace, the lengths, the key and the value.
+/// A row of a chunk: its keyspace, the lengths, the key and the value.
 fn chunk_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
     let key_length = u16::try_from(key.len()).expect("a key is short");
     let value_length = u32::try_from(value.len()).expect("a value is short");

@@ -90,7 +90,7 @@ fn configuration_at(version: u64) -> Configuration {
 }
 
 /// The entry that the test log holds at a version: opening entries, puts, deletes, failed conditions, several
-/// effects in one, and changes of the members.
+/// effects in one, and membership changes.
 fn entry_at(version: u64) -> Entry {
     let mut random = fastrand::Rng::with_seed(version);
     let key = |random: &mut fastrand::Rng| format!("key-{:03}", random.u32(..200));

@@ -1,4 +1,4 @@
-//! The state on a disk that loses power, or has no room.
+//! The state on a disk that loses power, or has no space.
 
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
@@ -134,11 +134,11 @@ fn a_database_that_failed_for_lack_of_space_is_reopened() {
     put_until(&state, 20);
     state.persist().expect("persist");
     disk.leave_free(0);
-    // As if there had been room a moment ago.
+    // As if there had been space a moment ago.
     state.store().move_to_database().expect("nothing to do");
     put_until(&state, 21);
     state.apply(&entries(22..=22)).expect("apply");
-    let failed = state.store().move_to_database().expect_err("there is no room");
+    let failed = state.store().move_to_database().expect_err("there is no space");
     assert!(state.shared.space.explains(&failed), "{failed}");
     assert!(state.view().expect("view").has_recent());
     disk.heal();
@@ -155,16 +155,16 @@ fn a_replica_that_is_restored_from_a_failed_database_does_not_keep_it_closed() {
     let state = open(disk.path());
     put_until(&state, 20);
     let snapshots = SnapshotServer::new(state.clone(), Arc::default());
-    let first = snapshots.chunk(NodeId::new(7), None).expect("a piece");
+    let first = snapshots.chunk(NodeId::new(7), None).expect("a chunk");
     disk.leave_free(0);
     put_until(&state, 21);
-    state.store().move_to_database().expect_err("there is no room");
+    state.store().move_to_database().expect_err("there is no space");
     disk.heal();
-    state.move_to_database().expect("nothing has failed for good");
+    state.move_to_database().expect("nothing has failed permanently");
     assert!(state.is_reopen_pending(), "the snapshot is open");
     let resume =
         SnapshotPosition { snapshot: first.position.snapshot, cursor: first.next.expect("there is more") };
-    let other = snapshots.chunk(NodeId::new(7), Some(&resume)).expect("a piece");
+    let other = snapshots.chunk(NodeId::new(7), Some(&resume)).expect("a chunk");
     assert_eq!(other.position.snapshot, id_at(21), "it begins with another snapshot");
     assert!(!state.is_reopen_pending() && !state.view().expect("view").has_recent());
 }
@@ -176,23 +176,23 @@ fn a_snapshot_needs_space_and_leaves_nothing_behind_without() {
     put_until(&source_state, 20);
     let source = SnapshotSource::open(&source_state).expect("a source");
     let state = open(disk.path());
-    let chunk = source.chunk(b"", 1 << 20).expect("a piece");
-    let mut staging = Staging::begin(&state, source.identity()).expect("there is room");
+    let chunk = source.chunk(b"", 1 << 20).expect("a chunk");
+    let mut staging = Staging::begin(&state, source.identity()).expect("there is space");
     disk.leave_free(20 << 20);
     assert!(matches!(staging.write(&chunk), Err(RestoreError::NoSpace)));
     drop(staging);
     assert!(matches!(Staging::begin(&state, source.identity()), Err(RestoreError::NoSpace)));
     disk.heal();
-    let mut staging = Staging::begin(&state, source.identity()).expect("there is room");
-    staging.write(&chunk).expect("there is room");
+    let mut staging = Staging::begin(&state, source.identity()).expect("there is space");
+    staging.write(&chunk).expect("there is space");
     while let Some(position) = staging.position() {
-        staging.write(&source.chunk(&position.cursor, 1 << 20).expect("a piece")).expect("there is room");
+        staging.write(&source.chunk(&position.cursor, 1 << 20).expect("a chunk")).expect("there is space");
     }
     staging.install().expect("install");
     assert_eq!(state.applied(), id_at(20));
 }
 
-/// The database's own thread has ended for lack of room, and the commit waits for its work.
+/// The database's own thread has ended for lack of space, and the commit waits for its work.
 #[test]
 fn a_commit_that_waits_for_space_continues_when_there_is_some() {
     let (_dir, disk) = disk();
@@ -210,7 +210,7 @@ fn a_commit_that_waits_for_space_continues_when_there_is_some() {
     batch.insert(store.data(), key(last + 1), "value");
     let writer = std::thread::spawn(move || batch.commit().expect("commit"));
     wait_for("the commit waits", || store.data().contains_key(key(last + 1)).expect("get"));
-    // If this test fails, its threads wait for ever, and nothing should wait for them.
+    // If this test fails, its threads wait forever, and nothing should wait for them.
     let background = ManuallyDrop::new(BackgroundThreads::start(state.clone()).expect("threads"));
     // Long enough for one round of maintenance.
     std::thread::sleep(Duration::from_millis(200));
@@ -218,11 +218,11 @@ fn a_commit_that_waits_for_space_continues_when_there_is_some() {
     drop(moving);
     wait_for("the database fails", || store.database().persist(PersistMode::Buffer).is_err());
     drop(store);
-    wait_for("it is seen that there is no room", || state.shared.space.was_short());
+    wait_for("it is seen that there is no space", || state.shared.space.was_short());
     assert!(!writer.is_finished());
 
     disk.heal();
-    wait_for("the commit goes on", || writer.is_finished());
+    wait_for("the commit continues", || writer.is_finished());
     writer.join().expect("it is applied");
     drop(ManuallyDrop::into_inner(background));
 }
@@ -264,7 +264,7 @@ fn a_state_is_made_durable_after_its_database_failed_when_it_had_everything() {
     drop(store);
     assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
     disk.heal();
-    assert_eq!(state.persist().expect("there is room"), id_at(10));
+    assert_eq!(state.persist().expect("there is space"), id_at(10));
     drop(state);
     assert_eq!(open(disk.path()).applied(), id_at(10));
 }

@@ -225,7 +225,7 @@ fn damaged_pieces_never_panic() {
     let source = SnapshotSource::open(&state_at(dir.path(), 40)).expect("a source");
     let identity = source.identity();
     for chunk in chunks(&source, 1000) {
-        let rows = snapshot::decode(chunk.data.clone(), identity).expect("a good piece");
+        let rows = snapshot::decode(chunk.data.clone(), identity).expect("a good chunk");
         assert!(!rows.is_empty());
         for at in 0..chunk.data.len() {
             drop(snapshot::decode(chunk.data.slice(..at), identity));
