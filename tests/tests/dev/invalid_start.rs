@@ -73,7 +73,7 @@ async fn a_first_start_that_fails_leaves_a_directory_for_the_next() -> Result<()
         let arguments = [base_port, keeper_port, format!("--data-dir={}", directory.display())];
         // The keeper's log does not fit into files of 100 KiB.
         let failed = command_that_survives_limits(&arguments, "ulimit -f 200;")?.output()?;
-        refuses(&failed, &arguments, 1, &["the keeper does not start", "File too large"])?;
+        refuses(&failed, &arguments, 1, &["cannot start the keeper", "File too large"])?;
         ensure!(directory.exists() == exists, "a directory that was made goes again");
         let dev = Dev::start(&arguments)?;
         dev.until_begun().await?;
