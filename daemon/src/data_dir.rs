@@ -27,7 +27,7 @@ const LAYOUT: Layout = Layout {
     is_own: |name| name.starts_with(REMOVED) || name.starts_with(DAMAGED_PREFIX),
 };
 
-/// The file that says that the node was removed.
+/// The marker file of a removed node.
 const REMOVED: &str = "removed";
 
 /// The name prefix of directories with damaged data.
@@ -122,7 +122,7 @@ impl DataDir {
         self.directory.path().join("state")
     }
 
-    /// The file that says how often this node has started with its log. It is beside the log's own files,
+    /// The file that counts how often this node has started with its log. It is beside the log's own files,
     /// because older builds ignore other files in that folder.
     #[must_use]
     pub fn starts(&self) -> PathBuf {

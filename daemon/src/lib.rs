@@ -11,7 +11,7 @@
 //! | `coordination` | ZooKeeper |
 //! | `admin`, `metrics` | health and metrics |
 //! | `dev` | `kvd dev`: a whole cluster on one machine |
-//! | `recover` | `kvd recover`: a new cluster from what is left of an old one |
+//! | `recover` | `kvd recover`: a new cluster from the surviving data of an old one |
 
 mod admin;
 pub mod command_line;

@@ -93,7 +93,7 @@ impl Listing {
     /// The znode that the owner of `own` may delete if the node at `leader` is gone: the lowest one, if it
     /// belongs to that node and `own` is the next. If that address has several znodes, they are deleted one
     /// after the other.
-    pub(super) fn impeachable(&self, own: &str, leader: &str) -> Option<&Candidate> {
+    pub(super) fn deposable(&self, own: &str, leader: &str) -> Option<&Candidate> {
         let lowest = self.lowest().filter(|lowest| lowest.address == leader)?;
         let next = self.candidates.iter().find(|candidate| candidate.address != leader)?;
         (next.name == own).then_some(lowest)
@@ -187,19 +187,19 @@ mod tests {
     }
 
     #[test]
-    fn only_the_next_in_line_impeaches_and_nobody_but_the_leader() {
+    fn only_the_next_in_line_deposes_and_nobody_but_the_leader() {
         let listing = listing(&["a:1_0000000001", "b:1_0000000002", "c:1_0000000003"]);
-        let znode = |own, leader| listing.impeachable(own, leader).map(|candidate| candidate.name.as_str());
+        let znode = |own, leader| listing.deposable(own, leader).map(|candidate| candidate.name.as_str());
         assert_eq!(znode("b:1_0000000002", "a:1"), Some("a:1_0000000001"));
         assert_eq!(znode("c:1_0000000003", "a:1"), None, "b is the next");
         assert_eq!(znode("b:1_0000000002", "c:1"), None, "c is not the lowest");
-        assert_eq!(znode("a:1_0000000001", "a:1"), None, "nobody impeaches itself");
+        assert_eq!(znode("a:1_0000000001", "a:1"), None, "nobody deposes itself");
         assert_eq!(znode("d:1_0000000004", "a:1"), None, "a node without a znode is not in line");
-        assert_eq!(Listing::default().impeachable("b:1_0000000002", "a:1"), None);
+        assert_eq!(Listing::default().deposable("b:1_0000000002", "a:1"), None);
         let twice = Listing::new(
             ["a:1_0000000001", "a:1_0000000002", "b:1_0000000003"].map(ToOwned::to_owned).into(),
         );
-        assert_eq!(twice.impeachable("b:1_0000000003", "a:1").map(|c| c.sequence), Some(1));
+        assert_eq!(twice.deposable("b:1_0000000003", "a:1").map(|c| c.sequence), Some(1));
     }
 
     #[test]

@@ -133,19 +133,19 @@ impl Enrolment {
 
     /// Whether our znode is the next after that of `leader`, as far as we know.
     pub(super) fn is_next_after(&self, leader: &str) -> bool {
-        self.own.as_ref().is_some_and(|own| self.listing.impeachable(own, leader).is_some())
+        self.own.as_ref().is_some_and(|own| self.listing.deposable(own, leader).is_some())
     }
 
     /// Deletes the lowest znode if it belongs to `leader` and ours is the next. Names are unique, so this
     /// never deletes another znode than the listed one.
-    pub(super) async fn impeach(&mut self, session: &Session, leader: &str) -> Result<bool, OperationError> {
+    pub(super) async fn depose(&mut self, session: &Session, leader: &str) -> Result<bool, OperationError> {
         let Some(own) = self.own.clone() else { return Ok(false) };
         // New znodes always come last, so the last listing can confirm that ours is next. It cannot refute
         // that, because other znodes may have been deleted since.
-        let mut znode = self.listing.impeachable(&own, leader).cloned();
+        let mut znode = self.listing.deposable(&own, leader).cloned();
         if znode.is_none() {
             let names = session.children(&self.folder).await?.unwrap_or_default();
-            znode = Listing::new(names).impeachable(&own, leader).cloned();
+            znode = Listing::new(names).deposable(&own, leader).cloned();
         }
         let Some(znode) = znode else { return Ok(false) };
         session.delete(&self.path(&znode.name)).await?;

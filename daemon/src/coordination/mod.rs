@@ -8,7 +8,7 @@
 //!
 //! | Znode | Kind | Holds |
 //! |---|---|---|
-//! | `election/<host:port>_<sequence>` | ephemeral, sequential | the name says it all; the lowest sequence leads |
+//! | `election/<host:port>_<sequence>` | ephemeral, sequential | no data; the lowest sequence leads |
 //! | `epoch` | persistent | the last epoch given out, in decimal |
 //! | `members/<node id, 16 hex digits>` | persistent | the `host:port` of a node that registered for the first start, or that has moved |
 //! | `configuration` | persistent | the configuration: created exactly once, then kept up by the leaders as a copy |
@@ -149,7 +149,7 @@ impl EnrolPolicy {
         Self::Wait { incumbent: String::new(), at_most: Duration::from_secs(u64::MAX / 4) };
 }
 
-/// Why a resignation or an impeachment may not have happened.
+/// Why resigning or deposing the leader may have failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ResignError {
     /// ZooKeeper was unreachable or did not respond within the timeout. The operation is not retried, but one
@@ -249,8 +249,8 @@ impl Coordinator {
     ///
     /// # Errors
     /// As for [`resign`](Self::resign).
-    pub async fn impeach(&self, leader: String, within: Duration) -> Result<bool, ResignError> {
-        self.ask(|reply| Request::Impeach { leader, reply }, within).await
+    pub async fn depose(&self, leader: String, within: Duration) -> Result<bool, ResignError> {
+        self.ask(|reply| Request::Depose { leader, reply }, within).await
     }
 
     /// Closes the session, which deletes our znode, and opens a new one at any server. A stuck server may
@@ -363,7 +363,7 @@ mod tests {
                 let _ = handle.configuration(within).await;
                 let _ = handle.replace_configuration(&[], &|_| false, within).await;
                 let _ = handle.resign(within).await;
-                let _ = handle.impeach(String::new(), within).await;
+                let _ = handle.depose(String::new(), within).await;
                 handle.renew_session();
                 let _ = handle.withdraw(within).await;
             });

@@ -37,7 +37,7 @@ pub(super) enum Request {
     /// Close the session, and open a new one.
     RenewSession,
     /// Delete the lowest znode, if it belongs to this address and ours is the next.
-    Impeach { leader: String, reply: oneshot::Sender<Result<bool, ResignError>> },
+    Depose { leader: String, reply: oneshot::Sender<Result<bool, ResignError>> },
 }
 
 /// The policy on enrolment, and when it was set.
@@ -304,7 +304,7 @@ impl CoordinationTask {
                 self.announce().await;
                 let _ = caller.send(left.map_err(interrupted));
             }
-            Request::Impeach { leader, reply } if !reply.is_closed() => {
+            Request::Depose { leader, reply } if !reply.is_closed() => {
                 // The next leader needs an epoch, and gets it with the same round trip.
                 let is_next = self.enrolment.is_next_after(&leader);
                 let spare = async {
@@ -312,14 +312,14 @@ impl CoordinationTask {
                         self.epochs.allocate_spare(session).await;
                     }
                 };
-                let (impeached, ()) = tokio::join!(self.enrolment.impeach(session, &leader), spare);
+                let (deposed, ()) = tokio::join!(self.enrolment.depose(session, &leader), spare);
                 self.announce().await;
-                if !matches!(impeached, Ok(true)) {
+                if !matches!(deposed, Ok(true)) {
                     self.epochs.forget_spare();
                 }
-                let _ = reply.send(impeached.map_err(interrupted));
+                let _ = reply.send(deposed.map_err(interrupted));
             }
-            Request::Resign(_) | Request::Impeach { .. } | Request::RenewSession => {}
+            Request::Resign(_) | Request::Depose { .. } | Request::RenewSession => {}
         }
     }
 

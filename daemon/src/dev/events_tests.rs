@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::super::watch::{Observation, ProbeResult};
 use super::{EventReporter, ExitCause, Reminder, RestartPlan};
 
-/// When processes end in these tests. Unless a test says otherwise, sightings come later.
+/// When processes end in these tests. Unless a test says otherwise, observations come later.
 static END: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 fn seen(node: usize, seen: ProbeResult) -> Observation {

@@ -7,7 +7,7 @@
 //! | `coordination` | the keeper in this process, or a running ZooKeeper |
 //! | `process` | a node, which is a process of its own, so that killing one is realistic |
 //! | `watch`, `events` | ask the nodes for their status, and decide what to report |
-//! | `process_file` | says where other programs of this machine find the nodes |
+//! | `process_file` | publishes the nodes' processes to other local programs |
 //! | `text` | prints |
 //! | `demo` | `kvd demo`: the same cluster, after a guided tour |
 

@@ -53,7 +53,7 @@ pub(super) struct ReadyMessage<'a> {
 }
 
 impl ReadyMessage<'_> {
-    /// The table of endpoints, the place of the data, and what to do next.
+    /// The table of endpoints, the data directory, and what to do next.
     pub(super) fn text(&self) -> String {
         let shape = self.cluster_dir.shape();
         let mut rows = vec![["NODE", "ENDPOINT", "HEALTH AND METRICS", "LOG"].map(str::to_owned)];

@@ -325,7 +325,7 @@ impl Metrics {
     }
 
     /// This node deposed a leader that a majority could not reach.
-    pub(crate) fn impeached(&self) {
+    pub(crate) fn deposed(&self) {
         self.impeachments.inc();
     }
 

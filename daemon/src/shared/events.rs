@@ -89,8 +89,8 @@ pub(crate) enum Done {
     Installed { snapshot: EntryId },
     /// ZooKeeper has allocated an epoch, or failed to (`None`).
     Epoch(Option<u64>),
-    /// An attempt to impeach the leader has ended.
-    Impeached,
+    /// An attempt to depose the leader has finished.
+    Deposed,
     /// An attempt to resign has finished. True if it succeeded.
     Resigned(bool),
     /// The result of a free-space check.

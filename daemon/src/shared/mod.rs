@@ -66,7 +66,7 @@ pub(crate) struct Node {
     outsider: AtomicBool,
     /// Advice for the operator, if the node waits for a cluster of which too few members are left.
     lost: Mutex<Option<String>>,
-    /// Whether it was told to serve no clients.
+    /// Whether it is drained.
     drained: AtomicBool,
     /// Whether its state is damaged. It is not used until it is repaired.
     quarantined: AtomicBool,
@@ -272,7 +272,7 @@ impl Node {
         *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
-    /// Whether this node was told to serve no clients and not to lead.
+    /// Whether this node is drained: it serves no clients and does not lead.
     pub(crate) fn is_drained(&self) -> bool {
         self.drained.load(Ordering::Relaxed)
     }

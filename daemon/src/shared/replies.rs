@@ -176,7 +176,7 @@ fn value_bytes(response: &AnyResponse) -> usize {
     }
 }
 
-/// A response that says why a request failed.
+/// A failure response.
 pub(crate) fn failure(code: ErrorCode, message: impl Into<String>) -> Response {
     Response::Failed(Failure { code, message: message.into(), leader: None, evidence: None })
 }

@@ -34,7 +34,7 @@ pub(super) enum ElectionAction {
     /// Lead an epoch with this counter.
     Lead(u64),
     /// Stop leading, or gathering promises.
-    StandDown,
+    StepDown,
 }
 
 /// This node's part in the election.
@@ -49,7 +49,7 @@ pub(super) struct Election {
     is_lowest: bool,
     allocating: bool,
     resigning: bool,
-    impeaching: bool,
+    deposing: bool,
     /// Since when this node's znode has been the lowest while nobody leads.
     idle_since: Timestamp,
     /// Since when another znode has been the lowest while nobody leads.
@@ -72,7 +72,7 @@ impl Election {
             is_lowest: false,
             allocating: false,
             resigning: false,
-            impeaching: false,
+            deposing: false,
             idle_since: Timestamp::ZERO,
             stuck_since: Timestamp::ZERO,
         }
@@ -104,7 +104,7 @@ impl Election {
                 self.is_lowest = false;
                 // A leader continues as long as it holds a quorum. A node that gathers promises has nothing
                 // to lose.
-                (status.role == NodeRole::Contender).then_some(ElectionAction::StandDown)
+                (status.role == NodeRole::Contender).then_some(ElectionAction::StepDown)
             }
             Event::Leader(address) => {
                 tracing::debug!(znode = address.unwrap_or_default(), "lowest znode");
@@ -148,14 +148,14 @@ impl Election {
                 tracing::warn!("stepping down: {why}");
                 self.node.record_step_down(status.promise, &why);
                 self.resign();
-                Some(ElectionAction::StandDown)
+                Some(ElectionAction::StepDown)
             }
             Notice::Degraded(degraded) => {
                 tracing::warn!("{}; not stepping down, because ZooKeeper is unavailable", describe(degraded));
                 None
             }
             Notice::Impeach { epoch } => {
-                self.impeach(epoch.node());
+                self.depose(epoch.node());
                 None
             }
             Notice::Established { .. } | Notice::Following { .. } => {
@@ -222,9 +222,9 @@ impl Election {
         }
     }
 
-    /// An attempt to impeach the leader has ended.
-    pub(super) fn on_impeached(&mut self) {
-        self.impeaching = false;
+    /// An attempt to depose the leader has finished.
+    pub(super) fn on_deposed(&mut self) {
+        self.deposing = false;
     }
 
     /// Leaves the election if `drained`, and otherwise rejoins it. A leader continues until its successor's
@@ -268,22 +268,22 @@ impl Election {
     }
 
     /// A majority no longer hears `leader`. If this node is the next in line, it deletes the leader's znode.
-    fn impeach(&mut self, leader: NodeId) {
+    fn depose(&mut self, leader: NodeId) {
         let Some(address) = self.node.address_of(leader) else { return };
-        if self.is_lowest || !self.node.has_zookeeper() || std::mem::replace(&mut self.impeaching, true) {
+        if self.is_lowest || !self.node.has_zookeeper() || std::mem::replace(&mut self.deposing, true) {
             return;
         }
         let (node, coordinator, done) = (Arc::clone(&self.node), self.coordinator.clone(), self.done.clone());
         self.node.tasks.spawn(async move {
-            match coordinator.impeach(address.clone(), ZOOKEEPER_TIMEOUT).await {
+            match coordinator.depose(address.clone(), ZOOKEEPER_TIMEOUT).await {
                 Ok(true) => {
-                    node.metrics.impeached();
+                    node.metrics.deposed();
                     tracing::warn!(leader = address, "deposed the leader: a majority cannot reach it");
                 }
                 Ok(false) => {}
                 Err(error) => tracing::warn!(leader = address, "cannot depose the leader: {error}"),
             }
-            let _ = done.send(Done::Impeached);
+            let _ = done.send(Done::Deposed);
         });
     }
 

@@ -66,7 +66,7 @@ impl Pending {
         Token(self.requests.insert(Waiting { reply, kind }).data().as_ffi())
     }
 
-    /// When this node has just been cut off, tells the waiting readers to ask another node. The replica's
+    /// When this node has just been cut off, redirects the waiting readers to another node. The replica's
     /// later answers to them are dropped. New reads are refused before they come here, unless they have no
     /// time for another node.
     pub(super) fn redirect_reads_if_cut_off(&mut self) {

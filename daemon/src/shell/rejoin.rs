@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The result of an attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Outcome {
-    /// No member has this node's address, so somebody has to add it.
+    /// No member has this node's address, so an operator has to add it.
     NotMember,
     /// The node is being restored, to replace that member.
     Replacing(NodeId),

@@ -9,7 +9,7 @@
 //! | data | user's key | the same with the highest bit of the counter set, then the [pointer](ValuePointer) to the value: file u64, offset u64, length there u32, value's length u32, CRC32C u32 |
 //! | places | file u64, offset u64 | the key for which the value there was written |
 //! | meta | `a` | the last applied entry: counter, node, version |
-//! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that has not been told any |
+//! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that was never given one |
 //! | meta | `h` | the horizon of the request table: u64 |
 //! | meta | `r`, client u64, sequence u64 | floor u64, version u64, outcome u8, actual version u64 (or zero) |
 //!

@@ -10,7 +10,7 @@
 //! ```text
 //! <dir>/CURRENT      which database is the state; replaced atomically
 //! <dir>/state-<n>/   a fjall database with three keyspaces:
-//!     data           user's key → record, or the place of its value
+//!     data           user's key → record, or a pointer to its value
 //!     places         pointer to a large value → user's key
 //!     meta           last applied entry, configuration, results of requests and their horizon
 //! <dir>/state-<n>/values/   files of large values

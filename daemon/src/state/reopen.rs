@@ -61,7 +61,7 @@ impl Shared {
     }
 
     /// Frees space of replaced values, and returns whether there is more to do. If that fails for lack of
-    /// space, the next move will tell.
+    /// space, the next move reports it.
     pub(super) fn clean(&self) -> Result<bool, ApplyError> {
         match self.store().collect_values(&self.space) {
             Err(error) if self.space.explains(&error) => Ok(false),

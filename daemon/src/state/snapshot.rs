@@ -188,7 +188,7 @@ pub(super) struct StoredRow {
     pub(super) value: Bytes,
 }
 
-/// The place of a row.
+/// The keyspace of a row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Table {
     Data(Record),

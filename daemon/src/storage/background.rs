@@ -52,13 +52,13 @@ struct PeriodicThread {
 }
 
 impl PeriodicThread {
-    /// `look` gets a flag that tells it to stop early.
-    fn start(name: &str, mut look: impl FnMut(&AtomicBool) + Send + 'static) -> io::Result<Self> {
+    /// `task` gets a flag that requests an early stop.
+    fn start(name: &str, mut task: impl FnMut(&AtomicBool) + Send + 'static) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                look(&stopped);
+                task(&stopped);
                 std::thread::park_timeout(PAUSE);
             }
         })?;

@@ -20,7 +20,7 @@ pub(crate) struct ValuePointer {
     pub(crate) before: String,
     pub(crate) root: String,
     pub(crate) session_timeout: Duration,
-    /// For ever, unless a test says otherwise: the watches must do it alone.
+    /// Forever, unless a test says otherwise: the watches must do it alone.
     pub(crate) audit_interval: Duration,
 }
 

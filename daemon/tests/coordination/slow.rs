@@ -1,4 +1,4 @@
-//! A ZooKeeper that is far away, and servers that say nothing.
+//! A ZooKeeper that is far away, and servers that stay silent.
 
 use std::time::{Duration, Instant};
 
@@ -26,9 +26,9 @@ async fn a_far_away_zookeeper_has_a_new_leader_after_one_round_trip() {
 
     b.proxy.slow_down(ROUND_TRIP);
     let started = Instant::now();
-    // Without knowledge of the round trip, this would be given up before the first answer.
+    // Without knowledge of the round trip, this would time out before the first response.
     let patience = ROUND_TRIP * 3 / 2;
-    assert_eq!(b.coordinator.impeach(a.address.to_string(), patience).await, Ok(true));
+    assert_eq!(b.coordinator.depose(a.address.to_string(), patience).await, Ok(true));
     b.until(&Event::Elected).await;
     b.coordinator.allocate_epoch(1, patience).await.expect("allocate an epoch");
     let took = started.elapsed();

@@ -25,7 +25,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a long wait says what it waits for.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at a condition.
+/// The pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Starts the nodes and runs the tour. If it succeeds, all nodes run. `coordination` names the service that

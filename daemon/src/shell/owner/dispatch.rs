@@ -20,7 +20,7 @@ impl Owner {
             self.on_link_lost(node);
         }
         let input = match event {
-            Event::Batch(_) => unreachable!("the inbox hands them out one by one"),
+            Event::Batch(_) => unreachable!("the inbox flattens batches"),
             Event::Peer(PeerEvent::Message { from, envelope }) => Input::Message { from, envelope },
             // The event may come from a link that was closed since.
             Event::Peer(PeerEvent::Up(node)) if !self.links.include(node) => return,
@@ -125,7 +125,7 @@ impl Owner {
                 let action = self.election.on_epoch(counter, &self.replica.status());
                 return self.apply_election_action(action);
             }
-            Done::Impeached => return self.election.on_impeached(),
+            Done::Deposed => return self.election.on_deposed(),
             Done::Resigned(is_done) => return self.election.on_resigned(is_done, &self.replica.status()),
             Done::DiskChecked(shortage) => {
                 Input::DiskFull(self.maintenance.on_disk_checked(shortage, self.replica.is_disk_full()))
