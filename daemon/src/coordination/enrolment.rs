@@ -290,7 +290,7 @@ impl Enrolment {
                     info!(leader = incumbent, "deferring enrolment until the current leader has enrolled");
                 }
                 EnrolPolicy::Wait { .. } | EnrolPolicy::Enrol => {
-                    debug!("deferring enrolment in the election")
+                    debug!("deferring enrolment in the election");
                 }
             }
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorumkv_node::budget::{Budget, Charge};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Failure, Response, SnapshotPage};
 use quorumkv_protocol::extension::{AnyResponse, AnyResponseEnvelope, ExtensionResponse};
@@ -11,7 +12,6 @@ use quorumkv_protocol::hello::Limits;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::budget::{Budget, Charge};
 use crate::metrics::Received;
 
 /// The memory budget for small requests and response values across all connections, in bytes. Large ones have

@@ -188,7 +188,7 @@ impl Store {
                 }
                 // The sample has missed something.
                 (Evacuation::UpToValue(_), _) if claim.is_none() => {
-                    drop(usage.in_use.insert(file, MIN_IN_USE))
+                    usage.in_use.insert(file, MIN_IN_USE);
                 }
                 (Evacuation::UpToValue(offset) | Evacuation::UpToLimit(offset), _) => {
                     usage.emptying = Some((file, offset));

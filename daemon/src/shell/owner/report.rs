@@ -14,7 +14,7 @@ impl Owner {
         match notice {
             Notice::Promised { epoch } => tracing::info!(%epoch, "promised to follow"),
             Notice::Following { epoch } => {
-                tracing::info!(leader = name(epoch.node()), %epoch, "following leader")
+                tracing::info!(leader = name(epoch.node()), %epoch, "following leader");
             }
             Notice::EpochTooLow { promise } => {
                 tracing::info!(%promise, "epoch too low; allocating a higher one");
@@ -28,7 +28,7 @@ impl Owner {
                 None => tracing::info!(%epoch, "votes {granted} of {voters}; own log is the best"),
             },
             Notice::Established { epoch, opening } => {
-                tracing::info!(%epoch, version = %opening, "became leader")
+                tracing::info!(%epoch, version = %opening, "became leader");
             }
             Notice::StoodDown { epoch, reason: StoodDown::Fenced { by } } => {
                 tracing::warn!(%epoch, "stepped down: fenced by epoch {by}");
