@@ -10,7 +10,8 @@ use quorumkv_connect::{ADDRESSES_FILE, is_name, persist_in};
 
 use crate::server::{Config, Place};
 
-/// Keeps the addresses of the hosts in `config` over a restart. Writes nothing if no host is a name.
+/// Persists the resolved addresses of the hosts in `config` across restarts. Writes nothing if all hosts are
+/// IP addresses.
 pub fn persist(config: &Config) {
     let database = match &config.database {
         Place::Postgres(address) => address.tcp_host(),

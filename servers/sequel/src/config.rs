@@ -1,4 +1,4 @@
-//! The settings of sequeld: flags, `SEQUELD_…` variables and a TOML file, checked once at the start.
+//! The configuration of sequeld: flags, `SEQUELD_…` variables and a TOML file, validated once at startup.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,17 +17,17 @@ use crate::server::{self, Place};
 /// The znode of the log, unless the connect string names another.
 const ROOT: &str = "/sequel";
 
-/// Keywords by which a connection string of PostgreSQL differs from the name of a file.
+/// Keywords that distinguish a PostgreSQL connection string from a file name.
 const KEYWORDS: &[&str] = &["dbname", "host", "hostaddr", "password", "port", "service", "sslmode", "user"];
 
-/// The shortest pause between two comparisons, unless another one is given.
+/// The default minimum interval between comparisons.
 pub const COMPARE_EVERY: Duration = Duration::from_secs(60);
 
-/// Keeps several databases equal: every write gets a place in one order, and every server executes all of
-/// them on its own database.
+/// Replicates a SQL database: all writes are totally ordered, and every server executes them on its local
+/// database.
 ///
 /// Every flag has a variable (SEQUELD_PORT for --port) and a key in the file of --config (port = 6432). Flags
-/// win over variables, and variables over the file.
+/// override variables, and variables override the file.
 #[derive(Parser, Deserialize, Clone, Debug, Default)]
 #[command(after_help = EXAMPLE)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
@@ -35,26 +35,27 @@ pub struct Flags {
     /// The database that this server writes to: postgres://USER:PASSWORD@HOST:PORT/NAME, or a file for SQLite
     #[arg(long, value_name = "URL|FILE", hide_env_values = true)]
     pub database: Option<String>,
-    /// ZooKeeper or keeperd, where the order is kept: HOST:PORT,…/PATH
+    /// ZooKeeper or keeperd, which stores the log: HOST:PORT,…/PATH
     #[arg(long, value_name = "HOST:PORT")]
     pub zookeeper: Option<String>,
-    /// File with who may log in, a line for each: "NAME" "PASSWORD" [default: everybody who reaches the port]
+    /// File of users, one per line: "NAME" "PASSWORD" [default: no authentication]
     #[arg(long, value_name = "FILE")]
     pub users: Option<PathBuf>,
-    /// Name of this server among those of the log [default: the machine's name and the port]
+    /// Name of this server, unique within the log [default: the host name and the port]
     #[arg(long)]
     pub name: Option<String>,
-    /// Where others reach this server, for the list of servers [default: the address that it listens on]
+    /// Address to publish in the list of servers [default: the listen address]
     #[arg(long, alias = "advertise", value_name = "HOST:PORT")]
     #[serde(alias = "advertise")]
     pub advertised: Option<String>,
-    /// Shortest pause between two comparisons of the databases, such as 30s or 1h; 0s for none [default: 1m]
+    /// Minimum interval between comparisons of the databases, such as 30s or 1h; 0s disables them [default:
+    /// 1m]
     #[arg(long, value_name = "TIME")]
     pub compare_every: Option<String>,
-    /// Refuse writes that may come out differently on each server, instead of warning of them
+    /// Reject writes that may be non-deterministic, instead of warning about them
     #[arg(long)]
     pub strict: Option<bool>,
-    /// Refuse a write whose cost, as PostgreSQL's EXPLAIN gives it, is above this [default: no limit]
+    /// Reject a write whose cost, as estimated by PostgreSQL's EXPLAIN, exceeds this [default: no limit]
     #[arg(long, value_name = "N")]
     pub max_cost: Option<u64>,
     /// The flags of all servers.
@@ -91,10 +92,10 @@ pub const PROFILE: Profile = Profile {
     insecure_reason: "sequeld does not encrypt connections",
 };
 
-/// The checked settings.
+/// The validated configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Those of the server.
+    /// The server's own settings.
     pub server: server::Config,
     /// The settings of all servers.
     pub common: Common,
@@ -106,44 +107,45 @@ impl AsRef<Common> for Config {
     }
 }
 
-/// Why settings are refused.
+/// Why the configuration is invalid.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// A setting that all servers of this project have.
+    /// A common setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// `--database` is missing.
     #[error("--database is required: postgres://HOST/NAME, or a file for SQLite")]
     NoDatabase,
-    /// `--database` is wrong.
+    /// `--database` is invalid.
     #[error(transparent)]
     Database(#[from] ConnectError),
     /// `--zookeeper` is missing.
     #[error("--zookeeper HOST:PORT is required; `sequeld dev` brings a keeper of its own")]
     NoZooKeeper,
-    /// `--zookeeper` is wrong.
+    /// `--zookeeper` is invalid.
     #[error("--zookeeper: {0}")]
     ZooKeeper(#[from] ConnectStringError),
-    /// The file of `--users` is wrong.
+    /// The file of `--users` is invalid.
     #[error(transparent)]
     Users(#[from] UsersError),
-    /// `--compare-every` is no time.
+    /// `--compare-every` is not a duration.
     #[error("--compare-every: {0}")]
     CompareEvery(#[from] humantime::DurationError),
     /// `--max-cost` is given with SQLite.
     #[error("--max-cost needs PostgreSQL, since SQLite gives no estimates: leave it out")]
     NoEstimates,
-    /// `--name` cannot be the name of a znode.
+    /// `--name` is not a valid znode name.
     #[error("--name {0:?}: use letters, digits, dots, dashes and underscores")]
     Name(String),
 }
 
-/// Where a database is, from what a user has written.
+/// Parses the value of `--database`.
 ///
 /// # Errors
-/// It is no address.
+///
+/// It is neither a connection string nor a path.
 pub fn place(text: &str) -> Result<Place, ConnectError> {
-    // In `host = db`, the keyword is the last word before the sign.
+    // In `host = db`, the keyword is the last word before the equals sign.
     let mut keywords = text.rsplit('=').skip(1).filter_map(|before| before.split_whitespace().next_back());
     let is_postgres = ["postgres://", "postgresql://"].iter().any(|scheme| text.starts_with(scheme))
         || keywords.any(|keyword| KEYWORDS.contains(&keyword));
@@ -152,7 +154,7 @@ pub fn place(text: &str) -> Result<Place, ConnectError> {
     }
     let path = text.strip_prefix("sqlite:").unwrap_or(text);
     let path = path.strip_prefix("//").unwrap_or(path);
-    // A mistyped address would become the name of a new file, with its password.
+    // A mistyped URL would become the name of a new file, password included.
     let letters = path.to_ascii_lowercase().replace(' ', "");
     let has_password = ["password=", "pwd="].iter().any(|key| letters.contains(key));
     let has_login = path.split_once(':').is_some_and(|(_, rest)| rest.contains('@')) || has_password;
@@ -165,22 +167,25 @@ pub fn place(text: &str) -> Result<Place, ConnectError> {
         .map_err(|error| ConnectError::Address(format!("--database {text:?}: {error}")))
 }
 
-/// Where ZooKeeper is, and the znode of the log.
+/// Parses a connect string, with the default root if it has none.
 ///
 /// # Errors
-/// The text is wrong.
+///
+/// The text is invalid.
 pub fn connect_string(text: &str) -> Result<ConnectString, ConnectStringError> {
     let root = if text.contains('/') { "" } else { ROOT };
     format!("{}{root}", text.trim()).parse()
 }
 
 impl Config {
-    /// Settings from flags and variables, and from the file of `--config` where those say nothing.
+    /// Merges flags, variables and the file of `--config`, in that order of precedence.
     ///
     /// # Errors
-    /// A setting is invalid. The message says in one line what to change.
+    ///
+    /// A setting is invalid. The one-line message says what to change.
     ///
     /// # Panics
+    ///
     /// The matches are not those of [`Flags`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
         let flags: Flags = settings::layered(matches)?;

@@ -1,4 +1,4 @@
-//! The interface of a database. PostgreSQL and SQLite each implement it in a module of their own.
+//! The database interface, and its two backends: [`postgres`] and [`sqlite`].
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use crate::core::verdict::Tables;
 use crate::core::{Outcome, Reply, Standing, Step};
 use crate::wire::Message;
 
-/// A database's description of itself, before it takes part in a log.
+/// What a database reports about itself before it joins a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The log whose requests it has executed, if any.
     pub log: Option<String>,
-    /// Whether it has no tables of users.
+    /// Whether it has no user tables.
     pub empty: bool,
     /// `PostgreSQL` or `SQLite`. The statements of one log are in one dialect.
     pub kind: &'static str,
@@ -24,8 +24,7 @@ pub struct Identity {
     pub installation: Installation,
 }
 
-/// The properties that decide results besides the data, by name: the version of the database, its collation
-/// and the like.
+/// The properties besides the data that affect results, by name: version, collation and the like.
 pub type Installation = BTreeMap<String, String>;
 
 /// Identifies a database among those of a PostgreSQL server.
@@ -43,60 +42,59 @@ pub struct Instance {
 /// Why a database cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum DatabaseError {
-    /// It may work later.
+    /// A transient failure.
     #[error("{0}")]
     Unavailable(String),
-    /// Somebody has to change something first.
+    /// A failure that needs an operator.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Has the statement fail that a connection is busy with, if there is one.
+/// Cancels the running statement of a connection, if any.
 pub type Interrupter = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Sums up the tables of a snapshot. Dropping it ends the work, and frees the snapshot.
+/// Checksums the tables of a snapshot. Dropping it cancels the work and releases the snapshot.
 pub type Summing = BoxFuture<'static, Result<Tables, DatabaseError>>;
 
 /// The one connection that changes a database.
 pub trait Database: Send {
-    /// Connects anew, keeps other servers out, and says which log the database belongs to.
+    /// Reconnects, locks out other servers, and identifies the database's log.
     fn connect(&mut self) -> impl Future<Output = Result<Identity, DatabaseError>> + Send;
 
-    /// Has the database take part in this log from position 0 on.
+    /// Joins this log at position 0.
     fn adopt(&mut self, log: &str) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// Has the database belong to no log any more. Its tables stay.
+    /// Detaches the database from its log. Its tables remain.
     fn leave(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
-    /// How far it is.
+    /// Reads the stored progress.
     fn standing(&mut self) -> impl Future<Output = Result<Standing, DatabaseError>> + Send;
 
-    /// Where it is, if it can share roles with other databases.
+    /// Identifies the instance, if the database can share roles with others.
     fn instance(&mut self) -> impl Future<Output = Result<Option<Instance>, DatabaseError>> + Send {
         std::future::ready(Ok(None))
     }
 
-    /// Returns when the connection breaks while nothing is done, and says why. Nothing is lost if this is
-    /// dropped.
+    /// Returns the reason when the idle connection breaks. This is cancel-safe.
     fn lost(&mut self) -> impl Future<Output = String> + Send {
         std::future::pending()
     }
 
-    /// Takes a snapshot of what is committed, on another connection, so that writes can go on while it is
+    /// Takes a snapshot of the committed state on another connection, so that writes continue while it is
     /// read.
     fn snapshot(&mut self) -> impl Future<Output = Result<Summing, DatabaseError>> + Send;
 
-    /// A handle that interrupts the present connection, if there is one.
+    /// A handle that interrupts the current connection, if there is one.
     fn interrupter(&self) -> Option<Interrupter>;
 
-    /// Does these steps, up to the first that fails.
+    /// Executes these steps, up to the first that fails.
     fn run(&mut self, steps: Vec<Step>) -> impl Future<Output = Outcome> + Send;
 }
 
-/// The longest result of a named request that a database keeps, in bytes.
+/// The maximum size of a stored result of a named request, in bytes.
 const MAX_NAMED: usize = 8 * 1024;
 
-/// The bytes by which a database remembers the result of a named request.
+/// Encodes the result of a named request for storage.
 #[must_use]
 pub fn remember(reply: &Reply) -> Vec<u8> {
     let size: usize = reply.frames.iter().map(Bytes::len).sum();
@@ -109,7 +107,7 @@ pub fn remember(reply: &Reply) -> Vec<u8> {
     postcard::to_allocvec(&kept).unwrap_or_default()
 }
 
-/// The result that these bytes remember.
+/// Decodes a stored result.
 #[must_use]
 pub fn recall(bytes: &[u8]) -> Option<Reply> {
     let (failed, frames) = postcard::from_bytes(bytes).ok()?;

@@ -1,4 +1,4 @@
-//! Arbitrary bytes where clients and ZooKeeper can send them.
+//! Fuzz targets for the input from clients and ZooKeeper.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ fn message_of_a_client() {
     });
 }
 
-/// The parts of a text are parts of it, and what is made of them has an end.
+/// Splitting yields substrings of the text, and rewriting them terminates.
 #[test]
 fn statement() {
     let sql = "SELECT 1; CREATE FUNCTION f() RETURNS date AS $a$ SELECT now(), current_date $a$; UPDATE t SET a = 'now' -- ;";

@@ -1,4 +1,4 @@
-//! `sequeld`, which keeps several databases equal.
+//! The `sequeld` executable.
 
 use std::process::ExitCode;
 

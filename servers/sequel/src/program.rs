@@ -66,7 +66,7 @@ impl Service for Server {
         Ok(())
     }
 
-    /// Closes the session, so that the server leaves the list at once.
+    /// Closes the session, so that the server is unregistered immediately.
     async fn abort(self) {
         Self::stop(self).await;
     }

@@ -7,28 +7,27 @@ use thiserror::Error;
 
 use crate::sql::begins_with;
 
-/// The largest batch. ZooKeeper takes 1 MiB, of which paths and ACLs take a part.
+/// The maximum size of a batch. ZooKeeper's limit is 1 MiB, including paths and ACLs.
 pub const MAX_BATCH: usize = 900 * 1024;
 
-/// The most requests of one batch: all of them stand in one transaction.
+/// The maximum number of requests in a batch, all of which share a transaction.
 pub const MAX_REQUESTS: usize = 128;
 
-/// Every batch begins with this. A znode that does not is somebody else's.
+/// The prefix of every batch. A znode without it is foreign.
 const MAGIC: &[u8] = b"sequel";
 const FORMAT: u8 = 2;
 
-/// Statements that leave something in their transaction which a later request would notice: a new value of an
-/// enum that cannot be used yet, a savepoint, a cursor, or a notification, of which PostgreSQL sends two
-/// equal ones once.
+/// Statements that leave state in their transaction which a later request could observe: an enum value that
+/// is not yet usable, a savepoint, a cursor, or a notification, since PostgreSQL merges identical ones.
 const NEED_OWN_TRANSACTION: &[&str] =
     &["alter", "create", "declare", "do", "drop", "notify", "release", "rollback", "savepoint"];
 
 /// Requests that one server has ordered together.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The process that has made it.
+    /// The id of the process that created it.
     pub sender: u64,
-    /// Counts the batches of its sender from 1. A batch that is in the log twice is executed once.
+    /// The sender's sequence number, from 1. A batch that is in the log twice is executed once.
     pub number: u64,
     /// The sender's clock, in microseconds since 1970: `now()` for these requests.
     pub time: i64,
@@ -38,12 +37,12 @@ pub struct Batch {
     pub requests: Vec<Arc<Request>>,
 }
 
-/// A client's request. It is executed whole or not at all.
+/// A client's request. It is executed atomically.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct Request {
-    /// A name that the client has given, so that it can ask again.
+    /// The client's idempotency key.
     pub name: Option<String>,
-    /// Settings of the client's session that are not the usual ones.
+    /// The session's settings that differ from the defaults.
     pub settings: Vec<(String, String)>,
     /// Its work.
     pub work: Work,
@@ -52,19 +51,18 @@ pub struct Request {
 /// The work of a request.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub enum Work {
-    /// Nothing: it only has a place in the order, so everything before it is done when it is.
+    /// A barrier: once it is applied, so is everything before it.
     #[default]
     Nothing,
     /// These statements, in one transaction.
     Statements(Vec<Statement>),
-    /// Every server publishes what its tables hold at this position.
+    /// Every server publishes the checksums of its tables at this position.
     Compare,
-    /// The same, ordered by a server from time to time. One that replays leaves it out, since another will
-    /// come.
+    /// A periodic comparison. A replaying server skips it, since another will follow.
     Audit,
 }
 
-/// A statement as PostgreSQL's extended protocol has it.
+/// A statement in the form of PostgreSQL's extended protocol.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct Statement {
     /// One statement.
@@ -75,16 +73,16 @@ pub struct Statement {
     pub formats: Vec<i16>,
     /// The values of its parameters.
     pub values: Vec<Option<Vec<u8>>>,
-    /// The formats of the columns that come back.
+    /// The formats of the result columns.
     pub results: Vec<i16>,
     /// Whether the client wants the columns described.
     pub describe: bool,
 }
 
-/// Why a znode holds no batch.
+/// Why a znode does not decode as a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum NoBatch {
-    /// It is not of this program.
+    /// It was not written by sequeld.
     #[error("somebody else's")]
     Foreign,
     /// A later version has written it.
@@ -99,7 +97,7 @@ impl Request {
         Self::default()
     }
 
-    /// About how many bytes it takes in a batch.
+    /// Its approximate encoded size.
     #[must_use]
     pub fn size(&self) -> usize {
         let texts = |pair: &(String, String)| pair.0.len() + pair.1.len() + 8;
@@ -120,15 +118,15 @@ impl Request {
         matches!(self.work, Work::Nothing)
     }
 
-    /// Whether it is likely to change what tables or types there are, or to need a whole table for itself.
+    /// Whether it is likely to change the schema, or to lock a whole table.
     #[must_use]
     pub fn redefines(&self) -> bool {
         let Work::Statements(statements) = &self.work else { return false };
         statements.iter().any(Statement::redefines)
     }
 
-    /// Whether it needs a transaction of its own. Which requests share a transaction differs between servers,
-    /// so none may notice the others.
+    /// Whether it needs its own transaction. Servers group requests into transactions differently, so no
+    /// request may observe the others.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         match &self.work {
@@ -142,7 +140,7 @@ impl Request {
 }
 
 impl Statement {
-    /// Whether it is likely to change what tables or types there are, or to need a whole table for itself.
+    /// Whether it is likely to change the schema, or to lock a whole table.
     #[must_use]
     pub fn redefines(&self) -> bool {
         begins_with(&self.sql, &["alter", "create", "do", "drop", "import", "lock", "truncate"])
@@ -156,10 +154,11 @@ impl Batch {
         self.requests.iter().any(|request| matches!(request.work, Work::Statements(_)))
     }
 
-    /// Its bytes in a znode.
+    /// Encodes it for a znode.
     ///
     /// # Panics
-    /// Never: everything in it can be written.
+    ///
+    /// Never: every field is serializable.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
@@ -167,9 +166,10 @@ impl Batch {
         postcard::to_extend(self, bytes).expect("memory takes everything")
     }
 
-    /// The batch in these bytes.
+    /// Decodes a batch.
     ///
     /// # Errors
+    ///
     /// [`NoBatch`].
     pub fn decode(bytes: &[u8]) -> Result<Self, NoBatch> {
         let (&format, rest) =

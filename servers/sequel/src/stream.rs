@@ -1,9 +1,9 @@
-//! A connection to a database, which is read and written at the same time.
+//! A full-duplex connection to a database.
 
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
 use tokio_util::either::Either;
 
-/// A connection over TCP, or within this machine.
+/// A TCP or Unix socket connection.
 #[derive(Debug)]
 pub struct Stream {
     /// The half that reads from the database.

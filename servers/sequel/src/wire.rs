@@ -1,7 +1,7 @@
 //! Frames of PostgreSQL's protocol, version 3.
 //!
-//! Most of them pass through this program as they are, so a [`Frame`] keeps its bytes. Only what has to be
-//! understood is read, and only what a server says by itself is written.
+//! Most are relayed unchanged, so a [`Frame`] keeps its bytes. Only the messages that sequeld inspects have
+//! decoders, and only those that it generates have encoders.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -19,13 +19,13 @@ const HEADER: usize = 5;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Frame(Bytes);
 
-/// Why bytes are no message.
+/// Why a message is malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum WireError {
-    /// The length cannot be.
+    /// The length is out of range.
     #[error("a message of {0} bytes: the most are {MAX_FRAME}")]
     Length(i64),
-    /// The message ends too early, or a text has no end.
+    /// The message is truncated, or a string is unterminated.
     #[error("a message that ends too early")]
     Short,
     /// A text is not UTF-8.
@@ -34,10 +34,11 @@ pub enum WireError {
 }
 
 impl Frame {
-    /// Takes the next whole frame out of a buffer.
+    /// Takes the next complete frame from a buffer.
     ///
     /// # Errors
-    /// Its length is wrong.
+    ///
+    /// Its length is invalid.
     pub fn take(buffer: &mut BytesMut) -> Result<Option<Self>, WireError> {
         Self::take_within(buffer, MAX_FRAME)
     }
@@ -45,7 +46,8 @@ impl Frame {
     /// The same for frames of up to `limit` bytes.
     ///
     /// # Errors
-    /// Its length is wrong.
+    ///
+    /// Its length is invalid.
     pub fn take_within(buffer: &mut BytesMut, limit: usize) -> Result<Option<Self>, WireError> {
         let Some(header) = buffer.first_chunk::<HEADER>() else { return Ok(None) };
         let length = i32::from_be_bytes([header[1], header[2], header[3], header[4]]);
@@ -70,7 +72,7 @@ impl Frame {
         &self.0[HEADER..]
     }
 
-    /// All of it.
+    /// The whole frame.
     #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         &self.0
@@ -82,44 +84,49 @@ impl Frame {
 pub struct Body<'a>(pub &'a [u8]);
 
 impl<'a> Body<'a> {
-    /// The next `length` bytes.
+    /// Reads `length` bytes.
     ///
     /// # Errors
-    /// There are fewer.
+    ///
+    /// The message is truncated.
     pub fn take(&mut self, length: usize) -> Result<&'a [u8], WireError> {
         let (taken, rest) = self.0.split_at_checked(length).ok_or(WireError::Short)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// There is none.
+    ///
+    /// The message is truncated.
     pub fn byte(&mut self) -> Result<u8, WireError> {
         Ok(self.take(1)?[0])
     }
 
-    /// A number of 16 bits.
+    /// Reads a 16-bit integer.
     ///
     /// # Errors
-    /// There is none.
+    ///
+    /// The message is truncated.
     pub fn i16(&mut self) -> Result<i16, WireError> {
         self.take(2).map(|bytes| i16::from_be_bytes([bytes[0], bytes[1]]))
     }
 
-    /// A number of 32 bits.
+    /// Reads a 32-bit integer.
     ///
     /// # Errors
-    /// There is none.
+    ///
+    /// The message is truncated.
     pub fn i32(&mut self) -> Result<i32, WireError> {
         self.take(4).map(|bytes| i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
     }
 
-    /// A text with a zero byte at its end.
+    /// Reads a null-terminated string.
     ///
     /// # Errors
-    /// It has no end, or is not UTF-8.
+    ///
+    /// It is unterminated, or not UTF-8.
     pub fn text(&mut self) -> Result<&'a str, WireError> {
         let end = self.0.iter().position(|&byte| byte == 0).ok_or(WireError::Short)?;
         let text = std::str::from_utf8(&self.0[..end]).map_err(|_| WireError::Text)?;
@@ -127,10 +134,11 @@ impl<'a> Body<'a> {
         Ok(text)
     }
 
-    /// A list whose length stands before it, in 16 bits.
+    /// Reads a list with a 16-bit count.
     ///
     /// # Errors
-    /// It is shorter than that.
+    ///
+    /// The message is truncated.
     pub fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T, WireError>,
@@ -139,10 +147,11 @@ impl<'a> Body<'a> {
         (0..length).map(|_| item(self)).collect()
     }
 
-    /// A value whose length stands before it; `None` for null.
+    /// Reads a length-prefixed value; `None` for null.
     ///
     /// # Errors
-    /// It is shorter than that.
+    ///
+    /// The message is truncated.
     pub fn value(&mut self) -> Result<Option<&'a [u8]>, WireError> {
         usize::try_from(self.i32()?).ok().map(|length| self.take(length)).transpose()
     }
@@ -151,7 +160,7 @@ impl<'a> Body<'a> {
 /// The fields of a `Parse`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parse<'a> {
-    /// The name of the statement; empty for the one without a name.
+    /// The name of the statement; empty for the unnamed one.
     pub statement: &'a str,
     /// The statement.
     pub sql: &'a str,
@@ -162,23 +171,24 @@ pub struct Parse<'a> {
 /// The fields of a `Bind`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bind<'a> {
-    /// The name of the portal that comes to be.
+    /// The name of the new portal.
     pub portal: &'a str,
-    /// The statement that it is made of.
+    /// The name of the prepared statement.
     pub statement: &'a str,
     /// Formats of values: one for each, one for all, or none if all are text.
     pub formats: Vec<i16>,
     /// The values.
     pub values: Vec<Option<&'a [u8]>>,
-    /// Formats of the columns that come back, as for values.
+    /// The formats of the result columns, as for values.
     pub results: Vec<i16>,
 }
 
 impl<'a> Parse<'a> {
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// It is none.
+    ///
+    /// It is malformed.
     pub fn read(body: &'a [u8]) -> Result<Self, WireError> {
         let mut body = Body(body);
         let (statement, sql) = (body.text()?, body.text()?);
@@ -187,10 +197,11 @@ impl<'a> Parse<'a> {
 }
 
 impl<'a> Bind<'a> {
-    /// Reads one.
+    /// Decodes the message.
     ///
     /// # Errors
-    /// It is none.
+    ///
+    /// It is malformed.
     pub fn read(body: &'a [u8]) -> Result<Self, WireError> {
         let mut body = Body(body);
         Ok(Self {
@@ -203,18 +214,18 @@ impl<'a> Bind<'a> {
     }
 }
 
-/// Writes a frame. The length is put in at the end.
+/// Writes a frame, and fills in its length afterwards.
 pub fn frame(out: &mut BytesMut, tag: u8, body: impl FnOnce(&mut BytesMut)) {
     out.put_u8(tag);
     let start = out.len();
     out.put_i32(0);
     body(out);
-    // The messages of this program are far below 2 GiB.
+    // The messages of sequeld are far below 2 GiB.
     let length = i32::try_from(out.len() - start).unwrap_or(i32::MAX);
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Writes a text with its end. A zero byte within it would be another end, and is left out.
+/// Writes a null-terminated string. Embedded null bytes are dropped.
 pub fn put_text(out: &mut BytesMut, text: &str) {
     out.extend(text.bytes().filter(|&byte| byte != 0));
     out.put_u8(0);
@@ -225,11 +236,11 @@ pub fn put_text(out: &mut BytesMut, text: &str) {
 pub struct Message {
     /// `ERROR`, `FATAL`, `WARNING` or `NOTICE`.
     pub severity: &'static str,
-    /// One of PostgreSQL's codes.
+    /// The SQLSTATE.
     pub code: String,
-    /// The description of the event.
+    /// The primary message.
     pub message: String,
-    /// More about it.
+    /// The optional detail.
     pub detail: Option<String>,
     /// Advice for the client.
     pub hint: Option<String>,
@@ -279,8 +290,7 @@ impl Message {
     }
 }
 
-/// A field of an `ErrorResponse`: `C` is its code, `M` what it says, `R` the function of PostgreSQL that has
-/// found it.
+/// A field of an `ErrorResponse`: `C` is the SQLSTATE, `M` the message, `R` the routine that raised it.
 #[must_use]
 pub fn error_field(body: &[u8], field: u8) -> Option<&str> {
     let mut body = Body(body);
@@ -302,7 +312,7 @@ pub fn error_field(body: &[u8], field: u8) -> Option<&str> {
 pub struct Column {
     /// Its name.
     pub name: String,
-    /// The id of its type.
+    /// The OID of its type.
     pub kind: u32,
     /// The size of its type; -1 if it varies.
     pub size: i16,
@@ -353,7 +363,7 @@ pub fn parameter_description(out: &mut BytesMut, types: &[u32]) {
     });
 }
 
-/// `BackendKeyData`, by which a client can cancel what this session does.
+/// `BackendKeyData`, with which a client can cancel this session's queries.
 pub fn backend_key(out: &mut BytesMut, process: i32, secret: i32) {
     frame(out, b'K', |out| {
         out.put_i32(process);

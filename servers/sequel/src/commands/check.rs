@@ -1,4 +1,4 @@
-//! `sequeld check`: what in a PostgreSQL database could come out differently on each server.
+//! `sequeld check`: finds non-deterministic definitions in a PostgreSQL database.
 
 use std::process::ExitCode;
 
@@ -9,9 +9,8 @@ use crate::config::place;
 use crate::postgres::hazards::{Report, report};
 use crate::server::Place;
 
-/// Lists what in a PostgreSQL database could come out differently on each server, with statements that mend
-/// it. Run it before a database takes part, and when its definitions have changed. Ends with 1 if there is
-/// something.
+/// Lists the non-deterministic definitions in a PostgreSQL database, with statements that fix them. Run it
+/// before a database joins a log, and after schema changes. Exits with status 1 if it finds any.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld check",
@@ -25,10 +24,11 @@ pub struct Check {
 }
 
 impl Check {
-    /// Looks.
+    /// Runs the check.
     ///
     /// # Errors
-    /// The database cannot be reached.
+    ///
+    /// The database is unreachable.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let Place::Postgres(address) = place(&self.database)? else {
             return Err(CommandError::Other(

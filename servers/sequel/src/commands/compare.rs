@@ -18,8 +18,8 @@ use crate::server::log::number;
 use crate::server::servers::list;
 use crate::server::sums::{self, Summed};
 
-/// Has every server sum up its tables at the same position, and names those that differ. Reads and writes go
-/// on meanwhile. Ends with 1 if there is a difference.
+/// Has every server checksum its tables at the same position, and lists the tables that differ. Reads and
+/// writes continue meanwhile. Exits with status 1 if there is a difference.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld compare",
@@ -35,14 +35,15 @@ pub struct Compare {
     pub patience: u32,
 }
 
-/// How often to look for answers.
+/// The interval between polls for checksums.
 const POLL: Duration = Duration::from_millis(100);
 
 impl Compare {
-    /// Compares.
+    /// Runs the comparison.
     ///
     /// # Errors
-    /// ZooKeeper does not answer, or no server does.
+    ///
+    /// ZooKeeper does not respond, or no server does.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
@@ -99,8 +100,8 @@ impl Compare {
     }
 }
 
-/// Orders a comparison, and returns what each running server has found at its position, or at that of a later
-/// one.
+/// Orders a comparison, and returns each running server's checksums at its position, or at that of a later
+/// comparison.
 async fn ask(
     session: &Session,
     root: &str,

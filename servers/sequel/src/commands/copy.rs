@@ -17,8 +17,8 @@ use crate::postgres::{Address, column};
 use crate::server::Place;
 use crate::server::servers::{About, list};
 
-/// Copies the database of another server of the log, which goes on serving. Use it for a server that is new,
-/// or was away for so long that requests which it lacks are deleted.
+/// Copies the database of another server of the log, which keeps serving. Use it for a new server, or for one
+/// that was offline until requests that it needs were trimmed.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld copy",
@@ -28,32 +28,33 @@ use crate::server::servers::{About, list};
         For PostgreSQL, this needs pg_dump and pg_restore. The database has to be there, and has to be empty."
 )]
 pub struct Copy {
-    /// The server to copy from: HOST:PORT, or postgres://USER:PASSWORD@HOST:PORT/NAME if it wants a login
+    /// The server to copy from: HOST:PORT, or postgres://USER:PASSWORD@HOST:PORT/NAME if it requires a login
     #[arg(long, value_name = "HOST:PORT")]
     pub from: String,
-    /// The database that becomes the copy, as for the server
+    /// The target database, as for the server
     #[arg(long, env = "SEQUELD_DATABASE", value_name = "URL|FILE", hide_env_values = true)]
     pub database: String,
-    /// ZooKeeper or keeperd, as for the server: requests that the copy will lack are kept until it takes part
+    /// ZooKeeper or keeperd, as for the server: later requests are retained until the copy joins the log
     #[arg(long, env = "SEQUELD_ZOOKEEPER", value_name = "HOST:PORT")]
     pub zookeeper: String,
-    /// The name that the server of the copy will have
+    /// The name of the server that will use the copy
     #[arg(long, env = "SEQUELD_NAME")]
     pub name: String,
 }
 
 impl Copy {
-    /// Copies.
+    /// Makes the copy.
     ///
     /// # Errors
-    /// A step of the copy has failed.
+    ///
+    /// A step of the copy failed.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let target = place(&self.database)?;
         let about = self.keep_requests(&target).await?;
         let source =
             if self.from.contains("://") { self.from.clone() } else { format!("postgres://{}", self.from) };
         let copied = async {
-            // This also refuses an address that demands encryption.
+            // This also rejects an address that requires encryption.
             let address = Address::parse(&source)?;
             match &target {
                 Place::Sqlite(path) => copy_file(&source, path).await,
@@ -82,7 +83,7 @@ impl Copy {
         Ok(session.write(&format!("{root}/servers/{}", self.name), &text).await?)
     }
 
-    /// Has the log keep what comes from now on, as for a server that is away.
+    /// Registers the target as an offline server, so that the log retains all later requests.
     async fn keep_requests(&self, target: &Place) -> Result<About, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
@@ -97,7 +98,7 @@ impl Copy {
             let Some(durable) = positions.min() else {
                 return Err(CommandError::Other(format!("no server of the log at {connect} is running")));
             };
-            // A database that differs does so until the copy is complete.
+            // A diverged database stays marked as such until the copy is complete.
             let known = servers.get(&self.name).map(|(about, _)| about.clone()).unwrap_or_default();
             let about = About { position: durable, durable, serving: false, diverged: None, ..known };
             self.publish(&session, root, &about).await.map(|()| about)
@@ -116,7 +117,7 @@ async fn expect_empty(target: &Place) -> Result<(), CommandError> {
     match target {
         Place::Sqlite(path) => {
             for end in ["", "-wal", "-shm"] {
-                // SQLite would add what is left of an older database to the copy.
+                // SQLite would apply the leftover WAL of an older database to the copy.
                 let existing = PathBuf::from(format!("{}{end}", path.display()));
                 if existing.exists() {
                     return Err(CommandError::Other(format!(
@@ -138,7 +139,7 @@ async fn expect_empty(target: &Place) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Arguments that have `pg_dump` leave out the extensions which a superuser has installed in the target: an
+/// Arguments that make `pg_dump` exclude the extensions which a superuser has installed in the target: an
 /// ordinary role may not even comment on them.
 async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, CommandError> {
     let all = "SELECT quote_ident(extname) FROM pg_extension";
@@ -152,7 +153,7 @@ async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, C
     Ok(wanted.map(|name| format!("--extension={name}")).collect())
 }
 
-/// Gets the file of a SQLite database. It has its name only when it is whole.
+/// Downloads a SQLite database. The file gets its final name only once it is complete.
 async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
     let (client, connection) = tokio_postgres::connect(source, NoTls).await?;
     let connection = tokio::spawn(connection);
@@ -169,12 +170,12 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
     std::fs::rename(&partial, path).map_err(io(format!("name {}", path.display())))?;
     say(format!("copied {copied} bytes"));
     drop(client);
-    // It ends with the client.
+    // The connection ends when the client is dropped.
     let _ = connection.await;
     Ok(())
 }
 
-/// Gives the copy the settings of `ALTER DATABASE`, which its clients' sessions begin with.
+/// Copies the settings of `ALTER DATABASE`, which are the defaults of client sessions.
 async fn copy_settings(source: &Address, target: &Address) -> Result<(), CommandError> {
     let database = format!("\"{}\"", target.database.replace('"', "\"\""));
     for statement in ask(source, include_str!("copy_settings.sql")).await? {
@@ -185,10 +186,10 @@ async fn copy_settings(source: &Address, target: &Address) -> Result<(), Command
     Ok(())
 }
 
-/// Has PostgreSQL's own programs copy a database.
+/// Copies a database with `pg_dump` and `pg_restore`.
 async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
-    // Owners decide who may change a table, and whose rights a function has. If the role of the source owns
-    // everything, the role of the target takes its place.
+    // Ownership determines who may alter a table, and the privileges of a function. If the source's role owns
+    // everything, the target's role replaces it.
     let has_other_owners = !ask(source, include_str!("copy_owners.sql")).await?.is_empty();
     // Keys that are created between this and the dump are the newest ones.
     let key_order = ask(source, include_str!("copy_key_order.sql")).await?.concat();

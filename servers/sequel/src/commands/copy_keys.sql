@@ -1,5 +1,6 @@
--- Foreign keys act in the order of their creation, and pg_restore creates them by name. Whether a DELETE cascades before another key
--- refuses it depends on that order, so the keys that compete with an action are created again, in the order of the original.
+-- Foreign keys fire in creation order, and pg_restore creates them in name order. That order decides whether
+-- a DELETE cascades before another key rejects it, so the keys that compete with an action are recreated in
+-- their original order.
 DECLARE
     original text[] := $order;
     key record;

@@ -1,4 +1,4 @@
--- Finds an object that belongs to another role than the schema sequel does, and to no extension.
+-- Finds an object outside any extension whose owner differs from that of the schema sequel.
 SELECT 1 FROM (
     SELECT tableoid, oid, relowner, relnamespace FROM pg_class WHERE relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
     UNION ALL SELECT tableoid, oid, proowner, pronamespace FROM pg_proc

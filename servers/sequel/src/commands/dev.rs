@@ -16,7 +16,7 @@ use super::{CommandError, io};
 use crate::config::{COMPARE_EVERY, connect_string};
 use crate::server::{Config, Place, Server};
 
-/// Runs a keeper and several servers with SQLite in this process, to try things out. Ctrl-C ends them.
+/// Runs a keeper and several SQLite-backed servers in this process, for development. Ctrl-C stops them.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld dev",
@@ -24,18 +24,18 @@ use crate::server::{Config, Place, Server};
     after_help = "Example:\n  sequeld dev                       three servers, whose data is deleted at the end\n  sequeld dev --data-dir shop       the same with data that stays"
 )]
 pub struct Dev {
-    /// How many servers: 1 to 9
+    /// Number of servers: 1 to 9
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub servers: u8,
-    /// Where the data stays [default: it is deleted at the end]
+    /// Data directory [default: a temporary one, deleted on exit]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Port of the first server; the others have those after it. Ports that are taken are replaced
+    /// Port of the first server; the others use the following ones. A port in use is replaced by a free one
     #[arg(long, default_value_t = 6_432)]
     pub port: u16,
 }
 
-/// How long the servers may take to begin.
+/// The timeout for all servers to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints a line without blocking, since the servers run in this process.
@@ -44,10 +44,11 @@ fn say(line: impl AsRef<str>) {
 }
 
 impl Dev {
-    /// Runs until a signal comes.
+    /// Runs until a signal arrives.
     ///
     /// # Errors
-    /// Something has not begun, or has failed.
+    ///
+    /// The keeper or a server did not start, or failed later.
     pub async fn run(self) -> Result<(), CommandError> {
         let mut signals = StopSignals::new().map_err(io("wait for signals"))?;
         log_to_stderr("sequeld", "warn", LogFormat::Human).map_err(CommandError::Other)?;
@@ -118,7 +119,7 @@ impl Dev {
         ));
         say(format!("  psql -h localhost -p {first} dev -c \"INSERT INTO goals (player) VALUES ('Ada')\""));
         say(format!("  psql -h localhost -p {last} dev -c \"SELECT * FROM goals\"\n"));
-        // Lines to paste, however this program was started.
+        // Lines to paste, however sequeld was started.
         let program = std::env::args().next().unwrap_or_default();
         let program = program.split_whitespace().next().unwrap_or("sequeld");
         say(format!("  {program} status --zookeeper localhost:{keeper_port}"));

@@ -1,4 +1,4 @@
-//! `sequeld forget`: takes a server off the list.
+//! `sequeld forget`: unregisters a server.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ use crate::config::connect_string;
 use crate::server::servers::list;
 use crate::server::sums;
 
-/// Takes a server off the list that will not come back, so that no more requests are kept for it.
+/// Unregisters a server that is permanently gone, so that requests are no longer retained for it.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld forget",
@@ -26,10 +26,11 @@ pub struct Forget {
 }
 
 impl Forget {
-    /// Does it.
+    /// Unregisters the server.
     ///
     /// # Errors
-    /// The server runs, or nobody knows it.
+    ///
+    /// The server is running, or unknown.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;

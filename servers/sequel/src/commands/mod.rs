@@ -1,4 +1,4 @@
-//! The commands of `sequeld` besides serving.
+//! The administrative subcommands of `sequeld`.
 
 mod check;
 mod compare;
@@ -30,39 +30,39 @@ pub use status::ShowStatus;
 use crate::postgres::ConnectError;
 use crate::server::ServerError;
 
-/// How long ZooKeeper may take to answer a command.
+/// The timeout for ZooKeeper operations.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a command has failed.
 #[derive(Debug, Error)]
 pub enum CommandError {
-    /// An address is wrong.
+    /// The connect string is invalid.
     #[error("--zookeeper: {0}")]
     ZooKeeper(#[from] ConnectStringError),
     /// ZooKeeper cannot be reached.
     #[error("ZooKeeper at {0} gives no session within {ZOOKEEPER_TIMEOUT:?}")]
     NoSession(String),
-    /// ZooKeeper does not answer.
+    /// A ZooKeeper operation failed.
     #[error("ZooKeeper: {0}")]
     Operation(#[from] OperationError),
     /// The database cannot be reached.
     #[error(transparent)]
     Database(#[from] ConnectError),
-    /// PostgreSQL refuses something.
+    /// PostgreSQL returned an error.
     #[error("PostgreSQL: {0}")]
     Postgres(#[from] tokio_postgres::Error),
-    /// A server has not begun.
+    /// A server failed to start.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// The system refuses something.
+    /// A system call failed.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What.
+        /// The attempted operation.
         what: String,
-        /// The system's error.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Something else, for people.
+    /// Any other failure, as a message.
     #[error("{0}")]
     Other(String),
 }
@@ -76,7 +76,7 @@ fn say(line: impl AsRef<str>) {
     quorumkv_server::command_line::print_result("sequeld", &format!("{}\n", line.as_ref()));
 }
 
-/// A session with ZooKeeper for one command.
+/// Opens a ZooKeeper session for one command.
 async fn session(connect: &ConnectString) -> Result<Session, CommandError> {
     let config = Config {
         connect: connect.clone(),
@@ -90,7 +90,7 @@ async fn session(connect: &ConnectString) -> Result<Session, CommandError> {
     }
 }
 
-/// Ends a session, so that ZooKeeper need not wait for it.
+/// Closes a session, so that ZooKeeper need not wait for it to expire.
 async fn close(session: Session) {
     session.close(Instant::now() + Duration::from_secs(1)).await;
 }

@@ -1,4 +1,4 @@
-//! `sequeld new-log`: a log that begins with an existing database.
+//! `sequeld new-log`: starts a new log from an existing database.
 
 use std::process::ExitCode;
 
@@ -13,8 +13,8 @@ use crate::server::Place;
 use crate::server::servers::list;
 use crate::sqlite;
 
-/// Has a database begin a new log, if ZooKeeper has lost the old one or has an older state of it. Choose the
-/// database whose position is the highest, and copy it to the other servers afterwards.
+/// Starts a new log from a database, after ZooKeeper has lost the old log or was restored to an older state.
+/// Choose the database with the highest position, and copy it to the other servers afterwards.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld new-log",
@@ -22,19 +22,20 @@ use crate::sqlite;
     after_help = "Example:\n  sequeld new-log --database postgres:///shop --zookeeper zoo1:2181"
 )]
 pub struct NewLog {
-    /// The database, as for the server, which must not run
+    /// The database, as for the server, which must be stopped
     #[arg(long, env = "SEQUELD_DATABASE", value_name = "URL|FILE", hide_env_values = true)]
     pub database: String,
-    /// ZooKeeper or keeperd, as for the server: what is left of the old log is deleted there
+    /// ZooKeeper or keeperd, as for the server: the remains of the old log are deleted
     #[arg(long, env = "SEQUELD_ZOOKEEPER", value_name = "HOST:PORT")]
     pub zookeeper: String,
 }
 
 impl NewLog {
-    /// Does it.
+    /// Detaches the database from the old log.
     ///
     /// # Errors
-    /// The database is in use, or a server of the old log runs.
+    ///
+    /// The database is in use, or a server of the old log is running.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let place = place(&self.database)?;
@@ -72,7 +73,7 @@ async fn leave(mut database: impl Database) -> Result<(), DatabaseError> {
     database.leave().await
 }
 
-/// Deletes a znode with everything below it.
+/// Deletes a znode recursively.
 async fn delete(session: &Session, path: &str) -> Result<(), OperationError> {
     for name in session.children(path).await?.unwrap_or_default() {
         Box::pin(delete(session, &format!("{path}/{name}"))).await?;

@@ -1,4 +1,4 @@
-//! `sequeld skip`: takes a request out of the log that no server can execute.
+//! `sequeld skip`: removes from the log a batch that no server can execute.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::server::log::{hold_path, number, request_path};
 use crate::server::records;
 use crate::server::servers::{About, list};
 
-/// Takes a batch of writes out of the log that no server can execute, or that never ends, so that all go on.
-/// This is refused if one of them has executed it: then give the others a copy of its database.
+/// Removes from the log a batch of writes that no server can execute, or that never finishes, so that all
+/// servers resume. Fails if any server has executed it: in that case, copy its database to the others.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld skip",
@@ -35,7 +35,7 @@ pub struct Skip {
     /// executes it again records new ones
     #[arg(long)]
     pub outcomes_only: bool,
-    /// Take the batch out although it has recorded outcomes, so that its writes may have been acknowledged
+    /// Remove the batch even if it has recorded outcomes, in which case its writes may have been acknowledged
     #[arg(long, conflicts_with = "outcomes_only")]
     pub force: bool,
     /// Also discard the recorded outcomes of all later batches, which may depend on those of this one
@@ -43,23 +43,24 @@ pub struct Skip {
     pub discard_later: bool,
 }
 
-/// The content that replaces the batch. It is no batch, so every server skips it.
+/// The tombstone that replaces the batch. It does not decode as a batch, so every server skips it.
 const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
 
-/// How long the servers may take to stop before the batch.
+/// The timeout for all servers to stop before the batch.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most records that are deleted in one operation.
+/// The maximum number of records that are deleted in one operation.
 const MAX_DELETED: usize = 500;
 
-/// The most characters of a statement that are shown.
+/// The maximum number of characters of a statement that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
 impl Skip {
-    /// Does it.
+    /// Skips the batch.
     ///
     /// # Errors
-    /// Not all servers are stuck there.
+    ///
+    /// Not all servers are stuck at the position.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
@@ -83,7 +84,7 @@ impl Skip {
         let Some((data, version)) = session.read(&path).await? else {
             return refused(format!("there is no request at position {}", self.position));
         };
-        // The hold ends with this session, so the servers go on if this command does not.
+        // The hold is ephemeral, so the servers resume if this command dies.
         let hold = Hold { position: self.position, id: rand::random() };
         if !session.create_ephemeral(&hold_path(root), &serde_json::to_vec(&hold).unwrap_or_default()).await?
         {
@@ -115,7 +116,7 @@ impl Skip {
         }
         let later = records::after(session, root, self.position).await?;
         if self.discard_later {
-            // From the end, so that an interruption leaves no record that rests on a deleted one.
+            // Delete in reverse, so that an interruption leaves no record that depends on a deleted one.
             for positions in later.rchunks(MAX_DELETED) {
                 let paths = positions.iter().map(|position| records::path(root, *position)).collect();
                 if !session.delete_all(paths).await? {
@@ -150,7 +151,8 @@ impl Skip {
         Ok(())
     }
 
-    /// A server that is not as `wanted`. It is an error if any server has executed the batch, or may have.
+    /// Finds a server that does not satisfy `wanted`. Fails if any server has executed the batch, or may
+    /// have.
     async fn exception(
         &self,
         session: &Session,

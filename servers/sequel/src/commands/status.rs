@@ -8,8 +8,8 @@ use super::{CommandError, close, say, session};
 use crate::config::connect_string;
 use crate::server::servers::{differing_installations, list};
 
-/// Shows the servers of a log, and how far each is. Ends with 1 if one of them does not serve, or their
-/// databases differ.
+/// Shows the servers of a log and their positions. Exits with status 1 if one of them is not serving, or
+/// their databases differ.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld status",
@@ -20,16 +20,17 @@ pub struct ShowStatus {
     /// ZooKeeper or keeperd, as for the servers: HOST:PORT,…/PATH
     #[arg(long, env = "SEQUELD_ZOOKEEPER", value_name = "HOST:PORT")]
     pub zookeeper: String,
-    /// Print one JSON object, for programs
+    /// Print one JSON object
     #[arg(long)]
     pub json: bool,
 }
 
 impl ShowStatus {
-    /// Prints it.
+    /// Prints the status.
     ///
     /// # Errors
-    /// ZooKeeper does not answer.
+    ///
+    /// ZooKeeper does not respond.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;

@@ -1,11 +1,11 @@
 //! The ballot that decides whether a request fails on all servers, or only on some.
 //!
 //! `CREATE EXTENSION x` fails everywhere if the name is misspelt, and on one server if only that one lacks
-//! the package. The error is the same. So a server that meets it casts a vote and waits. A server on which
-//! the request succeeds does not vote, and goes past it.
+//! the package. The error is the same. So a server that gets it casts a vote and waits. A server on which the
+//! request succeeds does not vote, and advances past it.
 //!
 //! The ballot only decides whether a server may propose the error as the outcome (`outcomes`). Without it, a
-//! server that lacks a package would record its error, and stop all the sound ones. Servers of older versions,
+//! server that lacks a package would record its error, and stop all healthy ones. Servers of older versions,
 //! which read no records, also wait for the votes.
 
 use std::collections::BTreeSet;
@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
-/// The request that a ballot is about.
+/// The request that a ballot decides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Question {
     /// The position of its batch.
     pub position: u64,
-    /// Its time, which no other request has.
+    /// Its timestamp, which is unique.
     pub time: i64,
-    /// The process that has ordered it.
+    /// The process that submitted it.
     pub sender: u64,
     /// Whether the error is a result only if a majority of all known servers has it.
     pub needs_majority: bool,
@@ -31,24 +31,24 @@ pub struct Question {
 pub struct Ballot {
     /// Their names.
     pub failed: BTreeSet<String>,
-    /// Whether the error is the request's result. That is stored before any server goes on, and holds for all
-    /// who come later.
+    /// Whether the error is the request's result. This is stored before any server proceeds, and binds all
+    /// later ones.
     pub agreed: bool,
 }
 
-/// The published state of a server. It has to be read before the ballot, or a server that has agreed and gone
-/// on would seem to have succeeded.
+/// The published state of a server. It has to be read before the ballot, or a server that has agreed and
+/// advanced would appear to have succeeded.
 #[derive(Clone, Copy, Debug)]
 pub struct Voter<'a> {
     /// Its name.
     pub name: &'a str,
-    /// The next position that it lacks.
+    /// The next position to apply.
     pub position: u64,
-    /// Whether it runs.
+    /// Whether it is running.
     pub runs: bool,
     /// Whether it serves clients, if it runs.
     pub serves: bool,
-    /// Whether the request is of one of its clients, who will be told what comes of it there.
+    /// Whether the request comes from one of its clients, which will receive that server's result.
     pub is_sender: bool,
 }
 
@@ -57,23 +57,23 @@ pub struct Voter<'a> {
 pub enum Count<'a> {
     /// The error is the request's result.
     Agreed,
-    /// This server has gone past the request without that error.
+    /// This server has advanced past the request without the error.
     Passed(&'a str),
-    /// This server has not got there yet.
+    /// This server has not reached the request yet.
     Awaited(&'a str),
 }
 
 impl Ballot {
-    /// Whether most of the known servers have the error.
+    /// Whether a majority of the known servers has the error.
     #[must_use]
     pub fn has_majority(&self, voters: &[Voter<'_>]) -> bool {
         voters.iter().filter(|voter| self.failed.contains(voter.name)).count() > voters.len() / 2
     }
 
-    /// Counts the votes for a request at this position. Nobody waits for a server that is away or replays,
-    /// since a misspelt statement would stop all others until it is back. One that is slow or stuck is waited
-    /// for until the ballot `is_overdue`. After that only those count that serve, and of them only the
-    /// sender, if a majority has voted.
+    /// Counts the votes for a request at this position. Offline and replaying servers are not awaited, since
+    /// a misspelt statement would block all others until they return. A slow or stuck server is awaited until
+    /// the ballot `is_overdue`. After that only serving servers count, and only the sender if a majority has
+    /// voted.
     #[must_use]
     pub fn count<'a>(&self, position: u64, voters: &[Voter<'a>], is_overdue: bool) -> Count<'a> {
         if mutant!(AgreementForgotten => false, else self.agreed) {
@@ -118,8 +118,7 @@ mod tests {
         let stuck = [at("a", 7), Voter { serves: false, ..at("b", 7) }];
         assert_eq!(ballot(&["a"]).count(7, &stuck, true), Count::Agreed);
         assert_eq!(two.count(7, &with(Voter { is_sender: true, ..at("c", 7) }), true), Count::Awaited("c"));
-        // A client of this server may have been told that the request is done, so no majority can overrule
-        // it.
+        // This server may have acknowledged the request to a client, so no majority can overrule it.
         assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 8) }), true), Count::Passed("c"));
         assert_eq!(Ballot { agreed: true, ..two }.count(7, &with(at("c", 8)), false), Count::Agreed);
     }

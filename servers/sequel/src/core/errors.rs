@@ -1,16 +1,15 @@
-//! Sorts errors into results of a request and trouble of one server.
+//! Classifies errors as results of a request or as faults of one server.
 
-/// Whether every database answers a request with this error, so that it is the request's result. Other errors
-/// stop the server until they are mended: a request is never skipped because of them. `code` is one of
-/// PostgreSQL's.
+/// Whether every database returns this SQLSTATE for the request, so that it is the request's result. Other
+/// errors stop the server until their cause is fixed: a request is never skipped because of them.
 ///
-/// A class that nobody knows counts as trouble, which costs time only.
+/// An unknown class counts as a fault, which costs only time.
 #[must_use]
 pub fn is_result(code: &str) -> bool {
     match code {
         // Another session of this server holds a lock.
         "55P03" => false,
-        // A read-only database is one that was configured so.
+        // The database was configured as read-only.
         "25006" => false,
         // The request has too few or too many values for its parameters.
         "08P01" => true,
@@ -53,33 +52,32 @@ pub fn is_result(code: &str) -> bool {
     }
 }
 
-/// Whether the installation of one server can cause this error as well as the request can: a missing
-/// extension, role, right, time zone or encoding, or another version. It is a result only if the other
-/// servers have it too (`ballot`).
+/// Whether one server's installation can cause this error as well as the request can: a missing extension,
+/// role, privilege, time zone or encoding, or a different version. It is a result only if the other servers
+/// have it too (`ballot`).
 ///
-/// Errors that applications meet all day, such as a duplicate key, follow from the data, and nobody is asked
-/// about them.
+/// Routine errors, such as a duplicate key, follow from the data and need no ballot.
 pub(super) fn needs_ballot(code: &str) -> bool {
     matches!(code.get(..2), Some("0A" | "28" | "38" | "39" | "3D" | "3F" | "42"))
         || matches!(code, "22023" | "22P05" | "54001")
         || needs_majority(code)
 }
 
-/// Whether a damaged server gives this error as well as an ordinary mistake does: a missing file, a foreign
-/// table, another database that `dblink` cannot reach, or the code that extensions have for everything. The word of one server is not enough for it, even
-/// if all others are away.
+/// Whether this error can indicate corruption as well as an ordinary mistake: a missing file, a foreign
+/// table, a database that `dblink` cannot reach, or the catch-all code of extensions. One server's vote is
+/// not enough, even if all others are offline.
 pub(super) fn needs_majority(code: &str) -> bool {
     matches!(code.get(..2), Some("F0" | "HV")) || matches!(code, "08001" | "08003" | "58P01" | "XX000")
 }
 
-/// Whether an earlier request of the same transaction may have caused this error, from within a function: by
-/// a new value of an enum, by a cursor that is still open, or by a table that is still in use.
+/// Whether an earlier request of the same transaction may have caused this error from within a function:
+/// through a new enum value, an open cursor, or a table that is still in use.
 pub(super) fn may_be_of_neighbours(code: &str) -> bool {
     matches!(code, "55P04" | "42P03" | "55006")
 }
 
-/// Functions choose codes of their own with `RAISE … USING ERRCODE`. PostgreSQL leaves the classes from 5 to
-/// 9 and from I to Z to them, of which it uses some itself.
+/// Whether the code is user-defined, as with `RAISE … USING ERRCODE`. The classes 5 to 9 and I to Z are
+/// available for that, although PostgreSQL uses some of them.
 fn is_of_the_user(code: &str) -> bool {
     let class = code.get(..2).unwrap_or_default();
     let free = matches!(class.as_bytes().first(), Some(b'6'..=b'9' | b'I'..=b'Z'));

@@ -1,13 +1,13 @@
-//! The core of a server, without IO: it gives requests a place in the log, reads the log in order, and has
-//! its database execute each request once.
+//! The sans-IO core of a server: it appends requests to the log, reads the log in order, and applies each
+//! request to the database exactly once.
 //!
-//! [`Core::handle`] takes what has happened and returns what to do. The clock comes with each call. The
-//! parts: `sequencer` makes batches of what clients ask and has them created as znodes; `reader` brings the
-//! znodes of all servers into their order; `applier` makes transactions of them (`transaction`), and
-//! commits those whose outcomes are the recorded ones (`outcomes`).
+//! [`Core::handle`] takes an input and the current time, and returns outputs. `sequencer` batches client
+//! requests and appends them as znodes; `reader` delivers the znodes of all servers in order; `applier`
+//! groups them into transactions (`transaction`), and commits those whose outcomes match the recorded ones
+//! (`outcomes`).
 //!
-//! **A position** counts the znodes of the log from 0 in 64 bits. ZooKeeper's own number is its lower half,
-//! which wraps.
+//! **A position** is the 64-bit index of a znode in the log, from 0. ZooKeeper's sequence number is its lower
+//! half, which wraps.
 
 mod applier;
 pub mod ballot;
@@ -39,52 +39,53 @@ use outcomes::Record;
 use reader::Reader;
 use sequencer::{Placed, Sequencer};
 
-/// Names a client's request until it is answered.
+/// Identifies a client's request until it is answered.
 pub type Ticket = u64;
 
-/// The request by which a server learns that it has executed all that was ordered before it came.
+/// The ticket of the barrier by which a server learns that it has caught up.
 const OWN: Ticket = 0;
 
-/// Something that has happened.
+/// An event for the core.
 #[derive(Debug)]
 pub enum Input {
-    /// A client wants this ordered. Tickets begin at 1.
+    /// A client submits a request. Tickets begin at 1.
     Order(Ticket, Request),
-    /// There is a session with ZooKeeper.
+    /// A ZooKeeper session is established.
     LogConnected,
-    /// The session's connection is gone. Operations under way may or may not have happened.
+    /// The session is disconnected. Operations in flight may or may not have taken effect.
     LogLost,
-    /// A batch has become a znode with this number.
+    /// A batch was appended as the znode with this number.
     Appended {
         /// The batch's own number.
         batch: u64,
-        /// The znode's.
+        /// The znode's sequence number.
         number: i32,
     },
-    /// ZooKeeper refuses a batch, and would refuse it again.
+    /// ZooKeeper has rejected a batch, and would reject a retry.
     AppendRefused {
         /// The batch's own number.
         batch: u64,
         /// ZooKeeper's reason.
         reason: String,
     },
-    /// The data of the znode with this number, which was asked for.
+    /// A read of the znode with this number has completed.
     Found {
         /// The znode's number.
         number: i32,
         /// Its data.
         data: Vec<u8>,
     },
-    /// Why there is no znode with this number although there is a later one.
+    /// The reason why this number is missing although a later znode exists.
     Explained {
         /// The number.
         number: i32,
-        /// Whether somebody else's znode has taken it.
+        /// Whether a foreign znode has consumed it.
         foreign: bool,
     },
-    /// The record of the batch at this position, which was asked for.
+    /// The record of the batch at this position was read.
     Recorded(u64, Record),
-    /// A proposal has ended, and its positions have these records: all of the proposed ones, or none of them.
+    /// A proposal has completed, and its positions have these records: all of the proposed ones, or none of
+    /// them.
     Proposed(Vec<(u64, Record)>),
     /// ZooKeeper refuses a proposal, for this reason.
     ProposalRefused(String),
@@ -94,22 +95,22 @@ pub enum Input {
     Opened(Standing),
     /// The database cannot be opened.
     Unopened(String),
-    /// The database has done what it was told, or a part of it. A connection that breaks while nothing is
-    /// under way is told in the same way, at once, since the database may have gone back.
+    /// The database has completed some or all of the submitted steps. An idle connection that breaks is
+    /// reported in the same way, immediately, since the database may have lost commits.
     Ran(Outcome),
-    /// The other servers have the error too, or why that is not known.
+    /// The other servers have the same error, or the reason why that is undecided.
     Consulted(Result<(), String>),
-    /// Which batch an operator holds back, if any. This is told before the database is open, and whenever it
-    /// may have changed.
+    /// The operator's hold, if any. It is reported before the database is open, and whenever it may have
+    /// changed.
     Hold(Option<Hold>),
-    /// Time has passed. This comes a few times a second.
+    /// A timer tick, a few times per second.
     Tick,
 }
 
-/// Something to do.
+/// An effect for the caller to perform.
 #[derive(Debug)]
 pub enum Output {
-    /// Create a znode with this data. The next one comes only when this one has its place.
+    /// Create a znode with this data. At most one append is in flight.
     Append {
         /// The batch's number.
         batch: u64,
@@ -120,7 +121,7 @@ pub enum Output {
     },
     /// Get the data of the znode with this number, as soon as it exists.
     Read(i32),
-    /// Find out why there is no znode with this number.
+    /// Determine why there is no znode with this number.
     Explain(i32),
     /// Get the record of the batch at this position, as soon as it exists.
     ReadRecord(u64),
@@ -128,37 +129,37 @@ pub enum Output {
     CancelRecordReads(u64),
     /// Store all of these records, unless one of their positions has a record.
     Propose(Vec<(u64, Record)>),
-    /// Connect to the database, and find out how far it is.
+    /// Connect to the database, and read its progress.
     Open,
-    /// Have the database do this, up to the first step that fails.
+    /// Execute these steps, up to the first that fails.
     Run(Vec<Step>),
-    /// Have the step fail that the database is busy with.
+    /// Cancel the running step.
     Interrupt,
-    /// Find out whether this request fails on the other servers too.
+    /// Hold a ballot on whether this request fails on the other servers too.
     Consult(ballot::Question),
     /// Answer a client.
     Answer(Ticket, Answer),
-    /// Clients are served from now on, or have to wait.
+    /// Start or stop serving clients.
     Serve(bool),
-    /// This server cannot go on.
+    /// Stop the server with this fatal error.
     Stop(String),
 }
 
-/// An operator wants no server to execute a batch, in order to take it out of the log.
+/// An operator's request that no server execute a batch, so that it can be removed from the log.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hold {
     /// The position of the batch.
     pub position: u64,
-    /// No earlier hold has had it.
+    /// Unique among all holds.
     pub id: u64,
 }
 
-/// How far a database is.
+/// A database's progress in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Standing {
-    /// The next position that it lacks.
+    /// The next position to apply.
     pub position: u64,
-    /// The latest time that a request has had, in microseconds.
+    /// The highest request timestamp so far, in microseconds.
     pub time: i64,
     /// The last batch of each sender.
     pub senders: BTreeMap<u64, u64>,
@@ -171,7 +172,7 @@ pub enum Answer {
     Reply(Reply),
     /// The request was executed, and its result is lost.
     ResultLost,
-    /// It is not known whether the request will be executed.
+    /// The request may or may not be executed.
     Unknown(String),
     /// The request will not be executed.
     NotOrdered(String),
@@ -180,34 +181,33 @@ pub enum Answer {
 /// The result of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reply {
-    /// Whether it is an error, so that the request has changed nothing.
+    /// Whether the request failed, and so changed nothing.
     pub failed: bool,
-    /// The answer that the client gets for each statement, in PostgreSQL's protocol.
+    /// The response to each statement, in PostgreSQL's protocol.
     pub frames: Vec<Bytes>,
 }
 
-/// The longest time between two calls, in microseconds. If there seems to be more, somebody has set the
-/// clock.
+/// The maximum time between two calls, in microseconds. A larger step means that the wall clock was set.
 const MAX_CALM: i64 = 1_000_000;
 
-/// A server's part in the order.
+/// The state machine of one server.
 #[derive(Debug)]
 pub struct Core {
     /// The wall clock at the last call.
     wall: i64,
-    /// Counts microseconds, whatever happens to the wall clock: pauses and timeouts are measured by it.
+    /// A monotonic clock in microseconds, for backoffs and timeouts.
     clock: i64,
     sequencer: Sequencer,
     reader: Reader,
     applier: Applier,
     /// Whether clients are served.
     serving: bool,
-    /// Whether the own request that ends a replay is under way.
+    /// Whether the barrier that ends a replay is in flight.
     catching_up: bool,
 }
 
 impl Core {
-    /// A server that has not begun. `sender` has never been used before.
+    /// Creates a core. `sender` must never have been used before.
     #[must_use]
     pub fn new(sender: u64) -> Self {
         Self {
@@ -221,19 +221,19 @@ impl Core {
         }
     }
 
-    /// The number of this process in its batches.
+    /// The id of this process in its batches.
     #[must_use]
     pub const fn sender(&self) -> u64 {
         self.sequencer.sender()
     }
 
-    /// The position of the next request that the database lacks.
+    /// The next position to apply.
     #[must_use]
     pub const fn position(&self) -> u64 {
         self.applier.position()
     }
 
-    /// Up to where the database has everything on disk.
+    /// The position up to which the database is durable.
     #[must_use]
     pub const fn durable(&self) -> u64 {
         self.applier.durable()
@@ -245,26 +245,26 @@ impl Core {
         self.serving
     }
 
-    /// Why this server does not get on, for people.
+    /// Why this server makes no progress, as a status message.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         self.reader.trouble().or_else(|| self.applier.trouble(self.clock))
     }
 
-    /// The position of a batch that has another outcome here than the recorded one.
+    /// The position of a batch whose local outcome differs from the recorded one.
     #[must_use]
     pub const fn diverged(&self) -> Option<u64> {
         self.applier.diverged()
     }
 
-    /// The hold at which this server stands. It has not executed the batch, and reads it again before it
+    /// The hold at which this server has stopped. It has not executed the batch, and rereads it before it
     /// does.
     #[must_use]
     pub fn held(&self) -> Option<Hold> {
         self.applier.held()
     }
 
-    /// Takes in what has happened, and returns what to do. `wall` is the wall clock in microseconds.
+    /// Handles an input, and returns the outputs. `wall` is the wall clock in microseconds.
     pub fn handle(&mut self, wall: i64, input: Input) -> Vec<Output> {
         self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CALM);
         self.wall = wall;
@@ -295,7 +295,7 @@ impl Core {
             }
             Input::Explained { number, foreign } => {
                 self.reader.explained(number, foreign);
-                // Somebody may have made many znodes.
+                // There may be a long run of foreign znodes.
                 outputs.extend(self.reader.doubt(now).map(Output::Explain));
             }
             Input::Recorded(position, record) => self.applier.records.found(position, record),
@@ -326,7 +326,7 @@ impl Core {
         }
     }
 
-    /// A batch of this server has its place.
+    /// Handles the append of one of this server's batches.
     fn appended(&mut self, batch: u64, number: i32, outputs: &mut Vec<Output>) {
         let position = self.reader.position(number);
         match self.sequencer.appended(batch, position) {
@@ -340,13 +340,13 @@ impl Core {
         }
     }
 
-    /// The database is open, for the first time or again.
+    /// Handles the opening or reopening of the database.
     fn opened(&mut self, now: i64, standing: Standing, outputs: &mut Vec<Output>) {
         let position = standing.position;
         let last = standing.senders.get(&self.sequencer.sender()).copied().unwrap_or(0);
         self.applier.opened(now, standing, &mut self.sequencer, outputs);
         self.reader.reset(position);
-        // The batches that were executed and not answered were under way when the connection broke.
+        // Batches that were executed but not answered were in flight when the connection broke.
         let lost = self.sequencer.reopened(last);
         outputs.extend(lost.into_iter().map(|ticket| Output::Answer(ticket, Answer::ResultLost)));
         mutant!(ServesBeforeReplay => {
@@ -355,7 +355,7 @@ impl Core {
         });
     }
 
-    /// Starts whatever can be started.
+    /// Starts all work that is ready.
     fn go_on(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.applier.wake(now, outputs);
         self.applier.verify(now, &self.sequencer, outputs);
@@ -378,8 +378,8 @@ impl Core {
         }
     }
 
-    /// Serves clients once this server has executed a request of its own, and so everything that was ordered
-    /// before.
+    /// Starts serving clients once this server has executed its own barrier, and so everything that was
+    /// ordered before.
     fn catch_up(&mut self, now: i64, outputs: &mut Vec<Output>) {
         let mut has_caught_up = false;
         outputs.retain(|output| {
@@ -388,7 +388,7 @@ impl Core {
             has_caught_up |= matches!(answer, Answer::Reply(_));
             false
         });
-        // The database may have gone back, or be gone: clients would see less than they have seen.
+        // The database may be down or have lost commits, so reads would not be monotonic.
         let is_open = self.applier.is_open();
         let is_there = mutant!(ServesWhatHasGoneBack => self.serving || is_open, else is_open);
         let can_serve = is_there && !self.applier.is_stuck() && self.reader.trouble().is_none();

@@ -1,9 +1,9 @@
-//! Gives a batch its number, also after ZooKeeper's counter has ended.
+//! Numbers batches, also after ZooKeeper's sequence counter is exhausted.
 //!
-//! keeperd continues with the number -2^31 after 2^31 - 1. Apache ZooKeeper repeats 2^31 - 1, so that every
-//! sequential create fails while that znode exists. From then on, the servers number the znodes themselves: each
-//! creates the first name that is free. The names are those that keeperd would give, so nothing changes for
-//! readers. A marker tells the other servers, before the last znode that ZooKeeper has numbered can be trimmed.
+//! keeperd wraps from 2^31 - 1 to -2^31. Apache ZooKeeper repeats 2^31 - 1, so every sequential create fails
+//! while that znode exists. From then on, the servers number the znodes themselves: each creates the first
+//! free name. The names are those that keeperd would assign, so readers are unaffected. A marker informs the
+//! other servers before the last znode that ZooKeeper numbered can be trimmed.
 
 use quorumkv_mutants::mutant;
 
@@ -28,13 +28,13 @@ pub enum Attempt {
 pub enum Finding {
     /// Whether the marker exists.
     Marker(bool),
-    /// The counter has ended.
+    /// The counter is exhausted.
     Exhausted,
     /// All positions before this one are taken or trimmed.
     TakenBefore(u64),
 }
 
-/// What one session knows of the numbering.
+/// One session's view of the numbering.
 #[derive(Clone, Copy, Debug)]
 pub struct Numbering {
     counter_end: u64,
@@ -43,7 +43,7 @@ pub struct Numbering {
 }
 
 impl Numbering {
-    /// For a counter that may end before this position.
+    /// Creates the state for a counter that may be exhausted at this position.
     #[must_use]
     pub const fn new(counter_end: u64) -> Self {
         Self { counter_end, next: None }

@@ -1,14 +1,14 @@
 //! Makes every server commit a write with the same outcome: its command tags, or its SQLSTATE.
 //!
 //! The outcomes of a batch are recorded once, beside the log. A server executes a transaction up to its
-//! commit, and commits only if each batch in it has the recorded outcomes. A client is answered after the
-//! commit, so what it is told is on record, and no database ever holds anything else. A server with another
-//! outcome rolls back and retries. It needs no state to stay stopped: after a restart, it meets the same
-//! record.
+//! commit, and commits only if each batch in it has the recorded outcomes. Clients are answered after the
+//! commit, so every acknowledged outcome is recorded, and no database ever commits a different one. A server
+//! with a different outcome rolls back and retries. It needs no state to stay stopped: after a restart, it
+//! reads the same record.
 //!
-//! A server whose client waits proposes its own outcomes at once. The others wait for that record, and propose
-//! theirs only if it does not come. A proposal covers all unrecorded batches of a transaction, and is made only
-//! if the recorded ones match, so no record rests on a state that has diverged.
+//! A server with a waiting client proposes its own outcomes immediately. The others wait for that record, and
+//! propose theirs only after a timeout. A proposal covers all unrecorded batches of a transaction, and is
+//! made only if the recorded ones match, so no record depends on a diverged state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,17 +23,17 @@ use crate::wire::error_field;
 /// How long a server waits for the record of a batch's sender, in microseconds.
 const SENDER_TIMEOUT: i64 = 2_000_000;
 
-/// For how long a sender that has missed that time is not waited for. It may be dead, or of a version that
+/// How long a sender that missed that timeout is no longer awaited. It may be dead, or run a version that
 /// records nothing.
 const LATE_FOR: i64 = 30_000_000;
 
-/// Longer outcomes are recorded with their beginning and a hash.
+/// Longer outcomes are recorded as a prefix and a hash.
 const MAX_OUTCOME_BYTES: usize = 40;
 
-/// The most characters of a statement that name a write.
+/// The maximum number of characters of a statement that name a write.
 const MAX_SHOWN_CHARS: usize = 120;
 
-/// The outcome of a named request that was not executed, because its name came before.
+/// The outcome of a named request that was deduplicated.
 pub(super) const REPEATED: &str = "REPEATED";
 
 /// The outcomes of the writes of one batch, in their order. Their texts are a stored format.
@@ -95,7 +95,7 @@ pub(super) fn of_failure(class: &str, reply: &Reply) -> String {
     format!("ERROR {}", code.unwrap_or(class))
 }
 
-/// Names a write in logs. It ends before the first literal, which may be a password.
+/// Describes a write for logs. The text ends before the first literal, which may be a password.
 pub(super) fn describe(request: &Request) -> String {
     let Work::Statements(statements) = &request.work else { return String::new() };
     let sql = statements.iter().map(|statement| statement.sql.as_str()).collect::<Vec<_>>().join("; ");
@@ -122,7 +122,7 @@ impl Executed<'_> {
         self.writes.iter().map(|(_, outcome)| (*outcome).to_owned()).collect()
     }
 
-    /// Describes the first write that has another outcome than the recorded one.
+    /// Describes the first write whose outcome differs from the recorded one.
     fn divergence(&self, record: &Record) -> Option<String> {
         self.writes.iter().enumerate().find_map(|(index, (request, outcome))| {
             let recorded = record.get(index).map_or("missing", String::as_str);
@@ -157,7 +157,7 @@ pub(super) struct Records {
     asked: BTreeSet<u64>,
     /// Whether a proposal is in flight.
     proposing: bool,
-    /// Senders that are not waited for, and until when.
+    /// Senders that are not awaited, and until when.
     late: BTreeMap<u64, i64>,
     /// Whether this database is known to differ from the others, so that it proposes nothing.
     pub(super) outvoted: bool,
@@ -180,13 +180,14 @@ impl Records {
         self.known.insert(position, record);
     }
 
-    /// A proposal has ended. `records` are those that exist for its positions, whoever has made them.
+    /// Handles a completed proposal. `records` are those that exist for its positions, whichever server wrote
+    /// them.
     pub(super) fn proposed(&mut self, records: Vec<(u64, Record)>) {
         self.proposing = false;
         self.known.extend(records);
     }
 
-    /// The session is gone, with its reads and proposals.
+    /// Drops the reads and proposals of a lost session.
     pub(super) fn disconnected(&mut self) {
         self.asked.clear();
         self.proposing = false;
@@ -197,8 +198,8 @@ impl Records {
         self.known.clear();
     }
 
-    /// Drops the cached records before this position, and cancels their reads: a duplicate batch, or one that
-    /// was taken out, never gets a record.
+    /// Drops the cached records before this position, and cancels their reads: a duplicate or removed batch
+    /// never gets a record.
     pub(super) fn advance(&mut self, position: u64, outputs: &mut Vec<Output>) {
         if self.asked.range(..position).any(|asked| !self.known.contains_key(asked)) {
             outputs.push(Output::CancelRecordReads(position));

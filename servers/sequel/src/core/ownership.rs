@@ -1,9 +1,8 @@
-//! Marks the remembered result of a named request with the login that has sent it, so that another login
-//! which chooses the same name does not get it.
+//! Tags the stored result of a named request with the login that sent it, so that another login using the
+//! same name cannot read it.
 //!
-//! The name itself stays as the client has given it, so a retry finds its result on a server of any version.
-//! The mark follows the last message of the result and begins with an impossible length, at which every
-//! version stops reading.
+//! The name itself is unchanged, so a retry finds its result on a server of any version. The tag follows the
+//! last message of the result and begins with an invalid length, at which every version stops reading.
 
 use bytes::BytesMut;
 
@@ -11,12 +10,12 @@ use super::Reply;
 use crate::request::Request;
 use crate::wire::Frame;
 
-/// The setting by which a named request says who has sent it.
+/// The setting that carries the login of a named request.
 pub const LOGIN: &str = "sequel.login";
 
 const MARK: &[u8] = b"L\xff\xff\xff\xff";
 
-/// The result of a request as it is remembered.
+/// The result of a request in its stored form.
 pub(super) fn marked(reply: &Reply, request: &Request) -> Reply {
     let mut reply = reply.clone();
     let login = request.settings.iter().find(|(name, _)| name == LOGIN);
@@ -26,7 +25,7 @@ pub(super) fn marked(reply: &Reply, request: &Request) -> Reply {
     reply
 }
 
-/// Whether a result was remembered for another login than this one.
+/// Whether a stored result belongs to a different login.
 #[must_use]
 pub fn is_of_another(reply: &Reply, login: &str) -> bool {
     let mut rest = BytesMut::from(reply.frames.last().map_or(&[][..], |last| last));

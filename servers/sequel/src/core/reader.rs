@@ -1,8 +1,8 @@
-//! Brings the znodes of the log into their order.
+//! Delivers the znodes of the log in order.
 //!
-//! Znodes are asked for by name, so the list of them is never read in normal work. If one is missing although
-//! a later one is there, somebody else's znode may have taken its number. Otherwise a request was deleted,
-//! and nobody who lacks it may go on.
+//! Znodes are read by name, so normal operation never lists them. If one is missing although a later one
+//! exists, a foreign znode may have consumed its number. Otherwise a request was deleted, and no server that
+//! needs it may proceed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,17 +11,17 @@ use quorumkv_mutants::mutant;
 
 use crate::request::{Batch, NoBatch};
 
-/// Znodes that are asked for at a time while there are many.
+/// The maximum number of reads in flight.
 const MAX_WINDOW: u64 = 64;
 
-/// How long a znode may be missing before it is asked why, in microseconds.
+/// How long a znode may be missing before the gap is investigated, in microseconds.
 const DOUBT_AFTER: i64 = 1_000_000;
 
 /// The content of one position of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) position: u64,
-    /// `None` for somebody else's znode, which everybody skips.
+    /// `None` for a foreign znode, which every server skips.
     pub(super) batch: Option<Arc<Batch>>,
 }
 
@@ -30,14 +30,14 @@ pub(super) struct Reader {
     /// The next position that the applier gets.
     next: u64,
     found: BTreeMap<u64, Option<Arc<Batch>>>,
-    /// When each znode was asked for that is not found yet.
+    /// The start time of each read in flight.
     asked: BTreeMap<u64, i64>,
-    /// All before this position were asked for or are found.
+    /// All positions before this one were requested or found.
     asked_end: u64,
-    /// How many are asked for at a time: few at first, many once they come.
+    /// The read window: small at first, and growing as znodes arrive.
     width: u64,
     connected: bool,
-    /// The position of a request that was deleted although this server lacks it.
+    /// The position of a request that was deleted before this server applied it.
     deleted: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ impl Reader {
         i32::from_le_bytes([a, b, c, d])
     }
 
-    /// Begins again at this position. Later entries that were read or asked for stay valid.
+    /// Restarts at this position. Later entries and reads in flight stay valid.
     pub(super) fn reset(&mut self, position: u64) {
         self.found = self.found.split_off(&position);
         self.asked = self.asked.split_off(&position);
@@ -63,7 +63,7 @@ impl Reader {
         self.deleted = None;
     }
 
-    /// Something else may stand at this position now. It is asked for after the next reset.
+    /// Invalidates the entry at this position. It is reread after the next reset.
     pub(super) fn forget(&mut self, position: u64) {
         self.found.remove(&position);
     }
@@ -78,7 +78,7 @@ impl Reader {
         self.asked_end = 0;
     }
 
-    /// A batch of this server stands here.
+    /// Inserts one of this server's batches, which saves reading it.
     pub(super) fn own(&mut self, position: u64, batch: Arc<Batch>) {
         self.put(position, Some(batch));
     }
@@ -90,7 +90,7 @@ impl Reader {
         self.asked.remove(&position);
     }
 
-    /// Takes in the data of the znode with this number. The error is for people.
+    /// Handles the data of the znode with this number. The error is a status message.
     pub(super) fn found(&mut self, number: i32, data: &[u8]) -> Result<(), String> {
         let position = self.position(number);
         if self.asked.contains_key(&position) {
@@ -115,12 +115,12 @@ impl Reader {
         Some(Entry { position, batch })
     }
 
-    /// The numbers of znodes to ask for.
+    /// The numbers of the znodes to read next.
     pub(super) fn asks(&mut self, now: i64) -> Vec<i32> {
         if !self.connected || self.deleted.is_some() {
             return Vec::new();
         }
-        // All that stand before one that is known are there, or never will be.
+        // Every znode before a known one already exists, or never will.
         let known = self.found.last_key_value().map_or(self.next, |(&last, _)| last);
         let end = known.max(self.next + self.width.max(1)).min(self.next + MAX_WINDOW);
         let mut wanted = Vec::new();
@@ -134,8 +134,8 @@ impl Reader {
         wanted
     }
 
-    /// The number of the next znode, if it is missing although a later one is there. While nothing comes,
-    /// more znodes are asked for, because the next one may be missing for good.
+    /// The number of the next znode, if it is missing although a later one exists. While nothing arrives, the
+    /// window grows, because the next znode may be missing permanently.
     pub(super) fn doubt(&mut self, now: i64) -> Option<i32> {
         let &since = self.asked.get(&self.next)?;
         if now - since < DOUBT_AFTER || self.deleted.is_some() {
@@ -149,7 +149,7 @@ impl Reader {
         Some(Self::number(self.next))
     }
 
-    /// Why the znode with this number is missing.
+    /// Handles the explanation of a gap.
     pub(super) fn explained(&mut self, number: i32, foreign: bool) {
         let position = self.position(number);
         if position != self.next || self.found.contains_key(&position) {

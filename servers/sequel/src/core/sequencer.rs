@@ -1,8 +1,8 @@
-//! Makes batches of what clients ask, and sees to it that each gets into the log.
+//! Batches client requests, and appends each batch to the log at least once.
 //!
-//! A batch is created when the one before it is in the log. So none overtakes another, and what comes
-//! meanwhile goes together into the next one, which is faster than many small ones. A create whose answer was
-//! lost is made again: all servers skip the second copy (`applier`).
+//! A batch is created only after its predecessor is in the log. So batches are never reordered, and requests
+//! that arrive meanwhile share the next one (group commit). A create whose response was lost is retried, and
+//! all servers skip the duplicate (`applier`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,11 +12,10 @@ use quorumkv_mutants::mutant;
 use super::{Answer, OWN, Output, Ticket};
 use crate::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request};
 
-/// Batches that this server has not executed yet. While there are as many, requests wait, and go into larger
-/// ones.
+/// The maximum number of unexecuted batches. At the limit, requests wait and form larger batches.
 const MAX_SENT: usize = 64;
 
-/// Requests that are in no batch yet. Any more are refused.
+/// The maximum number of unbatched requests. Further ones are rejected.
 const MAX_WAITING: usize = 16_384;
 
 /// How long a request may wait for its result, in microseconds. Then its client is told that the outcome is
@@ -52,34 +51,34 @@ struct Sent {
     tickets: Vec<Option<Ticket>>,
     since: i64,
     place: Place,
-    /// The log was this long at least when the batch was created last.
+    /// A lower bound of the log's length when the batch was last created.
     after: u64,
     /// Whether an attempt to create it was interrupted.
     doubtful: bool,
-    /// Whether ZooKeeper has refused its requests, so that it is empty now.
+    /// Whether ZooKeeper rejected its requests, so that it is now empty.
     emptied: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Place {
-    /// It has to be created, maybe again.
+    /// It has to be created, possibly again.
     None,
-    /// It is being created.
+    /// Its create is in flight.
     Asked,
-    /// It has to be created after a pause.
+    /// It has to be created after a backoff.
     Refused,
     /// It is in the log.
     At(u64),
 }
 
-/// A server's knowledge of a batch that has its place.
+/// What the server knows about an appended batch.
 #[derive(Debug)]
 pub(super) enum Placed {
-    /// This batch stands there, so it need not be read.
+    /// The znode holds this batch, so it need not be read.
     Known(Arc<Batch>),
-    /// The znode at that place has to be read, if a client still waits for it.
+    /// The znode has to be read, if a client still waits for it.
     Unknown,
-    /// The log was longer before. It cannot be the same.
+    /// The log was longer before, so it was replaced or rolled back.
     OlderLog,
 }
 
@@ -96,10 +95,10 @@ impl Sequencer {
         self.connected
     }
 
-    /// Takes in a request, or says why not.
+    /// Enqueues a request, or returns the reason for rejecting it.
     pub(super) fn order(&mut self, now: i64, ticket: Ticket, request: Request) -> Result<(), &'static str> {
         if request.size() > MAX_BATCH {
-            // ZooKeeper would close the connection without a word, again and again.
+            // ZooKeeper would silently close the connection on every retry.
             return Err("it is too large for ZooKeeper");
         }
         if self.waiting.len() >= MAX_WAITING && ticket != OWN {
@@ -121,8 +120,8 @@ impl Sequencer {
         }
     }
 
-    /// Has the next batch created, if that is possible. `now` comes with the wall clock, and `end` is a
-    /// position that the log has reached. New batches are begun only if this server can execute them.
+    /// Appends the next batch, if possible. `now` includes the wall clock, and `end` is a position that the
+    /// log has reached. New batches are formed only if this server can execute them.
     pub(super) fn send(&mut self, now: (i64, i64), end: u64, begins: bool, outputs: &mut Vec<Output>) {
         if !self.connected {
             return;
@@ -143,7 +142,7 @@ impl Sequencer {
         }
     }
 
-    /// Puts requests that have come together into one batch.
+    /// Forms a batch from the waiting requests.
     fn next_batch(&mut self, (now, wall): (i64, i64)) -> Option<Sent> {
         let (mut requests, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.waiting.front() {
@@ -164,7 +163,7 @@ impl Sequencer {
         }
         let number = self.next;
         self.next += 1;
-        // Nobody can foresee this, and it costs no source of chance: the sender's number is random.
+        // The sender id is random, so this is unpredictable without a random source.
         let seed = (self.sender ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31);
         let batch = Batch { sender: self.sender, number, time: wall, seed, requests };
         let data = batch.encode();
@@ -186,20 +185,20 @@ impl Sequencer {
         self.sent.get_mut(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// A batch has its place.
+    /// Handles a successful append.
     pub(super) fn appended(&mut self, number: u64, position: u64) -> Placed {
         let Some(sent) = self.sent(number) else { return Placed::Unknown };
         if position < sent.after {
             return Placed::OlderLog;
         }
         sent.place = Place::At(position);
-        // An attempt from before the refusal may be the one that stands there.
+        // The znode may come from an attempt before the rejection.
         if sent.emptied { Placed::Unknown } else { Placed::Known(Arc::clone(&sent.batch)) }
     }
 
-    /// ZooKeeper does not take this batch. Returns who has asked for it, and whether it may be in the log all
-    /// the same, from an earlier attempt. An empty batch takes its number, since batches leave this queue in
-    /// the order of their numbers.
+    /// Handles ZooKeeper's rejection of a batch. Returns its tickets, and whether an earlier attempt may have
+    /// appended it anyway. An empty batch takes its number, since batches leave this queue in numerical
+    /// order.
     pub(super) fn refused(&mut self, number: u64) -> (Vec<Ticket>, bool) {
         let Some(sent) = self.sent(number) else { return (Vec::new(), false) };
         let batch = Arc::make_mut(&mut sent.batch);
@@ -210,17 +209,17 @@ impl Sequencer {
         (std::mem::take(&mut sent.tickets).into_iter().flatten().collect(), sent.doubtful)
     }
 
-    /// Whether this server has made the batch, so that somebody may wait for its results.
+    /// Whether this server created the batch, so that clients may be waiting for its results.
     pub(super) const fn is_of_this_server(&self, batch: &Batch) -> bool {
         batch.sender == self.sender
     }
 
-    /// Whether a write of this server is in the log or on its way there, and not executed yet.
+    /// Whether this server has a write that is appended or in flight, but not yet executed.
     pub(super) fn has_writes(&self) -> bool {
         self.sent.iter().any(|sent| sent.batch.has_writes())
     }
 
-    /// A batch of some sender is executed. Returns who waits for its requests, if it is one of this server's.
+    /// Handles an executed batch. Returns its tickets, if it is one of this server's.
     pub(super) fn executed(&mut self, batch: &Batch) -> Vec<Option<Ticket>> {
         let is_first = self.sent.front().is_some_and(|first| first.batch.number == batch.number);
         if self.is_of_this_server(batch) && is_first {
@@ -229,18 +228,18 @@ impl Sequencer {
         Vec::new()
     }
 
-    /// The batch at this position was taken out. Its waiting clients are told so, if it was one of this
-    /// server's.
+    /// Handles the removal of the batch at this position, and notifies its waiting clients if it was one of
+    /// this server's.
     pub(super) fn taken_out(&mut self, position: u64, outputs: &mut Vec<Output>) {
         let Some(sent) = self.sent.pop_front_if(|sent| sent.place == Place::At(position)) else { return };
         let reason = "an operator has taken it out of the log".to_owned();
-        // An attempt that was interrupted may have left a second copy.
+        // An interrupted attempt may have left a duplicate.
         let answer = if sent.doubtful { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
         outputs
             .extend(sent.tickets.into_iter().flatten().map(|ticket| Output::Answer(ticket, answer.clone())));
     }
 
-    /// The database has executed the batches up to this number. Returns who waits for them.
+    /// Drops the batches up to this number, which the database has executed. Returns their tickets.
     pub(super) fn reopened(&mut self, last: u64) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.batch.number <= last) {
@@ -249,7 +248,7 @@ impl Sequencer {
         tickets
     }
 
-    /// Answers those who have waited too long, and has refused batches created again.
+    /// Times out waiting requests, and schedules rejected batches for a retry.
     pub(super) fn give_up(&mut self, now: i64, outputs: &mut Vec<Output>) {
         for sent in self.sent.iter_mut().filter(|sent| sent.place == Place::Refused) {
             sent.place = Place::None;

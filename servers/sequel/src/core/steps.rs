@@ -1,11 +1,12 @@
-//! The steps that the core has a database execute, and their results.
+//! The steps of a database transaction, and their results.
 
 use std::sync::Arc;
 
 use super::{Reply, Standing};
 use crate::request::Request;
 
-/// For so many positions, a request with the same name gets the first one's result.
+/// The deduplication window, in positions: within it, a request with the same name gets the first one's
+/// result.
 pub const NAMES_LAST: u64 = 100_000;
 
 /// The result of a request that a client has named.
@@ -19,12 +20,12 @@ pub struct Named {
     pub reply: Reply,
 }
 
-/// The moment and the chance that a request sees, which are the same in every database.
+/// The time and random seed of a request, which are the same in every database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     /// The position of its batch.
     pub position: u64,
-    /// Microseconds since 1970. It never goes back.
+    /// Microseconds since 1970. It never decreases.
     pub time: i64,
     /// The seed of random values.
     pub seed: u64,
@@ -33,13 +34,13 @@ pub struct Moment {
 /// A step of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Begin.
+    /// Begin a transaction.
     Begin {
-        /// Whether the commit has to be on disk before it is reported.
+        /// Whether the commit has to be synced before it is reported.
         durable: bool,
-        /// Whether sequences may have moved on without a commit, and have to be set back first.
+        /// Whether sequences may have advanced without a commit, and have to be restored first.
         restore: bool,
-        /// Whether a request that fails can be undone alone. It costs less if it cannot.
+        /// Whether a failed request can be rolled back on its own. Savepoints have a cost.
         savepoints: bool,
     },
     /// Look up the result of a request that a client has named.
@@ -53,67 +54,67 @@ pub enum Step {
     Execute {
         /// The request.
         request: Arc<Request>,
-        /// The moment that it sees.
+        /// Its time and random seed.
         moment: Moment,
-        /// Whether anybody wants its rows.
+        /// Whether a client needs its rows.
         wanted: bool,
     },
-    /// Undo the request that has failed, and go on.
+    /// Roll back the failed request, and continue.
     Undo,
-    /// Note the position, with the positions of all sequences. This fails if the database is not where this
-    /// server believes, or if a deferred constraint is violated: the outcomes are final after this step.
+    /// Store the position and the values of all sequences. This fails if the database is not at the expected
+    /// position, or if a deferred constraint is violated: the outcomes are final after this step.
     Finish {
-        /// Where the database has to be.
+        /// The expected position of the database.
         previous: u64,
-        /// Where it is from now on, with the senders that have changed.
+        /// The new progress, with the senders that have changed.
         standing: Standing,
         /// Results of requests that clients have named.
         named: Vec<Named>,
     },
     /// Commit.
     Commit,
-    /// Undo everything.
+    /// Roll back the transaction.
     Rollback,
 }
 
-/// How far the steps have come.
+/// The result of running a list of steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outcome {
-    /// How many steps were done.
+    /// The number of completed steps.
     pub steps: usize,
     /// The results of steps that have one, which are `Recall` and `Execute`, in their order.
     pub results: Vec<Done>,
-    /// Why not all steps were done.
+    /// Why the remaining steps did not complete.
     pub failure: Option<Failure>,
 }
 
 /// The result of a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
-    /// A request was executed. The reply has the `CommandComplete` of each statement, also if nobody wants its
-    /// rows.
+    /// A request was executed. The reply has each statement's `CommandComplete`, even if its rows are not
+    /// needed.
     Executed(Reply),
     /// The stored result of a named request, if any.
     Recalled(Option<Reply>),
 }
 
-/// Why a step was not done.
+/// Why a step failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The database refuses a step. The others wait.
+    /// The database returned an error. The remaining steps were not executed.
     Error {
-        /// PostgreSQL's code.
+        /// The SQLSTATE.
         code: String,
-        /// The message, for people.
+        /// The error message.
         message: String,
-        /// The same for the client.
+        /// The error as the client receives it.
         reply: Reply,
     },
-    /// The database is not at the position that was named.
+    /// The database is not at the expected position.
     Misplaced,
     /// The outcomes may depend on the other batches of the transaction, or on earlier ones. It has to be rolled
     /// back, and repeated with a transaction for each batch.
     Repeat,
-    /// The connection is gone. If the last step was under way, it may have been done.
+    /// The connection is lost. A step in flight may have completed.
     Lost(String),
 }

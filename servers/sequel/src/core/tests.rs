@@ -5,17 +5,17 @@ use std::sync::Arc;
 use super::*;
 use crate::request::{Batch, Statement, Work};
 
-/// The sender's number of the server that is tested.
+/// The sender id of the server under test.
 const ME: u64 = 7;
 
-/// A server whose log and database begin at this position. Its own request is under way.
+/// A server whose log and database begin at this position. Its barrier is in flight.
 fn server(position: u64) -> Core {
     let mut core = Core::new(ME);
     assert!(matches!(core.handle(0, Input::LogConnected)[..], [Output::Open]));
     let outputs = core.handle(0, Input::Opened(Standing { position, ..Standing::default() }));
     assert_eq!(created(&outputs), [1], "its own request ends the replay");
     if position > 0 {
-        // Nobody knows what the database has on disk.
+        // It is unknown how much of the database is durable.
         assert_eq!(steps(&outputs), format!("begin, finish {position}-{position} with 0 names, commit"));
         done(&mut core, Vec::new());
         assert_eq!(core.durable(), position);
@@ -23,7 +23,7 @@ fn server(position: u64) -> Core {
     core
 }
 
-/// One that serves clients. The next znode has the number 1.
+/// A server that serves clients. The next znode has the number 1.
 fn serving() -> Core {
     let mut core = server(0);
     assert!(has_served(&core.handle(0, Input::Appended { batch: 1, number: 0 })));
@@ -87,7 +87,7 @@ fn error(code: &str) -> Failure {
     Failure::Error { code: code.to_owned(), message: "no".to_owned(), reply: reply("no") }
 }
 
-/// The names of the steps that the database is told to do, in short.
+/// The names of the submitted steps.
 fn steps(outputs: &[Output]) -> String {
     let steps = outputs.iter().find_map(|output| match output {
         Output::Run(steps) => Some(steps),
@@ -161,7 +161,7 @@ fn positions_go_on_when_the_numbers_of_znodes_wrap() {
 fn an_error_of_the_request_is_its_result_and_one_of_the_server_is_none() {
     let mut core = serving();
     core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![write("a"), write("b")]) });
-    // Without savepoints, everything is done again.
+    // Without savepoints, the whole transaction is re-executed.
     assert_eq!(steps(&fails(&mut core, 1, error("23505"))), "rollback");
     let again = "a, b, finish 1-2 with 0 names";
     assert_eq!(steps(&done(&mut core, Vec::new())), format!("begin with care, {again}"));

@@ -1,4 +1,4 @@
-//! Requests that the database executes together, and the steps by which it does.
+//! A group of requests that the database executes in one transaction, and its steps.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,20 +13,20 @@ use super::reader::Entry;
 use super::{Done, Moment, NAMES_LAST, Named, Reply, Standing, Step};
 use crate::request::{Request, Work};
 
-/// Stands for a position that is not compared, which only a deliberate bug has.
+/// A position that is not checked. Only a deliberate bug uses it.
 pub const ANYWHERE: u64 = u64::MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     /// The entries of the log, and whether each is executed.
     pub(super) entries: Vec<(Entry, bool)>,
-    /// Where the database is after it, with the senders that have changed.
+    /// The progress after it, with the senders that have changed.
     pub(super) end: Standing,
     /// Whether the commit has to be on disk.
     pub(super) durable: bool,
-    /// Whether a request that fails can be undone alone.
+    /// Whether a failed request can be rolled back on its own.
     pub(super) savepoints: bool,
-    /// When it has begun.
+    /// Its start time.
     pub(super) since: i64,
     jobs: Vec<Job>,
     /// The jobs before this one have their results.
@@ -34,13 +34,13 @@ pub(super) struct Transaction {
     /// The jobs whose names are being looked up.
     recalled: VecDeque<usize>,
     begun: bool,
-    /// Whether the last job has failed, and has to be undone.
+    /// Whether the last job has failed, and has to be rolled back.
     failed: bool,
-    /// Which of the steps that the database was told last execute requests.
+    /// The range of the last submitted steps that execute requests.
     executing: Range<usize>,
-    /// Whether it was told all steps but the commit.
+    /// Whether all steps but the commit were submitted.
     prepared: bool,
-    /// Whether it was told to commit.
+    /// Whether the commit was submitted.
     finishing: bool,
     named: Vec<Named>,
 }
@@ -56,7 +56,7 @@ struct Job {
 }
 
 impl Transaction {
-    /// One that executes nothing yet.
+    /// Creates an empty transaction.
     pub(super) fn new(end: Standing, durable: bool, savepoints: bool) -> Self {
         Self { end, durable, savepoints, ..Self::default() }
     }
@@ -78,7 +78,7 @@ impl Transaction {
 
     /// Adds a request. `wanted` says whether a client of this server waits for it.
     pub(super) fn add(&mut self, request: &Arc<Request>, moment: Moment, wanted: bool) {
-        // A client that sends a named request again may ask any server for its result.
+        // A client may retry a named request on any server.
         let wanted = wanted || mutant!(NamedResultsOnOneServer => false, else request.name.is_some());
         self.jobs.push(Job { request: Arc::clone(request), moment, wanted, reply: None, outcome: None });
     }
@@ -138,7 +138,7 @@ impl Transaction {
             steps.push(Step::Execute { request, moment, wanted: job.wanted });
             self.executing.end += 1;
         }
-        // Their results have to be noted with the position.
+        // Their results have to be stored with the position.
         names.is_empty()
     }
 
@@ -164,7 +164,7 @@ impl Transaction {
         vec![Step::Commit]
     }
 
-    /// Whether only the commit is left if the database has done all that it was told.
+    /// Whether only the commit remains once the submitted steps complete.
     pub(super) const fn is_prepared(&self) -> bool {
         self.prepared
     }
@@ -183,17 +183,17 @@ impl Transaction {
         batches.collect()
     }
 
-    /// Whether the step after so many was to execute a request.
+    /// Whether the step that follows the completed ones executes a request.
     pub(super) fn was_executing(&self, steps: usize) -> bool {
         self.executing.contains(&steps)
     }
 
-    /// Whether the database was told to commit, so that nothing is left if it has done all that it was told.
+    /// Whether the commit was submitted, so that nothing remains once it completes.
     pub(super) const fn is_finishing(&self) -> bool {
         self.finishing
     }
 
-    /// The database has done a step that has a result.
+    /// Handles the result of a step.
     pub(super) fn take(&mut self, done: Done) {
         match done {
             Done::Recalled(known) => {
@@ -205,7 +205,7 @@ impl Transaction {
         }
     }
 
-    /// The first request without a result has this one.
+    /// Sets the result of the first pending request.
     fn complete(&mut self, reply: Reply, outcome: impl FnOnce(&Request, &Reply) -> String) {
         while self.jobs.get(self.done).is_some_and(|job| job.reply.is_some()) {
             self.done += 1;
@@ -229,7 +229,7 @@ impl Transaction {
         Some((job.moment.position, outcomes::describe(&job.request)))
     }
 
-    /// Names the first request that has no result yet.
+    /// The ballot subject for the first pending request.
     pub(super) fn question(&self, needs_majority: bool) -> Option<Question> {
         let Moment { position, time, .. } =
             self.jobs.iter().skip(self.done).find(|job| job.reply.is_none())?.moment;
@@ -237,7 +237,7 @@ impl Transaction {
         Some(Question { position, time, sender: entry.batch.as_ref()?.sender, needs_majority })
     }
 
-    /// A request has failed by itself: that is its result.
+    /// Makes an error the result of the first pending request.
     pub(super) fn fail(&mut self, code: &str, reply: Reply) {
         self.complete(reply, |_, reply| outcomes::of_failure(code, reply));
         self.failed = true;

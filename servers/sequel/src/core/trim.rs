@@ -2,16 +2,16 @@
 
 use quorumkv_mutants::mutant;
 
-/// Requests that are kept although every server has executed them, so that one that comes back from a backup
-/// can go on.
+/// The number of requests retained after every server has executed them, so that one restored from a backup
+/// can catch up.
 pub const MIN_KEPT: u64 = 1_000;
 
-/// The most requests that are kept for servers that are away. ZooKeeper has all of them in memory, and a list
-/// of their names has to be smaller than 1 MiB.
+/// The maximum number of requests retained for offline servers. ZooKeeper holds all of them in memory, and
+/// the list of their names has to stay below 1 MiB.
 pub const MAX_KEPT: u64 = 50_000;
 
-/// Up to which position requests can be deleted. `end` is the position of the next request, `trimmed` up to
-/// where they are deleted already, and `durable` up to where each known server has them on disk.
+/// The position up to which requests can be deleted. `end` is the position of the next request, `trimmed` the
+/// current trim point, and `durable` the durable position of each known server.
 #[must_use]
 pub fn deletable(trimmed: u64, end: u64, durable: &[u64]) -> u64 {
     let slowest = durable.iter().copied().min().unwrap_or(trimmed).min(end);

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The content of each table or sequence: a summary for people, a space, and a sum over everything in it.
+/// The content of each table or sequence: a readable summary, a space, and a checksum.
 pub type Tables = BTreeMap<String, String>;
 
-/// Whether a majority of the `known` servers agrees on other contents than this server has. `None` if no
-/// majority agrees on any, so that a person has to decide. Servers that are away count too, so those that
-/// stop serving are always a minority.
+/// Whether a majority of the `known` servers agrees on contents that differ from this server's. `None` if
+/// there is no majority, so that an operator has to decide. Offline servers count too, so those that stop
+/// serving are always a minority.
 #[must_use]
 pub fn is_outvoted(own: &Tables, found: &BTreeMap<String, Tables>, known: usize) -> Option<bool> {
     let has_majority = |tables: &&Tables| found.values().filter(|other| other == tables).count() > known / 2;
     found.values().find(has_majority).map(|tables| tables != own)
 }
 
-/// A line for each table that is not the same everywhere, with what most servers have first.
+/// A line for each table that differs, with the most common content first.
 #[must_use]
 pub fn differences(found: &BTreeMap<String, Tables>) -> Vec<String> {
     let tables: BTreeSet<&String> = found.values().flat_map(BTreeMap::keys).collect();

@@ -1,11 +1,11 @@
-//! The answers that a client gets from this server instead of its database.
+//! Responses that the server generates itself, instead of relaying them from the database.
 
 use bytes::{BufMut, BytesMut};
 
 use crate::core::Answer;
 use crate::wire::{Frame, Message, WireError};
 
-/// The error for a message that cannot be read.
+/// The error for a malformed message.
 pub(super) fn misunderstood(error: WireError) -> Message {
     match error {
         WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
@@ -19,7 +19,7 @@ pub(super) fn warning(message: String) -> Message {
     Message { severity: "WARNING", code: "01000".to_owned(), message, ..Message::default() }
 }
 
-/// The error for a write in a transaction that goes on after its message.
+/// The error for a write in an interactive transaction.
 pub(super) fn held_open() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(
         "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
@@ -32,14 +32,14 @@ pub(super) fn hidden_write() -> Message {
         .hint("Call it with autocommit, or create the function again through sequeld.")
 }
 
-/// The error for a write that its own message undoes.
+/// The error for a write that its own message rolls back.
 pub(super) fn rolled_back() -> Message {
     Message::error("0A000", "a transaction that writes cannot end with ROLLBACK here; nothing was executed")
         .hint("With PostgreSQL, a savepoint tries a write out: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.")
 }
 
-/// Passes on what a statement has returned, without the notices that the client has got already. In the
-/// simple protocol, nothing is said of a statement that returns no rows.
+/// Forwards a statement's result, without the notices that the client already has. The simple protocol has no
+/// `NoData` message.
 pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: &mut BytesMut) {
     let mut frames = BytesMut::from(frames);
     while let Ok(Some(frame)) = Frame::take(&mut frames) {
@@ -72,7 +72,7 @@ pub(super) fn refusal(answer: Answer) -> Message {
     }
 }
 
-/// Whether these frames are notices and nothing else.
+/// Whether these frames contain only notices.
 pub(super) fn is_notices(frames: &[u8]) -> bool {
     let mut frames = BytesMut::from(frames);
     std::iter::from_fn(|| Frame::take(&mut frames).ok().flatten()).all(|frame| frame.tag() == b'N')

@@ -1,4 +1,4 @@
-//! One client's connection, and the connection to the database that belongs to it.
+//! A client connection, and its database connection.
 
 use std::io;
 use std::sync::Arc;
@@ -26,50 +26,50 @@ use crate::wire::{Body, Frame, MAX_DATABASE_FRAME, Message, WireError, frame};
 /// How long a client may take to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a client waits for a server that executes what its database lacks.
+/// How long a client waits for a server that is catching up.
 const REPLAY_WAIT: Duration = Duration::from_secs(30);
 
-/// The bytes that a client may send without waiting for answers.
+/// The number of bytes that a client may pipeline.
 const READ_AHEAD: usize = 64 * 1024;
 
 const CLIENT_BUFFER: usize = 8 * 1024;
 const DATABASE_BUFFER: usize = 16 * 1024;
 
-/// Buffers are freed after an answer of more bytes.
+/// Buffers are freed after a response larger than this.
 const LARGE_ANSWER: usize = 16 << 20;
 
-/// Where clients' sessions read.
+/// The database on which client sessions read.
 #[derive(Clone, Debug)]
 pub enum Backend {
-    /// On a PostgreSQL server.
+    /// A PostgreSQL server.
     Postgres(Address),
-    /// In a file of SQLite.
+    /// A SQLite file.
     Sqlite(Sessions),
 }
 
 /// The parts that all connections share.
 #[derive(Debug)]
 pub struct Front {
-    /// Where to read.
+    /// The target of reads.
     pub backend: Backend,
-    /// Where to write.
+    /// The target of writes.
     pub orderer: Orderer,
-    /// The users that may log in; everybody if there is no list.
+    /// The users that may log in; `None` disables authentication.
     pub users: Option<Users>,
     /// The name of the database, as clients call it.
     pub database: String,
-    /// A place for each client.
+    /// One permit per client connection.
     pub places: Arc<Semaphore>,
-    /// Whether writes are refused that would be warned of, unless a session says otherwise.
+    /// Whether warnings about writes become errors, unless a session overrides it.
     pub strict: bool,
-    /// Refuses writes that would take long.
+    /// The cost limit for writes.
     pub budget: Option<Budget>,
     /// The definitions of a PostgreSQL database, for warnings.
     pub catalog: Option<CatalogCache>,
 }
 
 impl Backend {
-    /// Whose statements these databases understand.
+    /// The SQL dialect of the databases.
     #[must_use]
     pub const fn dialect(&self) -> Dialect {
         match self {
@@ -78,7 +78,7 @@ impl Backend {
         }
     }
 
-    /// A session that can only read.
+    /// Opens a read-only session.
     async fn open(&self, settings: &[(String, String)]) -> Result<Connected, Message> {
         match self {
             Self::Postgres(address) => {
@@ -101,7 +101,8 @@ impl Backend {
         }
     }
 
-    /// Ends what a session does. `request` is what the client has sent: its last 8 bytes name the session.
+    /// Cancels a session's running query. `request` is the client's `CancelRequest`, whose last 8 bytes
+    /// identify the session.
     async fn cancel(&self, request: &[u8]) {
         match self {
             Self::Postgres(address) => {
@@ -119,7 +120,7 @@ impl Backend {
     }
 }
 
-/// Reads what a session says before its first query.
+/// Reads a session's startup messages.
 async fn greeted(mut stream: Stream) -> io::Result<Connected> {
     let (mut buffer, mut greeting) = (BytesMut::new(), Vec::new());
     loop {
@@ -140,7 +141,7 @@ async fn greeted(mut stream: Stream) -> io::Result<Connected> {
 }
 
 impl Front {
-    /// Serves a client until it goes.
+    /// Serves a client until it disconnects.
     pub async fn serve(self: Arc<Self>, mut client: TcpStream) {
         let mut buffer = BytesMut::with_capacity(CLIENT_BUFFER);
         let begun = timeout(LOGIN_TIMEOUT, self.begin(&mut client, &mut buffer)).await;
@@ -157,7 +158,7 @@ impl Front {
         }
     }
 
-    /// Lets a client in. Returns `None` if it wants no session.
+    /// Performs the startup handshake. Returns `None` if the client wants no session.
     async fn begin(
         &self,
         client: &mut TcpStream,
@@ -229,7 +230,7 @@ impl Front {
         self.orderer.order(request).await
     }
 
-    /// Passes messages on until one side closes its connection.
+    /// Relays messages until one side closes its connection.
     async fn relay(
         &self,
         mut client: TcpStream,
@@ -240,7 +241,7 @@ impl Front {
         let Connected { stream: mut database, greeting } = connected;
         frame(&mut session.to_client, b'R', |out| out.put_i32(0));
         for frame in greeting {
-            // Outside of any answer, the session passes on all but what it has to change.
+            // Between responses, the session forwards everything that it need not rewrite.
             if matches!(frame.tag(), b'K' | b'Z') {
                 session.to_client.put_slice(frame.bytes());
             } else {
@@ -250,8 +251,7 @@ impl Front {
         let mut answers = BytesMut::with_capacity(DATABASE_BUFFER);
         loop {
             let mut ordered = None;
-            // The status is shared between the cores, so it is read once for messages that have come
-            // together.
+            // The status is shared between threads, so it is read once per burst of messages.
             let mut serves = false;
             while session.is_idle()
                 && let Some(message) = next(&mut client, &mut received, &mut session).await?
@@ -259,7 +259,7 @@ impl Front {
                 serves = serves || self.orderer.is_serving();
                 if session.is_between_transactions() && !serves {
                     client.write_all_buf(&mut session.to_client).await?;
-                    // The database has gone back, so it may show older data than this client has seen.
+                    // The database has lost commits, so it may show older data than this client has seen.
                     if let Err(reason) = self.orderer.served_within(REPLAY_WAIT).await {
                         return startup::refuse(&mut client, &Message::error("57P03", reason)).await;
                     }
@@ -269,7 +269,7 @@ impl Front {
             if let Some(catalog) = self.catalog.as_ref().filter(|_| session.awaits_catalog()) {
                 let is_read = session.is_classifying();
                 session.on_catalog(if is_read { catalog.for_reads().await } else { catalog.current().await });
-                // After a refusal, the client's next message may be here already.
+                // After a rejection, the client's next message may already be buffered.
                 continue;
             }
             if let Some(request) = session.take_order() {
@@ -294,9 +294,9 @@ impl Front {
             rewind(&mut received, CLIENT_BUFFER);
             rewind(&mut answers, DATABASE_BUFFER);
             tokio::select! {
-                // A query leaves at once, before anything else is looked at.
+                // Send a pending query before polling anything else.
                 biased;
-                // The database may have to send answers before it can take in the rest.
+                // The database may have to send responses before it can read more.
                 written = database.write.write(&session.to_database), if session.to_database.has_remaining() => {
                     match written? {
                         all if all == session.to_database.len() => session.to_database.clear(),
@@ -323,16 +323,15 @@ impl Front {
     }
 }
 
-/// Has an empty buffer begin at its start again, which is more likely to be in the processor's cache than its
-/// next bytes.
+/// Rewinds an empty buffer to its start, which is more likely to be in the CPU cache.
 fn rewind(buffer: &mut BytesMut, size: usize) {
     if buffer.is_empty() {
-        // Frames that are still in use keep it where it is.
+        // This has no effect while frames still reference the buffer.
         let _ = buffer.try_reclaim(size);
     }
 }
 
-/// Gives the session what the database has answered.
+/// Passes the database's responses to the session.
 fn pass_on(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireError> {
     while let Some(message) = Frame::take_within(answers, MAX_DATABASE_FRAME)? {
         session.on_database(&message);
@@ -340,7 +339,7 @@ fn pass_on(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireErro
     Ok(())
 }
 
-/// The client's next message, if it is there. One that is too long is not kept, and the client is told so.
+/// The client's next message, if it is complete. An oversized one is discarded with an error.
 async fn next(
     client: &mut TcpStream,
     received: &mut BytesMut,
@@ -353,7 +352,7 @@ async fn next(
         match Frame::take(received) {
             Err(error @ WireError::Length(length)) if length > 0 => {
                 let tag = received[0];
-                // The length counts all but the type.
+                // The length excludes the type byte.
                 skip(client, received, usize::try_from(length).map_err(io::Error::other)? + 1).await?;
                 session.on_unreadable(tag, error);
             }
@@ -362,7 +361,7 @@ async fn next(
     }
 }
 
-/// Forgets so many bytes of what the client sends.
+/// Discards this many bytes of the client's input.
 async fn skip(client: &mut TcpStream, received: &mut BytesMut, mut left: usize) -> io::Result<()> {
     loop {
         let here = left.min(received.len());

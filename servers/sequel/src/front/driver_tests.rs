@@ -29,7 +29,7 @@ fn what_concerns_the_session_is_done_there_after_the_write() {
     assert_eq!(Body(sent.body()).text(), Ok("LISTEN a;SET TimeZone = 'UTC'"));
     talk.database("CC", Some(b'I'));
     assert_eq!(talk.client_got(), "CCCZ");
-    // A setting that the database has undone is made again.
+    // A setting that the database has rolled back is reapplied.
     talk.query("SET TimeZone = 'UTC'; SELECT f()");
     talk.database("CT", None);
     talk.database_refuses("25006", b'I');
@@ -57,7 +57,7 @@ fn the_log_needs_no_names_of_a_session() {
     });
     talk.answer(false, &["C"]);
     talk.database_got();
-    // The database does not know this one, and would say so.
+    // The database does not know this statement, and would return an error.
     talk.query("DEALLOCATE w");
     let sent = frames(&mut talk.0.to_database).remove(0);
     assert_eq!(Body(sent.body()).text(), Ok("SET sequel.ignored = ''"));

@@ -11,7 +11,7 @@ use super::statements::{Bound, Prepared, Statements, Taught};
 use crate::sql::{Dialect, Kind};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
-/// The answer that the client gets for one message.
+/// The response to one client message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Item {
     /// These frames.
@@ -20,49 +20,49 @@ pub(super) enum Item {
     Result,
 }
 
-/// How the client ends its messages.
+/// How the client terminates a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum End {
     /// It waits for `ReadyForQuery`.
     Ready,
-    /// It wants the answers so far.
+    /// It wants the responses so far.
     Flush,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    /// The frames for the database, if it is asked.
+    /// The frames to send if the group goes to the database.
     pub(super) frames: Vec<Frame>,
-    /// The answer that the client gets for each message, if the log is asked.
+    /// The response to each message if the group goes to the log.
     pub(super) items: Vec<Item>,
     /// The statements that are executed, in order.
     pub(super) executed: Vec<Bound>,
     pub(super) end: End,
     /// Whether it is a `Query`.
     pub(super) simple: bool,
-    /// Statements that the database knows once it has got this.
+    /// The statements that the database prepares when it receives the group.
     pub(super) taught: Vec<Taught>,
-    /// Whether the client asks what a statement needs, which only the database can say.
+    /// Whether the client requests a statement description, which only the database can provide.
     asks: bool,
     /// Why the log cannot execute its portals.
     flaw: Option<Message>,
-    /// The number of first statements that are executed again, and whose results the client has already.
+    /// The number of leading statements that are re-executed, and whose results the client already has.
     pub(super) repeated: usize,
     /// The number of the next statement's notices that the client has already.
     pub(super) notices: usize,
     /// The statement that names its request.
     pub(super) naming: Option<Bound>,
-    /// The statements for the session's own database, after the log has done the rest.
+    /// The statements to run in the client's own session after the log has executed the rest.
     pub(super) after: Vec<Bound>,
     /// The statements that the client wants described, in order.
     pub(super) described: Vec<Option<Arc<Prepared>>>,
     /// Whether it calls a function that hides its write from a read-only transaction, once that is known.
     pub(super) hides_write: Option<bool>,
-    /// Whether the session has got the present catalog for it.
+    /// Whether the session has fetched the current catalog for it.
     pub(super) has_catalog: bool,
     /// Whether the database was asked if its prepared statements still return the same columns.
     pub(super) is_revalidated: bool,
-    /// The indexes of the statements that reset settings, and that the request has in another form.
+    /// The indexes of the statements that reset settings, which the request rewrites.
     pub(super) resets: Vec<usize>,
     /// Whether the database was asked for the values of those.
     pub(super) has_reset_values: bool,
@@ -101,7 +101,7 @@ impl Group {
         let mut group = Self::new(true, End::Ready);
         group.executed = statements.simple(sql);
         group.items = vec![Item::Result; group.executed.len()];
-        // One that was changed, so that it does not write here.
+        // A statement may have been rewritten, so that it cannot write locally.
         let changed = group.executed.iter().any(|bound| !sql.contains(&bound.statement.sql));
         group.frames = if changed {
             let texts: Vec<&str> = group.executed.iter().map(|bound| bound.statement.sql.as_str()).collect();
@@ -122,7 +122,7 @@ impl Group {
                 b'P' => {
                     statements.parse(message.body())?;
                     group.items.push(Item::Frames(complete(b'1')));
-                    // Changed, it may be another text.
+                    // The rewritten statement may have a different text.
                     group.introduce(body.text()?, statements, false);
                     continue;
                 }
@@ -146,7 +146,7 @@ impl Group {
                         let describe = described.take().is_some_and(|described| described == portal);
                         group.executed.push(Bound { describe, ..bound.clone() });
                         group.items.push(Item::Result);
-                        // The log executes a portal whole, so only the database can go on with one.
+                        // The log executes a portal to completion, so only the database can resume one.
                         if was_executed {
                             let error = Message::error(
                                 "0A000",
@@ -189,20 +189,20 @@ impl Group {
         })
     }
 
-    /// Whether it can go into the log: it writes, and ends each transaction that it begins.
+    /// Whether it can be ordered: it writes, and ends each transaction that it begins.
     pub(super) fn is_for_the_log(&self) -> bool {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
         let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
         self.open() == 0 && !self.asks && writes && !self.copies()
     }
 
-    /// Its statements that are taken for reads, and call functions.
+    /// Its statements that are classified as reads, and call functions.
     pub(super) fn calls(&self) -> impl Iterator<Item = &Prepared> {
         let statements = self.executed.iter().map(|bound| bound.statement.as_ref());
         statements.filter(|statement| matches!(statement.kind, Kind::Read | Kind::Copy) && statement.may_set)
     }
 
-    /// Why it cannot be one request, which is committed whole or not at all.
+    /// The error, if it cannot be one atomic request.
     pub(super) fn not_one_transaction(&self) -> Option<Message> {
         if self.flaw.is_some() {
             return self.flaw.clone();
@@ -227,12 +227,12 @@ impl Group {
         is_open.then(held_open)
     }
 
-    /// Whether it undoes a transaction.
+    /// Whether it rolls back a transaction.
     pub(super) fn rolls_back(&self) -> bool {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Rollback))
     }
 
-    /// Whether it depends on what the database holds: also for a `Parse`, all tables have to be there.
+    /// Whether it depends on the database's state. Even a `Parse` needs all its tables to exist.
     pub(super) fn looks(&self) -> bool {
         let is_for_session = |bound: &Bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         !self.executed.iter().all(is_for_session) || self.frames.iter().any(|frame| frame.tag() == b'P')
@@ -243,7 +243,7 @@ impl Group {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Begin))
     }
 
-    /// Whether its client wants it to read only, if that is so for `usual` transactions.
+    /// Whether it is read-only, given the session's default `usual`.
     pub(super) fn only_reads(&self, usual: bool) -> bool {
         let wishes = self.executed.iter().filter_map(|bound| bound.statement.wish);
         wishes.last().map_or(usual, |wish| wish.only_reads)
@@ -262,15 +262,15 @@ impl Group {
         })
     }
 
-    /// How many answers come for it before a `ReadyForQuery`.
+    /// The number of responses that precede `ReadyForQuery`.
     pub(super) fn answers(&self) -> usize {
         self.frames.iter().filter(|frame| matches!(frame.tag(), b'P' | b'B' | b'D' | b'E' | b'C')).count()
     }
 
-    /// The rest of it, from its statement number `first` on, whose description the client may have got
-    /// already, and so many notices.
+    /// The remainder of the group from statement `first` on. The client may already have that statement's
+    /// description and some of its notices.
     ///
-    /// The database has undone all before, so what was set there is set again.
+    /// The database has rolled back the earlier statements, so their settings are reapplied.
     pub(super) fn from(mut self, first: usize, described: bool, notices: usize) -> Self {
         let results = self.items.iter().enumerate().filter(|(_, item)| **item == Item::Result);
         let at = results.map(|(at, _)| at).nth(first).unwrap_or(self.items.len());
@@ -286,8 +286,8 @@ impl Group {
         self
     }
 
-    /// Takes out what is no part of a request: the commands that begin and end its transaction, since a
-    /// request is one by itself, and what concerns only the session, which its own database does afterwards.
+    /// Removes what is not part of a request: transaction control, since a request is a transaction itself,
+    /// and session-level statements, which run in the client's own session afterwards.
     pub(super) fn for_log(mut self, dialect: Dialect) -> Self {
         let (mut tags, mut kept, mut repeated) = (Vec::new(), Vec::new(), 0);
         for (at, bound) in std::mem::take(&mut self.executed).into_iter().enumerate() {
@@ -336,7 +336,7 @@ pub(super) fn query(sql: &str) -> Frame {
     Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"))
 }
 
-/// The answer that the client gets for a statement without rows that nobody has executed yet.
+/// The synthesized response to a statement without rows that has not been executed yet.
 pub(super) fn done(bound: &Bound, simple: bool) -> Bytes {
     let mut out = BytesMut::new();
     if bound.describe && !simple {

@@ -16,15 +16,17 @@ use crate::wire::{Body, Frame, Message};
 pub(super) struct Handover {
     /// Each with its value before the request. The role is last, since it may not be permitted to set others.
     settings: Vec<(String, String)>,
-    /// The place of the query among the statements of the request.
+    /// The index of the query among the statements of the request.
     index: usize,
 }
 
 impl Handover {
-    /// Adds the query to the statements of a request, if they may change settings. `sent` has the request's.
+    /// Appends the query to a request whose statements may change settings. `sent` holds the request's
+    /// settings.
     ///
     /// # Errors
-    /// It cannot be known what the session has to get.
+    ///
+    /// The changed settings cannot be determined.
     pub(super) fn plan(
         effects: &SideEffects,
         sent: &[(String, String)],

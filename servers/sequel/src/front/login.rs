@@ -1,5 +1,5 @@
-//! Logins by SCRAM-SHA-256, against a file of users as PgBouncer has it: `"name" "password or verifier"` in
-//! each line.
+//! SCRAM-SHA-256 authentication against a file of users in PgBouncer's format: one
+//! `"name" "password or verifier"` per line.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ struct Verifier {
     server_key: Vec<u8>,
 }
 
-/// Why a file of users is refused.
+/// Why a file of users is invalid.
 #[derive(Debug, Error)]
 pub enum UsersError {
     /// It cannot be read.
@@ -31,13 +31,13 @@ pub enum UsersError {
     Io {
         /// The file.
         path: String,
-        /// The system's error.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// It names nobody.
+    /// It contains no users.
     #[error("--users {0} names nobody, so nobody could log in: add a line \"NAME\" \"PASSWORD\"")]
     Empty(String),
-    /// A line is wrong.
+    /// A line is malformed.
     #[error("--users {path}, line {line}: {reason}")]
     Line {
         /// The file.
@@ -89,15 +89,15 @@ impl Users {
         Ok(Self(users))
     }
 
-    /// A salt for an unknown name that cannot be told from a real one: it stays the same while the verifiers
-    /// do, and nobody can compute it without them.
+    /// A salt for an unknown user that is indistinguishable from a real one: it is stable while the verifiers
+    /// are, and cannot be computed without them.
     fn mock_salt(&self, user: &str) -> String {
         let secret = self.0.values().map(|verifier| &verifier.server_key[..]).min().unwrap_or_default();
         STANDARD.encode(&Sha256::new().chain_update(user).chain_update(secret).finalize()[..16])
     }
 }
 
-/// A text in double quotes, where two of them stand for one, and what follows it.
+/// Parses a double-quoted string, in which `""` is an escaped quote. Returns it and the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut rest = text.strip_prefix('"')?;
     let mut found = String::new();
@@ -129,10 +129,10 @@ impl Verifier {
     }
 }
 
-/// One login, as RFC 5802 has it.
+/// One SCRAM exchange (RFC 5802).
 #[derive(Debug)]
 pub(super) struct Login {
-    /// `None` for somebody who is not known, which shows only at the end.
+    /// `None` for an unknown user, which is revealed only at the end.
     verifier: Option<Verifier>,
     nonce: String,
     /// The text that is signed.
@@ -170,7 +170,7 @@ impl Login {
         let signature = signature.finalize().into_bytes();
         let proof = STANDARD.decode(proof).ok().filter(|proof| proof.len() == signature.len())?;
         let key: Vec<u8> = proof.iter().zip(signature).map(|(one, other)| one ^ other).collect();
-        // Comparing digests says nothing of the key, however long it takes.
+        // Comparing digests leaks nothing about the key through timing.
         if Sha256::digest(&key)[..] != verifier.stored_key[..] {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Serves clients of PostgreSQL.
+//! The front end, which speaks PostgreSQL's protocol to clients.
 
 mod answers;
 mod connection;

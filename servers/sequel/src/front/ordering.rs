@@ -25,7 +25,7 @@ use crate::wire::{Message, empty, frame, put_text};
 const MAX_NAME: usize = 200;
 
 impl Session {
-    /// Has a group ordered, when everything that it needs is known.
+    /// Submits a group to the log, once everything that it needs is known.
     pub(super) fn prepare(&mut self, mut group: Group) {
         if self.unsynced {
             empty(&mut self.to_database, b'S');
@@ -35,7 +35,7 @@ impl Session {
         if let Some(refusal) = group.not_one_transaction() {
             return self.fail(&group, &refusal.bytes());
         }
-        // A text that cannot be ordered is not searched first.
+        // Reject an oversized text before analysing it.
         if let Err(refusal) = check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum()) {
             return self.fail(&group, &refusal.bytes());
         }
@@ -63,7 +63,7 @@ impl Session {
         self.submit(group.for_log(self.dialect));
     }
 
-    /// Has the session know the names of all settings that a write may read.
+    /// Registers with the session all settings that a write may read.
     fn learn_settings(&mut self, group: &Group, catalog: &Arc<Catalog>) {
         self.settings.learn_from(catalog);
         for Bound { statement, .. } in &group.executed {
@@ -88,8 +88,9 @@ impl Session {
         has_reset
     }
 
-    /// Has the database describe the prepared statements again whose definitions may have changed. It refuses
-    /// one whose columns have, and drivers know that error. Returns whether it was asked.
+    /// Asks the database to describe again the prepared statements whose definitions may have changed. It
+    /// rejects one whose columns have changed, with an error that drivers handle. Returns whether a query was
+    /// sent.
     fn revalidate(&mut self, group: &Group, catalog: &Arc<Catalog>) -> bool {
         // The database has not seen what such a statement changes for those after it.
         let changes_meaning =
@@ -114,12 +115,12 @@ impl Session {
         matches!(self.state, State::AwaitingCatalog(_) | State::Classifying(_))
     }
 
-    /// Whether that message is taken for a read so far.
+    /// Whether that message is classified as a read so far.
     pub(super) const fn is_classifying(&self) -> bool {
         matches!(self.state, State::Classifying(_))
     }
 
-    /// Takes in the definitions as they are now.
+    /// Handles the arrival of the current catalog.
     pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
         let catalog = self.catalog.insert(catalog);
         match std::mem::replace(&mut self.state, State::Idle) {
@@ -162,7 +163,7 @@ impl Session {
             let (statement, Write { warning, effects: own, .. }) = bound.order(catalog)?;
             effects.add(&own);
             let is_refused = warning.is_some() && self.settings.is_strict();
-            // A value is never refused, since it may be any text that somebody has typed.
+            // A parameter value is never rejected, since it may be arbitrary user input.
             let of_value = warning_of_parameters(&statement.types, &statement.values)
                 .filter(|_| self.dialect == Dialect::Postgres);
             if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
@@ -216,7 +217,7 @@ impl Session {
         Ok(request)
     }
 
-    /// Takes in the answer of the log.
+    /// Handles the log's answer.
     pub(super) fn on_answer(&mut self, answer: Answer) {
         let is_named = std::mem::take(&mut self.is_named);
         let login = self.settings.login.as_ref().filter(|_| is_named);
@@ -249,7 +250,7 @@ impl Session {
         }
     }
 
-    /// Passes on the results of statements, and the error at their end if there is one.
+    /// Forwards the results of statements, and the final error if there is one.
     fn put_reply(&mut self, group: &Group, reply: &Reply) {
         let (results, error) = match reply.frames.split_last() {
             Some((error, results)) if reply.failed => (results, Some(error)),
@@ -281,9 +282,9 @@ impl Session {
         }
     }
 
-    /// Has the session's own database do what concerns only the session.
+    /// Runs the session-level statements in the client's own session.
     fn repeat(&mut self, mut group: Group, reply: &Reply) {
-        // A `SET` that is repeated may overwrite a value that the request has set back.
+        // A repeated `SET` may overwrite a value that the request has restored.
         if let Some(sql) =
             group.handover.as_ref().and_then(|handover| handover.query(reply, !group.after.is_empty()))
         {

@@ -1,21 +1,21 @@
-//! Decides which transactions may write. None may write in the session's own database, whatever its client
-//! says. A client that asks for a read-only transaction gets one.
+//! Decides which transactions may write. None may write to the local database directly, whatever the client
+//! requests. A client that asks for a read-only transaction gets one.
 
 use super::settings::unquoted;
 use crate::sql::{Kind, Words, name};
 
 const SETTINGS: &[&str] = &["transaction_read_only", "default_transaction_read_only"];
 
-/// A client's choice of the mode of its transactions.
+/// The access mode that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Wish {
-    /// Whether it concerns all later transactions, and not only this one.
+    /// Whether it applies to the session, and not only to this transaction.
     pub(super) of_session: bool,
     pub(super) only_reads: bool,
 }
 
 impl Wish {
-    /// The choice that this statement makes, if any.
+    /// The mode that this statement sets, if any.
     pub(super) fn of(kind: &Kind, words: &Words<'_>) -> Option<Self> {
         if !matches!(kind, Kind::Begin | Kind::Setting) {
             return None;
@@ -37,18 +37,17 @@ pub(super) fn is_on(value: &str) -> bool {
     ["on", "true", "yes", "1", "t", "y"].iter().any(|on| value.eq_ignore_ascii_case(on))
 }
 
-/// PostgreSQL takes the name of a setting in any case, also in quotes.
+/// PostgreSQL ignores the case of a setting's name, even in quotes.
 fn is_setting(words: &Words<'_>, at: usize) -> bool {
     SETTINGS.contains(&name(words.text(at)).to_ascii_lowercase().as_str())
 }
 
-/// The word after `READ` in the last `READ ONLY` or `READ WRITE`, which is the one that counts.
+/// The token after `READ` in the last `READ ONLY` or `READ WRITE`, which is the one that counts.
 fn mode(words: &Words<'_>) -> Option<usize> {
     (2..words.len()).rfind(|&at| words.is(at - 1, "read") && words.is_one_of(at, &["only", "write"]))
 }
 
-/// A statement with which a session would begin to write into its own database, without that. `None` if it
-/// can stay as it is.
+/// Rewrites a statement that would make the local session writable. `None` if it is harmless.
 pub(super) fn without_writing(kind: &Kind, sql: &str, words: &Words<'_>, only_reads: bool) -> Option<String> {
     match kind {
         Kind::Read if words.is(0, "show") && words.is_one_of(1, SETTINGS) => {

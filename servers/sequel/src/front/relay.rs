@@ -1,4 +1,4 @@
-//! Relays the answers of a client's own database.
+//! Relays the answers of a client's local database.
 
 use bytes::BufMut;
 
@@ -8,36 +8,38 @@ use super::session::{Session, State};
 use crate::sql::Dialect;
 use crate::wire::{Frame, Message, empty, error_field, parameter_status};
 
-/// PostgreSQL's code for a statement that would write where that is not permitted.
+/// The SQLSTATE for a write in a read-only transaction.
 const READ_ONLY: &str = "25006";
 
 /// A group that the database answers.
 #[derive(Debug)]
 pub(super) struct Relay {
     group: Group,
-    /// Answers before the last, if no `ReadyForQuery` comes.
+    /// The number of outstanding responses, if no `ReadyForQuery` follows.
     awaited: usize,
     /// Whether it can go into the log if the database refuses it.
     orderable: bool,
-    /// Whether its client wants to read only.
+    /// Whether the client requested read-only mode.
     only_reads: bool,
     /// `Parse` messages that are answered.
     parsed: usize,
     /// Statements whose parameters are described, and whether the columns of the last one come next.
     descriptions: usize,
     awaits_columns: bool,
-    /// Statements that are done.
+    /// The number of completed statements.
     done: usize,
-    /// The parts of the next one's answer that the client has got: description, rows, and how many notices.
+    /// What the client has received of the next statement's response: description, rows, and the number of
+    /// notices.
     described: bool,
     rows: bool,
     notices: usize,
-    /// Whether the database says that the next one writes.
+    /// Whether the database reports that the next statement writes.
     writes: bool,
 }
 
 impl Relay {
-    /// `outside` says that no transaction is open, and `only_reads` that the client wants to read only.
+    /// `outside` means that no transaction is open, and `only_reads` that the client requested read-only
+    /// mode.
     pub(super) fn new(group: Group, outside: bool, only_reads: bool) -> Self {
         Self {
             awaited: group.answers(),
@@ -55,12 +57,12 @@ impl Relay {
         }
     }
 
-    /// Whether the log can answer in place of this error.
+    /// Whether the group can be ordered instead of returning this error.
     fn can_be_ordered(&self, code: Option<&str>) -> bool {
         code == Some(READ_ONLY) && self.orderable && !self.rows && self.done < self.group.executed.len()
     }
 
-    /// Notes that the client gets this.
+    /// Records that this message is forwarded to the client.
     fn pass(&mut self, message: &Frame) {
         let tag = message.tag();
         self.descriptions += usize::from(tag == b't');
@@ -82,11 +84,11 @@ impl Relay {
         }
     }
 
-    /// The message that replaces PostgreSQL's error, if that says nothing of this program.
+    /// A replacement for a PostgreSQL error that would be misleading behind sequeld.
     fn explain(&self, error: &Frame) -> Option<Message> {
         let field = |field| error_field(error.body(), field);
         match field(b'C')? {
-            // The function of PostgreSQL that has found the error.
+            // The PostgreSQL routine that raised the error.
             "55000" if matches!(field(b'R'), Some("lastval" | "currval_oid")) => {
                 let message = field(b'M').unwrap_or_default();
                 Some(Message::error("55000", message).hint(
@@ -111,7 +113,7 @@ impl Relay {
 }
 
 impl Session {
-    /// Takes in a message of the database.
+    /// Handles a message from the database.
     pub(super) fn on_database(&mut self, message: &Frame) {
         if message.tag() == b'Z' {
             self.transaction = message.body().first().copied().unwrap_or(b'I');
@@ -148,7 +150,7 @@ impl Session {
         }
     }
 
-    /// The session may only read, which the client need not know: nothing prevents it from writing.
+    /// The local session is read-only. That is hidden from the client, which can still write through the log.
     fn on_parameter(&mut self, message: &Frame) {
         self.settings.unusual = None;
         if self.dialect == Dialect::Postgres && message.body() == b"default_transaction_read_only\0off\0" {
@@ -163,8 +165,8 @@ impl Session {
         }
     }
 
-    /// The database says which settings a write has to bring along. If it does not, because the client has
-    /// cancelled, nothing is written.
+    /// Handles the settings that a write has to carry. If the client has cancelled the query for them,
+    /// nothing is written.
     fn on_settings(&mut self, group: Group, error: Option<Frame>, message: &Frame) {
         let error = match message.tag() {
             b'E' => Some(message.clone()),

@@ -1,7 +1,7 @@
-//! One client's session, without IO: which messages its own database gets, and which go into the log.
+//! The sans-IO state of a client session, which routes each message to the local database or to the log.
 //!
-//! The database's transactions may only read. A statement that is likely to write is ordered at once. One
-//! that the database refuses because it writes is ordered then, and the client notices nothing.
+//! Local transactions are read-only. A statement that is likely to write is ordered immediately. One that the
+//! database rejects as a write is ordered then, transparently to the client.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ pub(super) struct Session {
     pub(super) dialect: Dialect,
     pub(super) statements: Statements,
     pub(super) settings: Settings,
-    /// The catalog that the last write was checked with; `None` if there is nobody to ask for one.
+    /// The catalog against which the last write was checked; `None` if the backend provides none.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
-    /// Whether the open transaction may only read, if its client has said so.
+    /// Whether the open transaction is read-only, if the client has specified it.
     pub(super) only_reads: Option<bool>,
     /// Messages of the extended protocol since the last `Sync` or `Flush`.
     messages: Vec<Frame>,
-    /// Their bytes.
+    /// Their total size in bytes.
     waiting: usize,
-    /// A `Query` that has come after such messages.
+    /// A `Query` that arrived after such messages.
     held: Option<Frame>,
     /// The rest of a `Query` that has several transactions. Each is a request of its own, and an error ends
     /// them.
@@ -42,7 +42,7 @@ pub(super) struct Session {
     pub(super) unsynced: bool,
     /// Whether the database skips everything up to the next `Sync`, because of an error.
     pub(super) skipping: bool,
-    /// Whether this session does, because the log has answered with an error.
+    /// Whether this session does the same, because the log returned an error.
     discarding: bool,
     /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next
     /// `Sync`.
@@ -57,24 +57,24 @@ pub(super) struct Session {
 
 #[derive(Debug)]
 pub(super) enum State {
-    /// The client's next messages can be taken.
+    /// Ready for the client's next messages.
     Idle,
-    /// The database answers.
+    /// Relaying the database's response.
     Relaying(Relay),
-    /// The database closes what stood open before this goes into the log.
+    /// The database finishes its pending work before this group is ordered.
     Closing(Group),
-    /// The database is asked for the settings that this needs, or about its prepared statements. It may answer
-    /// with an error.
+    /// The database is queried for the settings or prepared statements that this group needs. It may return
+    /// an error.
     Asking(Group, Option<Frame>),
-    /// The catalog has to say whether this is a read.
+    /// Waiting for the catalog, to decide whether this group is a read.
     Classifying(Group),
-    /// This is checked as soon as the catalog is there.
+    /// Waiting for the catalog, to check this write.
     AwaitingCatalog(Group),
-    /// This is in the log.
+    /// Waiting for the log's answer.
     Ordered(Group),
-    /// Everything before this is being executed.
+    /// Waiting for a read barrier.
     Syncing(Group),
-    /// The database does what concerns only the session, after the log has done the rest.
+    /// The database runs the session-level statements, after the log has executed the rest.
     Repeating(Group),
 }
 
@@ -104,12 +104,12 @@ impl Session {
         }
     }
 
-    /// Whether the client's next message can be taken.
+    /// Whether the session is ready for the client's next message.
     pub(super) const fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
     }
 
-    /// Whether the client sees the same before and after a pause: it has no transaction open.
+    /// Whether no transaction is open, so that a pause is invisible to the client.
     pub(super) const fn is_between_transactions(&self) -> bool {
         self.is_idle() && self.transaction == b'I' && !self.unsynced
     }
@@ -118,7 +118,7 @@ impl Session {
         self.ended
     }
 
-    /// Ends the session, when the client has got what it is told.
+    /// Ends the session once the pending output is sent.
     pub(super) const fn end(&mut self) {
         self.ended = true;
     }
@@ -128,18 +128,18 @@ impl Session {
         self.order.take()
     }
 
-    /// A message that the client has sent, and that waits for the end of those before it.
+    /// Takes a client message that was waiting for its predecessors to finish.
     pub(super) fn take_held(&mut self) -> Option<Frame> {
         self.held.take().or_else(|| self.later_transactions.pop_front())
     }
 
-    /// Takes in the settings with which the client connected.
+    /// Applies the client's startup parameters.
     pub(super) fn begun(&mut self, settings: &[(String, String)]) {
         self.settings.begun(settings);
         self.statements.only_reads = self.settings.only_reads;
     }
 
-    /// Takes in a message of the client.
+    /// Handles a message from the client.
     pub(super) fn on_client(&mut self, message: Frame) {
         if self.discarding && !matches!(message.tag(), b'S' | b'X') {
             return;
@@ -166,7 +166,7 @@ impl Session {
             }
             b'S' | b'H' => self.on_end(message),
             b'X' => self.ended = true,
-            // Copied data, which nobody has asked for.
+            // Unsolicited `COPY` data.
             b'd' | b'c' | b'f' => {}
             _ => {
                 Message::error("0A000", "sequeld does not know this message of the protocol")
@@ -186,7 +186,7 @@ impl Session {
         }
     }
 
-    /// A message of this type, or one before it, cannot be read.
+    /// Handles a malformed message of this type, or a malformed predecessor.
     pub(super) fn on_unreadable(&mut self, tag: u8, error: WireError) {
         if self.discarding {
             return;
@@ -201,7 +201,7 @@ impl Session {
         }
     }
 
-    /// Messages of the extended protocol are whole with this one.
+    /// Handles the message that completes a group of the extended protocol.
     fn on_end(&mut self, message: Frame) {
         let mut messages = std::mem::take(&mut self.messages);
         self.waiting = 0;
@@ -250,7 +250,7 @@ impl Session {
         }
     }
 
-    /// Has the database answer.
+    /// Sends a group to the local database.
     pub(super) fn relay(&mut self, group: Group) {
         group.executed.iter().for_each(|bound| self.changes(bound));
         for frame in &group.frames {
@@ -259,7 +259,7 @@ impl Session {
         let outside = self.transaction == b'I';
         self.unsynced = group.end == End::Flush;
         if self.unsynced && group.open() > 0 {
-            // The database says so at the next `Sync`.
+            // The database confirms this at the next `Sync`.
             self.transaction = b'T';
         }
         if self.unsynced && (self.skipping || group.answers() == 0) {
@@ -269,7 +269,7 @@ impl Session {
         self.state = State::Relaying(Relay::new(group, outside, only_reads));
     }
 
-    /// Notes what a statement changes in the session.
+    /// Tracks a statement's changes to the session.
     pub(super) fn changes(&mut self, bound: &Bound) {
         let is_setting = matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         if is_setting || bound.statement.may_set {
@@ -303,7 +303,7 @@ impl Session {
         self.finish(group.end);
     }
 
-    /// The client has got an error, which in PostgreSQL undoes all since the last `Sync`.
+    /// Handles an error sent to the client, which in PostgreSQL rolls back everything since the last `Sync`.
     pub(super) fn on_error(&mut self) {
         self.later_transactions.clear();
         if std::mem::take(&mut self.has_flushed_write) {
@@ -312,7 +312,7 @@ impl Session {
         }
     }
 
-    /// The client can go on.
+    /// Completes a group.
     pub(super) fn finish(&mut self, end: End) {
         if end == End::Ready {
             self.put_ready();
@@ -320,7 +320,7 @@ impl Session {
         self.statements.end_portals();
     }
 
-    /// Says that a message is answered, unless more of it is to come.
+    /// Sends `ReadyForQuery`, unless more of the message remains.
     pub(super) fn put_ready(&mut self) {
         self.has_flushed_write = false;
         if self.later_transactions.is_empty() {

@@ -1,4 +1,4 @@
-//! Conversations: what a client says, what its database says, and who gets what.
+//! Scripted conversations between a client, a session and its database.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use postgres_protocol::IsNull;
@@ -10,7 +10,7 @@ use crate::request::{Request, Statement, Work};
 use crate::sql::Dialect;
 use crate::wire::{self, Body, Frame, Message};
 
-/// A session with what has come out of it since it was last looked at.
+/// A session under test, with its unread output.
 pub(super) struct Talk(pub(super) Session);
 
 pub(super) fn frames(bytes: &mut BytesMut) -> Vec<Frame> {
@@ -111,7 +111,7 @@ fn reads_go_to_the_database_and_writes_into_the_log() {
         (ordered.len(), ordered[1].sql.as_str(), talk.database_got().as_str()),
         (2, "UPDATE t SET a = 2", "")
     );
-    // Nobody says in the simple protocol that there are no rows.
+    // The simple protocol has no `NoData` message.
     talk.answer(false, &["nC", "nC"]);
     assert_eq!(talk.client_got(), "CCZ");
 }
@@ -126,7 +126,7 @@ fn what_the_database_refuses_as_a_write_is_ordered() {
     assert_eq!((ordered[0].sql.as_str(), ordered[0].describe), ("SELECT f()", false));
     talk.answer(false, &["DC"]);
     assert_eq!(talk.client_got(), "TDCZ", "the client notices nothing");
-    // If rows are out already, it is too late.
+    // It is too late once rows have been sent.
     talk.query("SELECT f(a) FROM t");
     talk.database("TD", None);
     talk.database_refuses("25006", b'I');
@@ -192,13 +192,13 @@ fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
-    // The database's open work is ended first.
+    // The database's pending work is finished first.
     assert_eq!((talk.database_got().as_str(), talk.ordered().len()), ("S", 0));
     talk.database("", Some(b'I'));
     assert_eq!(talk.ordered().len(), 1);
     talk.answer(false, &["C"]);
     assert_eq!(talk.client_got(), "2CZ");
-    // A statement that only the log knows is introduced to the database when it is needed there.
+    // A statement that only the log has seen is prepared in the database on demand.
     talk.client(|out| {
         frontend::parse("u", "DELETE FROM t WHERE a = $1", [], out).expect("a parse");
         bind("", "u", out);
@@ -247,7 +247,7 @@ fn synced_reads_wait_for_their_place_in_the_order() {
     talk.answer(false, &[]);
     assert_eq!(talk.database_got(), "Q");
     talk.database("TDC", Some(b'I'));
-    // Tables have to be there already when a statement is prepared.
+    // Tables have to exist when a statement is prepared.
     talk.client(|out| {
         frontend::parse("s", "SELECT a FROM t", [], out).expect("a parse");
         frontend::sync(out);

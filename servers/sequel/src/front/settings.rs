@@ -1,4 +1,4 @@
-//! Settings of a client's session: which of them a write needs, and which are for this program.
+//! The settings of a client session: those that a write carries, and sequeld's own.
 
 use std::sync::{Arc, Weak};
 
@@ -9,8 +9,8 @@ use crate::postgres::{DEFAULT_SETTINGS, search_path};
 use crate::sql::{Catalog, Words, name};
 use crate::wire::{Body, Frame, frame, put_text};
 
-/// Settings that change results, and whose usual value is the installation's. A write brings one along if its
-/// session or a definition has named it.
+/// Settings that affect results, and whose default depends on the installation. A write carries one if its
+/// session or a definition names it.
 const ON_DEMAND: &[&str] = &[
     "backslash_quote",
     "gin_fuzzy_search_limit",
@@ -24,19 +24,20 @@ const ON_DEMAND: &[&str] = &[
     "xmlbinary",
 ];
 
-/// How the names of extensions' settings begin that change results, and that every role may set.
+/// The prefixes of extension settings that affect results, and that every role may set.
 const OF_EXTENSIONS: &[&str] = &["hnsw.", "isn.", "ivfflat.", "pg_trgm.", "plpgsql.check_asserts"];
 
-/// The most settings that a session asks for because definitions name them. A query has at most 1,664 columns.
+/// The maximum number of settings that a session queries because definitions name them. A query has at most
+/// 1,664 columns.
 const MAX_LEARNED: usize = 1_000;
 
-/// Where reads get their data from.
+/// The consistency level of reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Reads {
-    /// The own database, as it is.
+    /// Read the local database immediately.
     #[default]
     Local,
-    /// The own database, when it has executed all that was ordered before.
+    /// Read the local database after it has applied all earlier writes.
     Synced,
 }
 
@@ -48,29 +49,29 @@ pub(super) struct Settings {
     pub(super) request: Option<String>,
     /// The user that has logged in, if there are logins.
     pub(super) login: Option<String>,
-    /// Whether transactions may only read, unless they say otherwise.
+    /// Whether transactions are read-only by default.
     pub(super) only_reads: bool,
-    /// Whether a write is refused that would be warned of, if the client has said so, and if it has not.
+    /// Whether warnings about writes become errors: the client's choice, and the server's default.
     strict: Option<bool>,
     pub(super) strict_by_default: bool,
     /// The values of `reads`, `only_reads` and `strict` with which the client connected.
     initial: (Reads, bool, Option<bool>),
     /// Names with a dot, which PostgreSQL lists nowhere, and those of [`ON_DEMAND`].
     custom: Vec<String>,
-    /// Those that a write brings along even if they are empty: the session that executes it may have begun
-    /// after an `ALTER DATABASE … SET` that this one has not seen.
+    /// Those that a write carries even if they are empty: the applier's session may have started after an
+    /// `ALTER DATABASE … SET` that this one has not seen.
     presets: Vec<String>,
     /// The catalog whose names are among them.
     learned: Weak<Catalog>,
-    /// Those that a write has to bring along, if they were looked up since the last change.
+    /// Those that a write has to carry, if they were queried since the last change.
     pub(super) unusual: Option<Vec<(String, String)>>,
-    /// The values after a `RESET`, and whether the last question was for those.
+    /// The values after a `RESET`, and whether the last query was for those.
     pub(super) reset_values: Vec<(String, String)>,
     asks_reset_values: bool,
 }
 
 impl Settings {
-    /// Takes in the settings with which a client connected: by name, or as `options=-c name=value`.
+    /// Applies the client's startup parameters, given by name or as `options=-c name=value`.
     pub(super) fn begun(&mut self, settings: &[(String, String)]) {
         for (name, value) in settings {
             self.set(name, value.clone());
@@ -85,7 +86,7 @@ impl Settings {
         self.initial = (self.reads, self.only_reads, self.strict);
     }
 
-    /// A statement was sent that may change settings.
+    /// Tracks a statement that may change settings.
     pub(super) fn changed(&mut self, words: &Words<'_>, values: &[Option<&[u8]>]) {
         match words.text(0).to_ascii_lowercase().as_str() {
             "reset" | "discard" if words.is(1, "all") => {
@@ -134,7 +135,7 @@ impl Settings {
         }
     }
 
-    /// Takes in the names of settings that definitions use. A function may have set them unnoticed.
+    /// Registers the settings that definitions use. A function may have set them unnoticed.
     pub(super) fn learn_from(&mut self, catalog: &Arc<Catalog>) {
         if self.learned.as_ptr() != Arc::as_ptr(catalog) {
             self.learned = Arc::downgrade(catalog);
@@ -142,7 +143,7 @@ impl Settings {
         }
     }
 
-    /// Takes in the name of a setting that a write may read.
+    /// Registers a setting that a write may read.
     pub(super) fn learn(&mut self, name: &str, catalog: &Catalog) {
         let is_reserved = catalog.is_reserved(name) && !is_of_extension(name);
         if !is_on_demand(name) || is_reserved || self.custom.len() >= MAX_LEARNED {
@@ -160,7 +161,7 @@ impl Settings {
         self.strict.unwrap_or(self.strict_by_default)
     }
 
-    /// The question that finds out what a write has to bring along, or what it would after a `RESET`.
+    /// Writes the query for the settings that a write has to carry, now or after a `RESET`.
     pub(super) fn question(&mut self, after_reset: bool, out: &mut BytesMut) {
         self.asks_reset_values = after_reset;
         let names =
@@ -173,7 +174,7 @@ impl Settings {
         frame(out, b'Q', |out| put_text(out, &query));
     }
 
-    /// The answer to it.
+    /// Handles the result of that query.
     pub(super) fn answer(&mut self, row: &Frame) {
         let mut body = Body(row.body());
         let values = body.list(Body::value).unwrap_or_default();
@@ -199,7 +200,7 @@ impl Settings {
     }
 }
 
-/// Whether writes bring along the setting of this name, which is in lower case.
+/// Whether writes carry the setting with this lowercase name.
 pub(super) fn travels(name: &str) -> bool {
     is_on_demand(name) || DEFAULT_SETTINGS.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(name))
 }
@@ -217,7 +218,7 @@ fn is_on_demand(name: &str) -> bool {
         || name.contains('.') && !name.starts_with("sequel.") && name.split('.').all(is_part)
 }
 
-/// The value of a setting at the start of a request that brings these along.
+/// The value of a setting at the start of a request that carries `sent`.
 pub(super) fn sent_value(sent: &[(String, String)], name: &str) -> String {
     if let Some((_, value)) = sent.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name)) {
         return value.clone();
@@ -227,7 +228,7 @@ pub(super) fn sent_value(sent: &[(String, String)], name: &str) -> String {
     if name == "search_path" { search_path(usual) } else { usual.to_owned() }
 }
 
-/// The name of the setting that begins at this word, and the index of the word after it.
+/// The name of the setting that begins at this token, and the index of the token after it.
 pub(super) fn setting(words: &Words<'_>, first: usize) -> (String, usize) {
     let (mut found, mut at) = (name(words.text(first)), first + 1);
     while words.text(at) == "." {
@@ -237,7 +238,7 @@ pub(super) fn setting(words: &Words<'_>, first: usize) -> (String, usize) {
     (found, at)
 }
 
-/// A text that stands in a statement, or is one of its parameters.
+/// A string literal of a statement, or the value of one of its parameters.
 fn text(words: &Words<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
     let word = words.text(at);
     let parameter = word.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
@@ -247,7 +248,7 @@ fn text(words: &Words<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
     }
 }
 
-/// `SET search_path`, which must not hide the functions of this program from a request.
+/// `SET search_path`, which must not hide the functions of sequeld from a request.
 pub(super) fn with_own_functions(sql: &str) -> String {
     let words = Words::of(sql);
     let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -260,7 +261,7 @@ pub(super) fn with_own_functions(sql: &str) -> String {
     format!("{}{}", &sql[..start], search_path(path))
 }
 
-/// The value of a text in quotes, or of a word without them.
+/// The value of a text in quotes, or of a token without them.
 pub(super) fn unquoted(text: &str) -> String {
     let inner = text.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
     inner.map_or_else(|| text.to_owned(), |inner| inner.replace("''", "'"))

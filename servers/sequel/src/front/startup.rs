@@ -1,4 +1,4 @@
-//! The first messages of a client, before its login.
+//! The startup handshake with a client.
 
 use std::io;
 
@@ -23,7 +23,7 @@ const MAX_STARTUP: usize = 10_000;
 pub(super) enum Startup {
     /// A session with these settings.
     Session(Vec<(String, String)>),
-    /// To end what another session does. This is the whole message.
+    /// A `CancelRequest`, as the whole message.
     Cancel(BytesMut),
 }
 
@@ -33,12 +33,12 @@ pub(super) enum StartupError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// The client was told why.
+    /// The client was sent the reason.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Reads what a client says first. Encryption is declined, and the client may go on without.
+/// Reads the startup message. Encryption is declined, and the client may continue in plain text.
 pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Result<Startup, StartupError> {
     loop {
         fill(stream, buffer, 4).await?;
@@ -77,7 +77,7 @@ pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Resu
     }
 }
 
-/// Says that this server speaks 3.0, and which options it does not know.
+/// Negotiates protocol 3.0, and lists the unrecognized options.
 async fn older(stream: &mut TcpStream, settings: &mut Vec<(String, String)>) -> io::Result<()> {
     let unknown: Vec<String> =
         settings.extract_if(.., |(name, _)| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
@@ -99,14 +99,14 @@ async fn fill(stream: &mut TcpStream, buffer: &mut BytesMut, length: usize) -> R
     Ok(())
 }
 
-/// Tells a client why it is not served.
+/// Rejects a client with an error.
 pub(super) async fn refuse(stream: &mut TcpStream, message: &Message) -> io::Result<()> {
     let mut out = BytesMut::new();
     Message { severity: "FATAL", ..message.clone() }.put(&mut out);
     stream.write_all(&out).await
 }
 
-/// Has a client prove who it is.
+/// Authenticates a client.
 pub(super) async fn log_in(
     stream: &mut TcpStream,
     buffer: &mut BytesMut,

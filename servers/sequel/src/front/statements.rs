@@ -24,23 +24,23 @@ pub(super) struct Prepared {
     name: String,
     pub(super) sql: String,
     pub(super) types: Vec<u32>,
-    /// The types of all parameters, if the database has told them to the client.
+    /// The types of all parameters, if the database has described them to the client.
     described: OnceLock<Vec<u32>>,
-    /// Whether the database has told the client its columns.
+    /// Whether the database has described its columns to the client.
     has_columns: AtomicBool,
     pub(super) kind: Kind,
     pub(super) wish: Option<Wish>,
     /// Whether it calls a function that may change settings of the session.
     pub(super) may_set: bool,
-    /// Whether its warnings need the definitions as they are now.
+    /// Whether its warnings need the current catalog.
     pub(super) needs_catalog: bool,
-    /// Whether the session's own database would do what it writes.
+    /// Whether a read-only transaction would still perform its write.
     pub(super) writes_anyway: bool,
     /// The name that it has given to a template, if it is a `PREPARE`.
     defines: Option<String>,
-    /// The text that the log gets in its place: an `EXECUTE` names a statement that only this session knows.
+    /// Its expansion for the log: an `EXECUTE` names a statement that only this session knows.
     filled: Option<String>,
-    /// The text that the log has got for it, kept since a prepared statement comes again and again.
+    /// The rewritten text for the log, cached because prepared statements are reused.
     written: Mutex<Option<Written>>,
     /// The message that prepares it in the database.
     parse: Frame,
@@ -63,11 +63,11 @@ pub(super) struct Bound {
     pub(super) describe: bool,
 }
 
-/// A statement that the database gets to know.
+/// A `Parse` in flight to the database.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Taught {
     pub(super) name: String,
-    /// Whether the client expects no answer to it, because it has sent it before.
+    /// Whether it is injected, so that the client expects no response.
     pub(super) by_us: bool,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Statements {
     portals: HashMap<String, (Bound, bool)>,
     /// Those of `PREPARE`.
     templates: HashMap<String, Template>,
-    /// Whether transactions may only read, as the client has it.
+    /// Whether the client's transactions are read-only.
     pub(super) only_reads: bool,
 }
 
@@ -134,7 +134,7 @@ impl Prepared {
         written.write.clone()
     }
 
-    /// Takes in a part of the description that the client gets.
+    /// Records a part of the description that is sent to the client.
     pub(super) fn on_description(&self, message: &Frame) {
         if message.tag() == b'T' {
             self.has_columns.store(true, Ordering::Relaxed);
@@ -148,7 +148,7 @@ impl Prepared {
         self.words().is(1, "local")
     }
 
-    /// The setting of this program that it sets, if any.
+    /// The setting of sequeld that it sets, if any.
     pub(super) fn own_setting(&self) -> Option<String> {
         let words = self.words();
         let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -161,9 +161,8 @@ impl Prepared {
         words.have(&["chain"]) && !words.have(&["no"])
     }
 
-    /// Whether it sets a time limit or the mode of a transaction. A request has neither: a limit would strike
-    /// the slower servers only, and requests are executed one after the other in transactions that they
-    /// share.
+    /// Whether it sets a timeout or a transaction mode. A request has neither: a timeout would fire only on
+    /// the slower servers, and requests run serially in shared transactions.
     pub(super) fn is_limit(&self) -> bool {
         let words = self.words();
         let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -233,8 +232,8 @@ const HARMLESS_FUNCTIONS: &[&str] = &[
     "version",
 ];
 
-/// Whether any other function may be called. Words before a parenthesis are not always functions, which costs
-/// a question too many.
+/// Whether any other function may be called. A word before a parenthesis is not always a function, which
+/// costs only an extra query.
 fn calls_unknown(words: &Words<'_>) -> bool {
     (0..words.len())
         .any(|at| words.text(at + 1) == "(" && words.is_name(at) && !words.is_one_of(at, HARMLESS_FUNCTIONS))
@@ -246,7 +245,7 @@ impl Bound {
         let mut write = self.statement.write(catalog)?;
         if self.statement.kind == Kind::Setting {
             write.sql = with_own_functions(&write.sql);
-            // The session's own database repeats the statement.
+            // The session's local database repeats the statement.
             write.effects.session_settings.clear();
         }
         let mut statement = Statement {
@@ -316,7 +315,7 @@ impl Statements {
             ..Prepared::new(self.dialect, its_kind, called, text, types)
         };
         if let Some((name, template)) = Template::of(sql, &words) {
-            // The database refuses a name that is taken.
+            // The database rejects a duplicate name.
             if let Entry::Vacant(free) = self.templates.entry(name) {
                 prepared.defines = Some(free.key().clone());
                 free.insert(template);
@@ -332,7 +331,7 @@ impl Statements {
         } else if words.is(0, "deallocate") {
             let name = name(words.text(if words.is(1, "prepare") { 2 } else { 1 }));
             self.templates.remove(&name);
-            // The database would say that it does not know such a statement.
+            // The database would report an unknown statement.
             if matches!(self.prepared.remove(&name), Some((_, false))) {
                 let nothing = "SET sequel.ignored = ''".to_owned();
                 return Prepared::new(self.dialect, Kind::Session, called, nothing, Vec::new());
@@ -345,8 +344,7 @@ impl Statements {
         self.prepared.get(name).map(|(prepared, _)| Arc::clone(prepared))
     }
 
-    /// The name by which the database knows a statement whose columns may have changed since the client was
-    /// told them.
+    /// The database's name for a statement whose columns may have changed since they were described.
     pub(super) fn stale<'a>(&self, statement: &'a Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<&'a str> {
         if !statement.has_columns.load(Ordering::Relaxed) || statement.name.is_empty() {
             return None;
@@ -368,7 +366,7 @@ impl Statements {
                     Bound { statement: Arc::clone(prepared), bind: Some(frame.clone()), describe: false };
                 self.portals.insert(portal.to_owned(), (bound, false));
             }
-            // The database says that there is none.
+            // The database reports the missing statement.
             None => drop(self.portals.remove(portal)),
         }
         Ok(())
@@ -390,14 +388,14 @@ impl Statements {
         Some((bound, std::mem::replace(is_executed, true)))
     }
 
-    /// The `Parse` that the database needs before it can use a statement, if it does not know it yet. It does
-    /// from now on.
+    /// The `Parse` to inject before the database can use a statement, if it is not prepared there yet. Marks
+    /// it as prepared.
     pub(super) fn introduce(&mut self, name: &str) -> Option<Frame> {
         let (prepared, known) = self.prepared.get_mut(name)?;
         (!std::mem::replace(known, true)).then(|| prepared.parse.clone())
     }
 
-    /// The database has not got these after all.
+    /// Marks these statements as not prepared in the database after all.
     pub(super) fn withhold(&mut self, taught: &[Taught]) {
         for Taught { name, .. } in taught {
             if let Some((_, known)) = self.prepared.get_mut(name) {
@@ -406,28 +404,28 @@ impl Statements {
         }
     }
 
-    /// The database has not executed these, so it has nothing that they prepare.
+    /// Forgets what these statements prepare, since the database has not executed them.
     pub(super) fn not_executed(&mut self, statements: &[Bound]) {
         for name in statements.iter().filter_map(|bound| bound.statement.defines.as_ref()) {
             self.templates.remove(name);
         }
     }
 
-    /// The database has lost the statement without a name.
+    /// Marks the unnamed statement as lost in the database.
     pub(super) fn withhold_unnamed(&mut self) {
         if let Some((_, known)) = self.prepared.get_mut("") {
             *known = false;
         }
     }
 
-    /// The database has lost what it had prepared.
+    /// Marks all statements as lost in the database.
     pub(super) fn forget(&mut self) {
         self.prepared.clear();
         self.portals.clear();
         self.templates.clear();
     }
 
-    /// A transaction has ended, and all portals with it.
+    /// Closes all portals at the end of a transaction.
     pub(super) fn end_portals(&mut self) {
         self.portals.clear();
     }

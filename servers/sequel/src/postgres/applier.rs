@@ -30,20 +30,20 @@ pub struct Applier {
     name: String,
     link: Option<Link>,
     has_logged_in: bool,
-    /// The message that cancels the statement of the present session.
+    /// The message that cancels the statement of the current session.
     cancel: watch::Sender<Bytes>,
     history: History,
     redefinitions: Redefinitions,
-    /// Whether the database has this program's schema.
+    /// Whether the database has sequeld's schema.
     has_schema: bool,
     prepared: Prepared,
-    /// Whether there are constraints that are checked only at the end.
+    /// Whether there are deferred constraints.
     deferred: bool,
-    /// Whether a commit has failed since the last one that has not. A request may have broken a constraint
-    /// that it has made itself.
+    /// Whether a commit has failed since the last successful one. A request may have violated a constraint
+    /// that it created itself.
     has_failed_late: bool,
-    /// Whether a statement was cancelled. A request may have set a time limit, which is then taken away after
-    /// each of its statements.
+    /// Whether a statement was cancelled. A request may have set a timeout, which is then cleared after each
+    /// of its statements.
     was_cancelled: bool,
     /// Whether a prepared statement was missing since the last commit: a request may have run `DEALLOCATE`.
     has_lost_prepared: bool,
@@ -53,7 +53,7 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// One for the database at this address. Nothing is connected yet.
+    /// Creates an applier for this address, without connecting.
     #[must_use]
     pub fn new(address: Address, name: String) -> Self {
         Self {
@@ -75,13 +75,13 @@ impl Applier {
         }
     }
 
-    /// Has it count the transactions that change definitions here.
+    /// Counts schema-changing transactions in this counter.
     #[must_use]
     pub fn with_redefinitions(self, redefinitions: Redefinitions) -> Self {
         Self { redefinitions, ..self }
     }
 
-    /// Executes statements of this program, and returns the first column of each one's rows.
+    /// Executes internal statements, and returns the first column of each one's rows.
     async fn ask(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
         Ok(self.link()?.ask(statements).await?)
     }
@@ -90,8 +90,8 @@ impl Applier {
         self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))
     }
 
-    /// Continues in a new session, which has no history. If there is none to be had, for example because of
-    /// `max_connections`, the present one is kept, so that clients are served during the first retries.
+    /// Switches to a new session, which has no history. If none can be opened, for example because of
+    /// `max_connections`, the current one is kept, so that clients are served during the first retries.
     async fn renew(&mut self) -> Result<(), Failure> {
         let new = open(&self.address, &self.name).await.map_err(|error| Failure::Error {
             code: "08004".to_owned(),
@@ -117,7 +117,7 @@ impl Applier {
         (self.link, self.prepared, self.history) = (Some(link), Prepared::default(), History::default());
     }
 
-    /// Has PostgreSQL do a step.
+    /// Adds a step to the pipeline.
     fn add(&mut self, pipeline: &mut Pipeline, step: &Step) {
         match step {
             Step::Begin { durable, restore, savepoints } => {
@@ -174,7 +174,7 @@ impl Applier {
         }
     }
 
-    /// Discards plans that were made for definitions which are undone.
+    /// Discards plans that depend on rolled-back definitions.
     fn replan(&self, pipeline: &mut Pipeline) {
         if self.prepared.redefined {
             pipeline.execute("replan", &[], Kept::Nothing);
@@ -186,7 +186,7 @@ impl Applier {
             pipeline.execute("savepoint", &[], Kept::Nothing);
         }
         let time = time_text(moment.time);
-        // A number from 0 to 1, of which the upper bits decide.
+        // A number from 0 to 1, taken from the upper bits.
         let seed = ((moment.seed >> 11) as f64 / (1_u64 << 53) as f64).to_string();
         let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let settings = plan_cache_mode(request).into_iter().chain(settings);
@@ -240,7 +240,7 @@ impl Database for Applier {
     async fn connect(&mut self) -> Result<Identity, DatabaseError> {
         self.link = None;
         let link = open(&self.address, &self.name).await.map_err(|error| match error {
-            // A write may have changed the role, on all servers. An operator can change it back.
+            // A write may have altered the role on all servers. An operator can revert that.
             DatabaseError::Refused(reason) if self.has_logged_in => DatabaseError::Unavailable(reason),
             error => error,
         })?;
@@ -295,7 +295,7 @@ impl Database for Applier {
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
         let link = self.link()?;
-        // Definitions fire the event triggers of this one database, so they are made only if they are new.
+        // DDL fires this database's event triggers, so the functions are replaced only if they have changed.
         let is_current = link.ask(&[EDITION]).await?.concat() == [Some(edition())];
         if !is_current && let Some(failure) = link.query(&functions()).await {
             return Err(failure.into());

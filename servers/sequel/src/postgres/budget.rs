@@ -1,5 +1,5 @@
-//! Refuses a write that PostgreSQL's planner expects to take long, before it is ordered: all other writes
-//! would wait for it, everywhere.
+//! Rejects a write that PostgreSQL's planner estimates to be expensive, before it is ordered: it would block
+//! all other writes on every server.
 
 use tokio::sync::Mutex;
 
@@ -11,7 +11,7 @@ use crate::request::{Request, Statement, Work};
 use crate::sql::begins_with;
 use crate::wire::Message;
 
-/// The most that a statement may cost, and a connection that asks for estimates.
+/// The cost limit of a statement, and a connection for estimates.
 #[derive(Debug)]
 pub struct Budget {
     address: Address,
@@ -20,24 +20,25 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// `most` is in the units of `EXPLAIN`. Nothing is connected yet.
+    /// `most` is in the units of `EXPLAIN`. This does not connect.
     #[must_use]
     pub fn new(address: Address, most: u64) -> Self {
         Self { address, most, link: Mutex::default() }
     }
 
-    /// Asks for an estimate of each statement. One that has no plan passes, such as a definition, or an
-    /// insert into a table that its own request creates.
+    /// Estimates each statement. One without a plan passes, such as DDL, or an insert into a table that its
+    /// own request creates.
     ///
     /// # Errors
-    /// A statement costs too much, or the database does not answer.
+    ///
+    /// A statement exceeds the limit, or the database does not respond.
     pub async fn check(&self, request: &Request) -> Result<(), Message> {
         let Work::Statements(statements) = &request.work else { return Ok(()) };
         let planned = ["delete", "insert", "merge", "select", "update", "with"];
         for statement in statements.iter().filter(|statement| begins_with(&statement.sql, &planned)) {
             let mut cost = self.cost(request, statement).await;
             if cost.is_err() {
-                // The connection may be from before a restart of the database.
+                // The connection may predate a restart of the database.
                 cost = self.cost(request, statement).await;
             }
             let cost =

@@ -1,5 +1,4 @@
-//! Keeps the catalog for the warnings of all sessions, and reads it again when a write comes after a
-//! definition has changed.
+//! Caches the catalog for all sessions, and reloads it for the first write after a schema change.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,13 +15,13 @@ use crate::sql::Catalog;
 
 const QUERY: &str = include_str!("catalog.sql");
 
-/// How long a catalog counts. Definitions can also be changed in the database directly.
+/// The lifetime of a cached catalog. Definitions can also be changed in the database directly.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// How long writes wait for a catalog.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the last catalog is used when the database gives no new one.
+/// How long the last catalog is reused after a failed reload.
 const RETRY_AFTER: Duration = Duration::from_secs(20);
 
 /// Counts the transactions that may have changed definitions. Clones share the count.
@@ -48,7 +47,7 @@ struct Known {
 }
 
 impl Redefinitions {
-    /// Counts one. It has to be committed already.
+    /// Counts one transaction, which must already be committed.
     pub fn add(&self) {
         self.0.fetch_add(1, Ordering::Release);
     }
@@ -59,7 +58,7 @@ impl Redefinitions {
 }
 
 impl CatalogCache {
-    /// Nothing is connected yet.
+    /// Creates an empty cache, without connecting.
     #[must_use]
     pub fn new(address: Address, redefinitions: Redefinitions) -> Self {
         let known =
@@ -67,8 +66,7 @@ impl CatalogCache {
         Self { address, redefinitions, known: RwLock::new(known), link: Mutex::default() }
     }
 
-    /// The catalog of the definitions as they are. If the database does not give it, writes go on with the
-    /// last one.
+    /// The current catalog. If it cannot be read, writes continue with the last one.
     pub async fn current(&self) -> Arc<Catalog> {
         if let Some(catalog) = self.unchanged() {
             return catalog;
@@ -117,10 +115,10 @@ impl CatalogCache {
         counts.then(|| Arc::clone(&known.catalog))
     }
 
-    /// A connection is kept only if it has answered.
+    /// A connection is reused only if it has responded.
     async fn read(&self, kept: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
         let mut old = kept.take();
-        // The connection may be from before a restart of the database.
+        // The connection may predate a restart of the database.
         if let Some(link) = &mut old
             && link.query("").await.is_some()
         {

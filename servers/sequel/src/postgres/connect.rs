@@ -22,7 +22,7 @@ use crate::wire::{Body, Frame, WireError, error_field};
 /// How long a server may take to accept a connection and a login.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a PostgreSQL server is, and how to log in.
+/// The address of a PostgreSQL server, with credentials.
 #[derive(Clone, Debug)]
 pub struct Address {
     host: Host,
@@ -44,18 +44,18 @@ pub struct Connected {
     pub greeting: Vec<Frame>,
 }
 
-/// Why there is no connection.
+/// Why connecting failed.
 #[derive(Debug, Error)]
 pub enum ConnectError {
-    /// The address is wrong.
+    /// The address is invalid.
     #[error("{0}")]
     Address(String),
     /// The server cannot be reached.
     #[error("no connection to PostgreSQL at {at}: {source}")]
     Io {
-        /// Where.
+        /// The server's address.
         at: String,
-        /// The system's error.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The server has not answered in time.
@@ -64,14 +64,14 @@ pub enum ConnectError {
     /// The server refuses the login.
     #[error("PostgreSQL refuses the login: {message} ({code})")]
     Refused {
-        /// PostgreSQL's code.
+        /// The SQLSTATE.
         code: String,
         /// The message.
         message: String,
         /// The whole message.
         frame: Frame,
     },
-    /// The server wants something that this program cannot do.
+    /// The server requires an unsupported feature.
     #[error("PostgreSQL asks for {0}")]
     Unsupported(String),
     /// The server does not speak the protocol.
@@ -118,7 +118,7 @@ impl Address {
         }
     }
 
-    /// The arguments that give this address to PostgreSQL's own programs.
+    /// This address as arguments for PostgreSQL's client programs.
     #[must_use]
     pub fn arguments(&self) -> [String; 4] {
         let host = match &self.host {
@@ -133,8 +133,8 @@ impl Address {
         ]
     }
 
-    /// The variables for those programs. The password is among them, since everybody on the machine sees
-    /// arguments.
+    /// The environment for those programs. It carries the password, since arguments are visible to all local
+    /// users.
     pub fn environment(&self) -> impl Iterator<Item = (&'static str, String)> {
         let password = self.password.as_ref().map(|password| String::from_utf8_lossy(password).into_owned());
         let variables = [("PGPASSWORD", password), ("PGOPTIONS", self.options.clone())];
@@ -164,16 +164,17 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Debian's socket if there is one, as psql has it.
+/// Debian's socket directory if it exists, as in psql.
 fn default_host() -> Host {
     let sockets = PathBuf::from("/var/run/postgresql");
     if sockets.is_dir() { Host::Unix(sockets) } else { Host::Tcp("localhost".to_owned()) }
 }
 
-/// Opens a connection without saying anything.
+/// Opens a socket, without the handshake.
 ///
 /// # Errors
-/// The server cannot be reached.
+///
+/// The server is unreachable.
 async fn connect_stream(address: &Address) -> Result<Stream, ConnectError> {
     let failed = |source| ConnectError::Io { at: address.place(), source };
     if let Some(path) = address.socket() {
@@ -203,7 +204,7 @@ async fn log_in(address: &Address, settings: &[(String, String)]) -> Result<Conn
     let own = [("user", address.user.as_str()), ("database", address.database.as_str())];
     let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let (options, settings): (Vec<_>, Vec<_>) = settings.partition(|(name, _)| *name == "options");
-    // PostgreSQL takes this parameter once, and its later settings win.
+    // PostgreSQL accepts this parameter once, and later settings in it win.
     let options: Vec<&str> =
         address.options().into_iter().chain(options.iter().map(|(_, value)| *value)).collect();
     let options = options.join(" ");
@@ -237,7 +238,7 @@ async fn log_in(address: &Address, settings: &[(String, String)]) -> Result<Conn
     }
 }
 
-/// Answers what the server asks during the login.
+/// Answers an authentication request.
 fn authenticate(
     address: &Address,
     body: &[u8],
@@ -283,7 +284,7 @@ fn authenticate(
     }
 }
 
-/// Asks a server to end what a session does. It answers nothing.
+/// Sends a `CancelRequest`, which has no response.
 pub async fn cancel(address: &Address, request: &[u8]) -> Result<(), ConnectError> {
     let mut stream = connect_stream(address).await?;
     let mut out = BytesMut::from(request);

@@ -1,4 +1,4 @@
-//! Reads a connection string together with libpq's variables, and refuses one whose demands cannot be met.
+//! Parses a connection string together with libpq's variables, and rejects requirements that cannot be met.
 
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode};
@@ -57,7 +57,7 @@ impl Conninfo {
     }
 }
 
-/// The parser takes any `@` of a URL for the end of the login, and libpq only one before the path.
+/// The parser treats any `@` in a URL as the end of the credentials, libpq only one before the path.
 fn with_encoded_query(text: &str) -> String {
     let authority = SCHEMES.iter().find(|scheme| text.starts_with(**scheme)).map(|scheme| scheme.len());
     let query = authority.and_then(|start| {

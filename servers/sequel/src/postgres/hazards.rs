@@ -1,11 +1,11 @@
-//! Finds definitions of a database that could give different results on each server.
+//! Finds non-deterministic definitions in a database.
 
 use super::connect::Address;
 use super::pipeline::Link;
 use super::session::open;
 use crate::database::{DatabaseError, Installation};
 
-/// Functions whose result is another one on every server, and what takes their place.
+/// Non-deterministic functions, and their replacements.
 const FUNCTIONS: &str =
     "(now|clock_timestamp|statement_timestamp|transaction_timestamp|timeofday|gen_random_uuid)\\(\\)";
 
@@ -63,8 +63,8 @@ const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version'
      SELECT 'collation ' || datcollate || coalesce(' ' || datcollversion, '') FROM pg_database WHERE datname = current_database() UNION ALL \
      SELECT 'extension ' || extname || ' ' || extversion FROM pg_extension";
 
-/// The same, as far as servers compare it by themselves. Extensions are left out, since writes create them,
-/// at another moment on each server.
+/// The subset that servers compare automatically. Extensions are excluded, since writes create them at a
+/// different time on each server.
 const INSTALLATION: &str = "SELECT json_build_object('PostgreSQL', (current_setting('server_version_num')::int / 10000)::text, \
      'role', current_user, 'encoding', pg_encoding_to_char(encoding), 'character classes', datctype, \
      'collation', concat_ws(' ', datcollate, to_json(d) ->> 'daticulocale', to_json(d) ->> 'datlocale', pg_database_collation_actual_version(oid))) \
@@ -76,7 +76,7 @@ pub(crate) struct Report {
     pub(crate) versions: Vec<String>,
 }
 
-/// Looks at a database, which need not take part in a log.
+/// Inspects a database, which need not belong to a log.
 pub(crate) async fn report(address: &Address) -> Result<Report, DatabaseError> {
     let mut link = open(address, "sequeld check").await?;
     // With this path, PostgreSQL writes its own functions without their schema, and all others with it.
@@ -100,8 +100,7 @@ pub(super) async fn installation(link: &mut Link) -> Result<Installation, Databa
     serde_json::from_str(&json).map_err(|error| DatabaseError::Refused(error.to_string()))
 }
 
-/// Writes into a server's log what `sequeld check` would say, since nobody is warned otherwise of definitions
-/// that were there before.
+/// Logs the findings of `sequeld check`, since pre-existing definitions cause no other warning.
 pub(crate) async fn warn_of(address: &Address) {
     match report(address).await {
         Ok(Report { hazards, .. }) => {

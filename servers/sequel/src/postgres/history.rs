@@ -12,11 +12,11 @@ use crate::core::Step;
 use crate::request::{Request, Work};
 use crate::sql::begins_with;
 
-/// What the present session has executed.
+/// What the current session has executed.
 #[derive(Debug, Default)]
 pub(super) struct History {
     session: Session,
-    /// Whether the present transaction is the first of the session to execute requests.
+    /// Whether the current transaction is the first of the session to execute requests.
     began_fresh: bool,
     /// The positions of its first and its last request.
     positions: Option<(u64, u64)>,
@@ -33,7 +33,7 @@ enum Session {
 }
 
 impl History {
-    /// Whether these steps begin a transaction that the present session cannot have.
+    /// Whether these steps begin a transaction that needs a new session.
     pub(super) fn needs_new_session(&self, steps: &[Step]) -> bool {
         let defines = |step: &Step| matches!(step, Step::Execute { request, .. } if is_definition(request));
         matches!(steps.first(), Some(Step::Begin { .. }))
@@ -57,7 +57,7 @@ impl History {
         }
     }
 
-    /// Takes in whether the session has changed definitions.
+    /// Records whether the session has changed definitions.
     pub(super) const fn note(&mut self, has_redefined: bool) {
         if has_redefined {
             self.session = Session::Redefined;
@@ -68,7 +68,7 @@ impl History {
         self.began_fresh
     }
 
-    /// Whether the present transaction has the same outcomes everywhere, even if it changes definitions.
+    /// Whether the current transaction has the same outcomes everywhere, even if it changes definitions.
     pub(super) fn may_redefine(&self) -> bool {
         self.began_fresh && self.positions.is_none_or(|(first, last)| first == last)
     }

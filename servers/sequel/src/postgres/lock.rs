@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::pipeline::Link;
 use crate::database::{DatabaseError, Instance};
 
-/// How long a dead server's connection may keep the database.
+/// How long to wait for a dead server's connection to release the lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The key of the lock that keeps a second server out: `sequel` in ASCII, shortened.
@@ -50,8 +50,8 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
     }
 }
 
-/// Moves the lock to another session of this server. That the old one answers shows that the database has not
-/// restarted.
+/// Moves the lock to another session of this server. A response on the old one proves that the database has
+/// not restarted.
 pub(super) async fn transfer(old: &mut Link, new: &mut Link) -> Result<(), DatabaseError> {
     old.ask(&["SELECT pg_advisory_unlock_all()"]).await?;
     old.close().await;
@@ -62,7 +62,7 @@ pub(super) async fn transfer(old: &mut Link, new: &mut Link) -> Result<(), Datab
     }
 }
 
-/// Where this database is, by which servers of one log notice that they share a PostgreSQL.
+/// Identifies the instance, so that servers of one log can detect that they share a PostgreSQL.
 pub(super) async fn instance(link: &mut Link) -> Result<Option<Instance>, DatabaseError> {
     let asked = [
         "SELECT system_identifier FROM pg_catalog.pg_control_system()",

@@ -1,7 +1,7 @@
-//! PostgreSQL as one of the databases.
+//! The PostgreSQL backend.
 //!
-//! [`connect()`] gets a connection whose frames can be passed on as they are. [`Applier`] is the one
-//! connection that writes; clients have connections of their own, whose transactions may only read.
+//! [`connect()`] opens a connection whose frames can be relayed unchanged. [`Applier`] is the only connection
+//! that writes; each client has its own read-only connection.
 
 mod applier;
 mod budget;

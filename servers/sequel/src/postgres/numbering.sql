@@ -1,5 +1,6 @@
--- Row triggers that draw numbers or random values, by themselves or through the defaults of a table that they insert into. PostgreSQL
--- runs them in the order in which the changed rows stand on its disk. An insert has an order, or is warned of by itself.
+-- Row triggers that use sequences or random values, directly or through the defaults of a table that they
+-- insert into. PostgreSQL fires them in the physical order of the changed rows. An insert has a defined
+-- order, or gets its own warning.
 SELECT format('%I on %I.%I', t.tgname, n.nspname, c.relname)
     FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
         JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace

@@ -1,4 +1,4 @@
-//! Sends PostgreSQL many statements at once, and reads what comes back until it is ready again.
+//! Pipelines statements to PostgreSQL, and reads the responses up to `ReadyForQuery`.
 
 use std::io;
 
@@ -13,14 +13,13 @@ use crate::request::Statement;
 use crate::stream::Stream;
 use crate::wire::{Frame, Message, WireError, empty, error_field, frame, put_text};
 
-/// The most bytes of rows that are kept for a client until the commit.
+/// The maximum number of bytes of rows that are kept for a client until the commit.
 const MAX_ROWS: usize = 64 << 20;
 
 /// The length and the code of a `CancelRequest`. The key of the session follows.
 const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
 
-/// Statements that are sent together, after which PostgreSQL says that it is ready. If one fails, it skips
-/// the others.
+/// Statements that are sent together, followed by a `Sync`. If one fails, PostgreSQL skips the rest.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     out: BytesMut,
@@ -50,7 +49,7 @@ pub(super) struct Answers {
     pub(super) done: Vec<Bytes>,
     /// The messages that the failed statement sent before its error, such as notices.
     pub(super) begun: Bytes,
-    /// Why the others were not.
+    /// Why the remaining statements were not executed.
     pub(super) failure: Option<PipelineError>,
 }
 
@@ -67,7 +66,7 @@ impl From<PipelineError> for DatabaseError {
         match error {
             PipelineError::Refused(frame) => {
                 match error_field(frame.body(), b'C').and_then(|code| code.get(..2)) {
-                    // A conflict, a lack of room, a lock or an operator: all of them pass.
+                    // Conflicts, resource shortages, locks and operator interventions are transient.
                     Some("40" | "53" | "55" | "57") => Self::Unavailable(explain(&frame)),
                     _ => Self::Refused(explain(&frame)),
                 }
@@ -80,24 +79,24 @@ impl From<PipelineError> for DatabaseError {
 /// How a statement is named in a pipeline.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Source<'a> {
-    /// PostgreSQL knows it by this name.
+    /// It is already prepared under this name.
     Prepared(&'a str),
-    /// It is sent along, and gets this name, which may be empty.
+    /// It is parsed under this name, which may be empty.
     New(&'a str),
 }
 
 impl Pipeline {
-    /// How many statements there are.
+    /// The number of statements.
     pub(super) const fn len(&self) -> usize {
         self.kept.len()
     }
 
-    /// Has PostgreSQL remember a statement of this program by a name.
+    /// Prepares an internal statement under a name.
     pub(super) fn prepare(&mut self, name: &str, sql: &str) {
         self.parse(name, sql, &[]);
     }
 
-    /// Has PostgreSQL forget a statement.
+    /// Closes a prepared statement.
     pub(super) fn forget(&mut self, name: &str) {
         frame(&mut self.out, b'C', |out| {
             out.put_u8(b'S');
@@ -114,7 +113,7 @@ impl Pipeline {
         });
     }
 
-    /// Executes a statement of this program with values in text form. Rows come back in binary form.
+    /// Executes an internal statement with values in text form. Rows come back in binary form.
     pub(super) fn execute(&mut self, name: &str, values: &[Option<&str>], kept: Kept) {
         let text = self.unprepared.then(|| own_text(name)).flatten();
         if let Some(sql) = text {
@@ -218,7 +217,7 @@ impl Link {
         self.send(out, kept).await
     }
 
-    /// Executes statements of this program, and returns the first column of each one's rows.
+    /// Executes internal statements, and returns the first column of each one's rows.
     pub(super) async fn ask(
         &mut self,
         statements: &[&str],
@@ -232,7 +231,7 @@ impl Link {
         failure.map_or_else(|| Ok(done.iter().map(first_column).collect()), Err)
     }
 
-    /// Has PostgreSQL execute a text with many statements, and says why it does not.
+    /// Executes a multi-statement text, and returns its error, if any.
     pub(super) async fn query(&mut self, sql: &str) -> Option<PipelineError> {
         let mut out = BytesMut::new();
         frame(&mut out, b'Q', |out| put_text(out, sql));
@@ -245,7 +244,7 @@ impl Link {
         let _ = self.stream.write.write_all(b"X\0\0\0\x04").await;
     }
 
-    /// Returns when the connection breaks. PostgreSQL's messages of that time are kept.
+    /// Returns when the connection breaks. Messages that arrive meanwhile are kept.
     pub(super) async fn broken(&mut self) -> String {
         loop {
             match self.stream.read.read_buf(&mut self.buffer).await {
@@ -259,7 +258,7 @@ impl Link {
     async fn send(&mut self, mut out: BytesMut, kept: Vec<Kept>) -> Answers {
         let mut reading =
             Reading { kept, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
-        // The bytes of a message that is too long to keep. Every server gets it, so it must not break the
+        // The remaining bytes of an oversized message. Every server receives it, so it must not break the
         // connection.
         let mut unwanted = 0_usize;
         loop {
@@ -281,7 +280,7 @@ impl Link {
                     Err(error) => return reading.lost(error.to_string()),
                 }
             }
-            // PostgreSQL may have to send answers before it can take in the rest.
+            // PostgreSQL may have to send responses before it can read more.
             let step = tokio::select! {
                 read = self.stream.read.read_buf(&mut self.buffer) => match read {
                     Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),

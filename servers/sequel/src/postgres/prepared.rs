@@ -6,10 +6,10 @@ use super::pipeline::{Kept, Pipeline, Source};
 use crate::request::Statement;
 use crate::sql::{Words, begins_with};
 
-/// Statements that PostgreSQL keeps prepared. Then all are forgotten.
+/// The capacity of the statement cache. It is cleared when full.
 const MAX_PREPARED: usize = 500;
 
-/// Statements with at most this many bytes are compared with later ones. Longer ones hardly come again.
+/// The maximum length of a cached statement, in bytes. Longer ones rarely recur.
 const MAX_PREPARED_BYTES: usize = 4 * 1024;
 
 /// A statement, the types of its parameters, and the settings with which it is read: a time in its text
@@ -18,7 +18,7 @@ type Key = (String, Vec<u32>, Vec<(String, String)>);
 
 #[derive(Debug, Default)]
 pub(super) struct Prepared {
-    /// Statements that came before, with a name once they came twice.
+    /// Statements seen before, with a name once they were seen twice.
     known: HashMap<Key, Option<String>>,
     /// Names of statements that PostgreSQL may still know.
     forgotten: Vec<String>,
@@ -28,8 +28,8 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Executes a client's statement. One that has come before stays prepared, until a definition changes:
-    /// PostgreSQL would refuse it then, on those servers that have it prepared.
+    /// Executes a client's statement. A recurring one stays prepared until a definition changes, after which
+    /// PostgreSQL would reject it, but only on the servers that have it prepared.
     pub(super) fn execute(
         &mut self,
         pipeline: &mut Pipeline,
@@ -38,8 +38,8 @@ impl Prepared {
         kept: Kept,
     ) {
         if ends_transaction(&statement.sql) {
-            // No session of this version orders it. It would undo the requests before it, and the error is
-            // the same everywhere.
+            // No session of this version orders such a statement. It would roll back the preceding requests,
+            // and this error is the same everywhere.
             let sql = "DO $$BEGIN RAISE invalid_transaction_termination USING MESSAGE = 'a write cannot end its transaction'; END$$";
             let refusal = Statement { sql: sql.to_owned(), ..Statement::default() };
             return pipeline.execute_for_client(Source::New(""), &refusal, kept);
@@ -55,7 +55,7 @@ impl Prepared {
             pipeline.execute_for_client(Source::New(""), statement, kept);
             return pipeline.execute("unnest", &[], Kept::Nothing);
         }
-        // A statement without parameters has its values in its text, and hardly comes again.
+        // A statement without parameters has its values inline, and rarely recurs.
         if self.redefined
             || pipeline.unprepared
             || statement.values.is_empty()
@@ -86,7 +86,7 @@ impl Prepared {
         self.forgotten.extend(self.known.drain().filter_map(|(_, name)| name));
     }
 
-    /// Has PostgreSQL forget what is forgotten here.
+    /// Closes the evicted statements in PostgreSQL.
     pub(super) fn clean(&mut self, pipeline: &mut Pipeline) {
         for name in self.forgotten.drain(..) {
             pipeline.forget(&name);

@@ -1,11 +1,11 @@
-//! The schema `sequel`, which this program keeps in each database.
+//! The schema `sequel`, which sequeld keeps in each database.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const SCHEMA: &str = include_str!("schema.sql");
 const FUNCTIONS: &str = include_str!("functions.sql");
 
-/// Asks which functions a database has. The answer is that of [`edition`] if they are those of this version.
+/// Queries the edition of a database's functions, which equals [`edition`] if they are current.
 pub(super) const EDITION: &str =
     "SELECT prosrc FROM pg_catalog.pg_proc WHERE oid = to_regprocedure('sequel.edition()')";
 

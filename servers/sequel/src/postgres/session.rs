@@ -1,10 +1,10 @@
-//! The settings with which this program's own sessions with PostgreSQL begin.
+//! The initial settings and statements of sequeld's own PostgreSQL sessions.
 
 use super::connect::{Address, ConnectError, Connected, connect};
 use super::pipeline::{Link, Pipeline};
 use crate::database::DatabaseError;
 
-/// Statements of this program, by the names that PostgreSQL knows them by.
+/// Internal statements, by their prepared names.
 const OWN: &[(&str, &str)] = &[
     ("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
     ("restore", "SELECT sequel.restore_sequences()"),
@@ -43,7 +43,7 @@ const OWN: &[(&str, &str)] = &[
     ("rollback", "ROLLBACK"),
 ];
 
-/// The settings of a request, unless it brings others.
+/// The settings of a request, unless it overrides them.
 pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("TimeZone", "UTC"),
     ("DateStyle", "ISO, MDY"),
@@ -63,9 +63,9 @@ pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("role", "none"),
 ];
 
-/// Settings of the connection itself. A request is never interrupted by a time limit, which would strike only
-/// some servers, unless it waits for a session that holds a lock: then the server says so, and tries again. A
-/// dead server's transaction ends soon, and plans do not depend on what other sessions read.
+/// Settings of the connection itself. A request has no timeout, which would fire only on some servers, except
+/// while it waits for a lock: then the server reports that, and retries. A dead server's transaction ends
+/// soon, and plans do not depend on what other sessions read.
 const SESSION: &[(&str, &str)] = &[
     ("default_transaction_read_only", "off"),
     ("synchronous_commit", "off"),
@@ -82,7 +82,7 @@ const SESSION: &[(&str, &str)] = &[
     ("plan_cache_mode", "force_generic_plan"),
 ];
 
-/// Where functions are found that take the place of PostgreSQL's own.
+/// The search path in which sequeld's functions override PostgreSQL's.
 pub(crate) fn search_path(of_client: &str) -> String {
     match of_client.find("pg_catalog") {
         Some(at) => format!("{}sequel, {}", &of_client[..at], &of_client[at..]),
@@ -98,7 +98,7 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
         .chain(SESSION)
         .map(|&(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
-    // PostgreSQL refuses an ordinary role that names the replication role, even with its usual value.
+    // PostgreSQL rejects an ordinary role that sets the replication role, even to its default.
     settings.retain(|(name, _)| {
         !matches!(name.as_str(), "search_path" | "application_name" | "session_replication_role")
     });
@@ -113,7 +113,7 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
     }
     let connected = connected.map_err(|error| match error {
         ConnectError::Io { .. } | ConnectError::Late(_) => DatabaseError::Unavailable(error.to_string()),
-        // The server starts, stops or has too many clients.
+        // The server is starting, stopping, or has too many clients.
         ConnectError::Refused { ref code, .. } if code.starts_with("57") || code.starts_with("53") => {
             DatabaseError::Unavailable(error.to_string())
         }
@@ -122,12 +122,12 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
     Ok(Link::new(connected))
 }
 
-/// The text of a statement of this program.
+/// The text of an internal statement.
 pub(super) fn own_text(name: &str) -> Option<&'static str> {
     OWN.iter().find(|(own, _)| *own == name).map(|(_, sql)| *sql)
 }
 
-/// Prepares the statements of this program.
+/// Prepares the internal statements.
 pub(super) async fn prepare_own(link: &mut Link) -> Result<(), DatabaseError> {
     let mut pipeline = Pipeline::default();
     for (name, sql) in OWN {

@@ -1,4 +1,4 @@
-//! Values of this program's own statements, as PostgreSQL reads and writes them.
+//! Values of sequeld's own statements, as PostgreSQL reads and writes them.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::wire::{Body, Frame, error_field};
 
-/// An error, for people.
+/// Formats an error response as text.
 pub(super) fn explain(frame: &Frame) -> String {
     let field = |field| error_field(frame.body(), field);
     let message = field(b'M').unwrap_or("an error without a message");
@@ -16,7 +16,7 @@ pub(super) fn explain(frame: &Frame) -> String {
     }
 }
 
-/// A time as PostgreSQL reads it whatever its settings are.
+/// Formats a time so that PostgreSQL parses it identically under any settings.
 pub(super) fn time_text(micros: i64) -> String {
     let since = Duration::from_micros(micros.max(0).cast_unsigned());
     humantime::format_rfc3339_micros(std::time::UNIX_EPOCH + since).to_string()

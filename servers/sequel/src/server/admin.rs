@@ -15,11 +15,11 @@ use tokio::sync::{Semaphore, watch};
 
 use super::Status;
 
-/// The sources of the answers.
+/// The state behind the admin endpoints.
 #[derive(Clone, Debug)]
 pub(super) struct Admin {
     pub(super) status: watch::Receiver<Status>,
-    /// Places for clients, of which there are so many.
+    /// The connection permits, and their total number.
     pub(super) places: Arc<Semaphore>,
     pub(super) most: usize,
 }

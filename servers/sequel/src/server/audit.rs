@@ -1,8 +1,8 @@
-//! Compares this server's database with the others, from time to time and whenever an operator asks.
+//! Compares this server's database with the others, periodically and on an operator's request.
 //!
-//! Statements can come out differently for reasons that nobody sees in them, and people write past the log. A
-//! server whose tables differ from those of a majority takes no clients. It goes on executing and comparing,
-//! so it serves again once it is equal.
+//! Statements can be non-deterministic in undetected ways, and users can bypass the log. A server whose
+//! tables differ from those of a majority rejects clients. It keeps applying and comparing, so it resumes
+//! serving once its tables match.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use super::{Event, Orderer};
 use crate::core::verdict::{differences, is_outvoted};
 use crate::request::{Request, Work};
 
-/// How often the sums of the others are looked for.
+/// The interval between polls for the other servers' checksums.
 const POLL: Duration = Duration::from_millis(500);
 
-/// The pause after a comparison is at least so many times as long as it took, so large databases spend 2 % of
-/// one core on it.
+/// The minimum ratio of the interval to the duration of a comparison, which limits large databases to 2 % of
+/// one core.
 const IDLE_RATIO: u32 = 50;
 
-/// The most differing tables that are named. `sequeld compare` names all.
+/// The maximum number of differing tables that are named. `sequeld compare` names all.
 const MAX_SHOWN_TABLES: usize = 3;
 
 /// The findings of the comparisons.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Finding {
-    /// The difference between the databases, for people.
+    /// The difference between the databases.
     pub difference: Option<String>,
-    /// Whether a majority has other contents than this server.
+    /// Whether a majority has different contents from this server.
     pub outvoted: bool,
-    /// The position of the last comparison with all servers that run.
+    /// The position of the last comparison with all running servers.
     pub compared: u64,
 }
 
@@ -45,18 +45,18 @@ pub(super) struct Auditor {
     pub(super) orderer: Orderer,
     pub(super) root: String,
     pub(super) name: String,
-    /// The shortest pause between two comparisons; zero for none but those that are asked for.
+    /// The minimum interval between comparisons; zero disables periodic ones.
     pub(super) every: Duration,
 }
 
-/// How far the last comparison is.
+/// The progress of the last comparison.
 struct Round {
     own: Option<Sums>,
     since: Instant,
     is_published: bool,
     /// Whether all running servers have answered.
     is_complete: bool,
-    /// Whether one of them is still summing.
+    /// Whether one of them is still computing checksums.
     is_under_way: bool,
     longest: Duration,
 }
@@ -78,7 +78,7 @@ impl Auditor {
     pub(super) async fn run(mut self) -> Option<String> {
         let outvoted = self.orderer.status.wait_for(|status| status.admitted).await.ok()?.finding.outvoted;
         if outvoted {
-            // Somebody may have mended the database before this start.
+            // The database may have been repaired while the server was down.
             self.orderer.order(Request { work: Work::Compare, ..Request::default() }).await;
         }
         let mut round = Round::new(None);
@@ -103,8 +103,8 @@ impl Auditor {
         }
     }
 
-    /// An earlier process of this server may have died while it was summing, and the others would wait for
-    /// it.
+    /// Withdraws the unfinished checksums of an earlier process of this server, for which the others would
+    /// wait.
     async fn withdraw(&self, session: &Session) -> Result<(), OperationError> {
         match sums::read(session, &self.root, &self.name).await? {
             Some(left) if left.summed == Summed::Working => {
@@ -118,7 +118,7 @@ impl Auditor {
         session.write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default()).await
     }
 
-    /// Publishes this server's sums, and holds them against those that the others have so far.
+    /// Publishes this server's checksums, and compares them with those that the others have published.
     async fn judge(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         let Some(own) = round.own.as_ref().filter(|_| !round.is_complete) else { return Ok(()) };
         if !round.is_published {
@@ -142,7 +142,8 @@ impl Auditor {
         (round.is_complete, round.is_under_way) = (is_complete && !is_under_way, is_under_way);
         let Some(tables) = found.get(&self.name) else { return Ok(()) };
         let mut finding = self.orderer.status.borrow().finding.clone();
-        // A server of an older version may have committed a write with another outcome than the recorded one.
+        // A server of an older version may have committed a write with a different outcome from the recorded
+        // one.
         let mut voters = found.clone();
         voters.retain(|name, _| servers.get(name).is_some_and(|(about, _)| about.verifies_outcomes));
         finding.outvoted = is_outvoted(tables, &voters, servers.len()).unwrap_or(finding.outvoted);
@@ -158,12 +159,12 @@ impl Auditor {
         } else if has_all && !finding.outvoted {
             finding.difference = None;
         }
-        // The owner may be gone.
+        // The owner may have stopped.
         let _ = self.orderer.events.send(Event::Finding(finding)).await;
         Ok(())
     }
 
-    /// Orders a comparison if it is time, and this is the first server that serves.
+    /// Orders a comparison if one is due, and this is the first serving server.
     async fn order_next(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         if self.every.is_zero()
             || round.is_under_way

@@ -10,15 +10,15 @@ use tokio::time::{Instant, sleep};
 use super::servers::list;
 use crate::core::ballot::{Ballot, Count, Question, Voter};
 
-/// After this time a majority decides. A server that has succeeded says so within a second.
+/// After this time a majority decides. A server that has succeeded publishes its position within a second.
 const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After this time the transaction is undone, and tried again. The session of a dead server has expired by
+/// After this time the transaction is rolled back and retried. The session of a dead server has expired by
 /// then.
 const GIVE_UP: Duration = Duration::from_secs(9);
 
-/// Votes that a request has failed here, and waits for the other servers. The inner error says for people why
-/// they do not agree.
+/// Votes that a request has failed here, and waits for the other servers. The inner error explains why they
+/// do not agree.
 pub(super) async fn consult(
     session: &Session,
     root: &str,
@@ -29,7 +29,7 @@ pub(super) async fn consult(
     let begun = Instant::now();
     loop {
         let mut servers = list(session, root).await?;
-        // A database that is known to be wrong has no say.
+        // An outvoted database has no vote.
         servers.retain(|_, (about, _)| !about.outvoted);
         // The position that this server has published may be from before a crash of its database.
         servers.entry(name.to_owned()).or_default().0.position = question.position;

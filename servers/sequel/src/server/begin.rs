@@ -1,4 +1,4 @@
-//! Checks at the start that a database may take part in a log.
+//! Checks at startup that a database may join a log.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -16,30 +16,30 @@ use crate::request::Batch;
 /// The format of everything that the log keeps in ZooKeeper.
 const FORMAT: u32 = 1;
 
-/// How long to wait for a session with ZooKeeper at a time.
+/// The timeout of each wait for a ZooKeeper session.
 const SESSION_WAIT: Duration = Duration::from_secs(10);
 
 /// The content of the znode `log`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct About {
     format: u32,
-    /// The log's name for itself.
+    /// The log's unique id.
     pub(super) id: String,
-    /// Whether it began with empty databases, so that another empty one can begin at its first request.
+    /// Whether it began with empty databases, so that another empty one can replay it from the start.
     empty: bool,
     /// The server whose database the log began with. That one may have tables.
     founder: String,
-    /// The kind of that database. A log that does not name it takes both.
+    /// The kind of that database. A log without one accepts both.
     #[serde(default)]
     kind: Option<String>,
 }
 
-/// The way in which a database that may take part joins the log.
+/// How an admitted database joins the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Admission {
-    /// It takes part already.
+    /// It is already a member.
     Member,
-    /// It begins at the first request.
+    /// It starts at the first request.
     New(String),
 }
 
@@ -47,7 +47,7 @@ fn refused<T>(reason: String) -> Result<T, DatabaseError> {
     Err(DatabaseError::Refused(reason))
 }
 
-/// The session with ZooKeeper, when there is one.
+/// Waits for a ZooKeeper session.
 pub(super) async fn connected(
     sessions: &mut watch::Receiver<Option<Session>>,
 ) -> Result<Session, DatabaseError> {
@@ -56,8 +56,7 @@ pub(super) async fn connected(
     session.ok_or_else(|| DatabaseError::Unavailable("there is no connection to ZooKeeper".to_owned()))
 }
 
-/// Compares a database with the log, which begins with the first database that comes. The log's description
-/// of itself is `known` from then on.
+/// Checks a database against the log, which the first database creates. Stores the log's metadata in `known`.
 pub(super) async fn admit(
     session: &Session,
     root: &str,
@@ -89,7 +88,7 @@ pub(super) async fn admit(
             if session.create(&path, &text).await.map_err(unavailable)? {
                 info!(log = about.id, "begins a log at {root}");
             }
-            // Another server may have been quicker.
+            // Another server may have won the race.
             continue;
         };
         let about: About = serde_json::from_slice(&data).map_err(|error| {
@@ -114,14 +113,14 @@ fn founded_path(root: &str) -> String {
     format!("{root}/founded")
 }
 
-/// The first database takes part, so no other one may begin in its place.
+/// Records that the first database has joined, so that no other can replace it as the founder.
 pub(super) async fn found(session: &Session, root: &str) -> Result<(), DatabaseError> {
     let created = session.create(&founded_path(root), b"").await;
     created.map(|_| ()).map_err(|error| DatabaseError::Unavailable(error.to_string()))
 }
 
-/// Whether the log has what the database has executed last. An older state of ZooKeeper has not, or has
-/// another request in its place.
+/// Whether the log contains the batch that the database executed last. An older state of ZooKeeper lacks it,
+/// or has a different batch at that position.
 pub(super) async fn continues(
     session: &Session,
     root: &str,
@@ -140,7 +139,7 @@ pub(super) async fn continues(
     }
 }
 
-/// Up to which position requests are deleted.
+/// The position up to which requests are deleted.
 pub(super) async fn trimmed(session: &Session, root: &str) -> Result<u64, OperationError> {
     Ok(trimmed_with_version(session, root).await?.map_or(0, |(trimmed, _)| trimmed))
 }
@@ -175,7 +174,7 @@ fn compare(
             "this database belongs to the log {log}, and this is the log {}: check --database and --zookeeper",
             about.id
         )),
-        // It may have stopped before its database knew of the log.
+        // It may have stopped before its database stored the log's id.
         None if !about.empty && about.founder == name && !founded => Ok(Admission::New(about.id.clone())),
         None if !identity.empty => refused(format!(
             "this database has tables, and the log has begun without them. Use an empty database, or {COPY}"

@@ -1,4 +1,4 @@
-//! The task that has the database do what the core wants.
+//! The task that executes the core's commands on the database.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::database::{Database, DatabaseError, Installation, Instance, Interrupt
 use crate::postgres::Redefinitions;
 use crate::request::Work;
 
-/// Steps that take so long may wait, within a function, for a table that is being summed up.
+/// Steps that take this long may be blocked, within a function, on a table that is being checksummed.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(2);
 
 /// The parts of the server that a database task needs.
@@ -31,7 +31,7 @@ pub(super) struct Surroundings {
     pub(super) status: watch::Receiver<Status>,
     pub(super) summer: Summer,
     pub(super) redefinitions: Redefinitions,
-    /// That of the database, once it is open.
+    /// The database's installation, once it is open.
     pub(super) installation: watch::Sender<(Installation, Option<Instance>)>,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) session: watch::Receiver<Option<Session>>,
@@ -39,14 +39,14 @@ pub(super) struct Surroundings {
     pub(super) root: String,
     /// The name of this server.
     pub(super) name: String,
-    /// The log's description of itself.
+    /// The log's metadata.
     pub(super) about: Arc<OnceLock<Vec<u8>>>,
 }
 
 pub(super) struct DatabaseTask<D> {
     database: D,
     around: Surroundings,
-    /// The log with which the database was compared.
+    /// The log to which the database was admitted.
     admitted: Option<String>,
     interrupter: Option<Interrupter>,
     /// Whether a request since the last commit may have changed definitions.
@@ -88,8 +88,7 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
-    /// A comparison has a transaction of its own, so what is committed before it is what all servers have at
-    /// its position.
+    /// A comparison has its own transaction, so the state committed before it is the same on all servers.
     async fn execute_and_compare(&mut self, steps: Vec<Step>) -> Outcome {
         let mut comparison = None;
         for step in &steps {
@@ -151,10 +150,10 @@ impl<D: Database> DatabaseTask<D> {
     async fn open(&mut self) -> Result<Standing, DatabaseError> {
         let identity = self.database.connect().await?;
         self.interrupter = self.database.interrupter();
-        // The database may have gone back, or have a commit whose answer was lost.
+        // The database may have lost commits, or have one whose response was lost.
         self.around.redefinitions.add();
         let session = connected(&mut self.around.session).await?;
-        // A database that has restarted is the same if its log is. Another one may stand at the same address.
+        // A restarted database is the same one if its log is. A different database may now have the address.
         if self.admitted.is_none() || self.admitted != identity.log {
             match admit(&session, &self.around.root, &self.around.name, &identity, &self.around.about).await?
             {
@@ -194,7 +193,7 @@ impl<D: Database> DatabaseTask<D> {
         }
         let instance = self.database.instance().await?;
         self.around.installation.send_replace((identity.installation, instance));
-        // A restart does not make a database equal.
+        // A restart does not clear a divergence.
         if !self.around.status.borrow().admitted
             && let Some((about, _)) = own
         {
@@ -203,15 +202,15 @@ impl<D: Database> DatabaseTask<D> {
         }
         // An earlier process of this server may have promised to stop there.
         let hold = hold(&session, &self.around.root).await.map_err(unavailable)?;
-        // The owner may be gone.
+        // The owner may have stopped.
         let _ = self.around.events.send(Event::Input(Input::Hold(hold))).await;
         info!(position = standing.position, "the database is open");
         Ok(standing)
     }
 }
 
-/// The connection has broken between two steps. Clients have to wait: what the database shows next may be
-/// older than what they have seen.
+/// Reports a connection that broke between two steps. Clients have to wait, since the database may have lost
+/// commits that they have seen.
 const fn lost(reason: String) -> Input {
     Input::Ran(Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason)) })
 }

@@ -27,11 +27,11 @@ pub(super) fn fit_clients(wanted: usize) -> usize {
     fit_connections(wanted, DATABASE_FILES + 2, RESERVED_FILES)
 }
 
-/// The runtimes that serve clients: this one, and if it has a single thread, one for each other core. Their
-/// threads end with `ended`.
+/// The runtimes that serve clients: this one and, if it is single-threaded, one for each other core. Their
+/// threads stop with `ended`.
 ///
-/// Each waits for its own sockets. A read is four system calls and little else, and threads that share their
-/// sockets and tasks gain nothing from a second core, since they wake each other.
+/// Each polls its own sockets. A read is little more than four system calls, so threads that share sockets
+/// and tasks lose the gain of a second core to wakeups.
 fn runtimes(ended: &CancellationToken) -> Vec<Handle> {
     let has_one_thread = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
     let cores = thread::available_parallelism().map_or(1, usize::from);

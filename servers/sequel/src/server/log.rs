@@ -4,18 +4,18 @@
 //!
 //! | Znode | Holds |
 //! |---|---|
-//! | `log` | what the log is for: created once |
+//! | `log` | the log's metadata: created once |
 //! | `requests/r-<number>` | a batch of requests |
 //! | `outcomes/<folder>/<position>` | the outcomes of a batch's writes: created once |
-//! | `exhausted` | ZooKeeper's counter has ended, so the servers number the batches |
+//! | `exhausted` | ZooKeeper's counter is exhausted, so the servers number the batches |
 //! | `trimmed` | the position up to which requests are deleted |
-//! | `skipped/<number>` | somebody else's znode has taken this number |
+//! | `skipped/<number>` | a foreign znode has consumed this number |
 //! | `failed/<position>` | on which servers requests of this batch have failed |
-//! | `hold` | which batch an operator is about to take out: ephemeral |
-//! | `founded` | the first database takes part |
-//! | `sums/<name>` | what a server's tables have held at the last comparison |
-//! | `servers/<name>` | how far a server is |
-//! | `up/<name>` | the server runs: ephemeral |
+//! | `hold` | which batch an operator is about to remove: ephemeral |
+//! | `founded` | the first database has joined |
+//! | `sums/<name>` | a server's table checksums at the last comparison |
+//! | `servers/<name>` | a server's progress |
+//! | `up/<name>` | the server is running: ephemeral |
 
 use std::sync::{Arc, OnceLock};
 
@@ -31,7 +31,7 @@ use crate::core::outcomes::Record;
 use crate::core::{Hold, Input};
 use crate::request::Batch;
 
-/// The folder of requests, and how their names begin.
+/// The parent znode of requests, and the prefix of their names.
 const REQUESTS: &str = "requests";
 const PREFIX: &str = "r-";
 
@@ -49,14 +49,14 @@ pub(super) enum Command {
     Propose(Vec<(u64, Record)>),
 }
 
-/// The task that keeps a session, and carries out commands on it.
+/// The task that maintains a session, and executes commands on it.
 pub(super) struct Log {
     pub(super) config: Config,
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) events: mpsc::Sender<Event>,
-    /// The session, for everybody else who needs one.
+    /// The session, shared with the other tasks.
     pub(super) session: watch::Sender<Option<Session>>,
-    /// The content of the znode `log`, once the database takes part.
+    /// The content of the znode `log`, once the database has joined.
     pub(super) about: Arc<OnceLock<Vec<u8>>>,
     /// The last znode that this server has seen.
     pub(super) newest: Option<Seen>,
@@ -74,7 +74,7 @@ pub(crate) fn number(position: u64) -> i32 {
     u32::try_from(position & u64::from(u32::MAX)).unwrap_or(0).cast_signed()
 }
 
-/// Says that somebody else's znode has taken a number.
+/// The path of the marker for a number that a foreign znode has consumed.
 pub(super) fn skipped_path(root: &str, number: i32) -> String {
     format!("{root}/skipped/{}", number_text(number))
 }
@@ -94,7 +94,7 @@ pub(crate) fn hold_path(root: &str) -> String {
     format!("{root}/hold")
 }
 
-/// Which batch an operator holds back.
+/// Reads the operator's hold.
 pub(super) async fn hold(session: &Session, root: &str) -> Result<Option<Hold>, OperationError> {
     Ok(session.read(&hold_path(root)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
 }
@@ -112,7 +112,7 @@ impl Log {
                 Ok(true) => {}
                 Ok(false) => {
                     let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sequeld/recovery.md#a-lost-log says what to do";
-                    // The owner may be gone.
+                    // The owner may have stopped.
                     let _ = self.events.send(Event::Stop(reason.to_owned())).await;
                     return;
                 }
@@ -122,7 +122,7 @@ impl Log {
                     continue;
                 }
             }
-            // The senders of these commands will send them again.
+            // The core resends these commands.
             while self.commands.try_recv().is_ok() {}
             self.session.send_replace(Some(session.clone()));
             info!("connected to ZooKeeper");
@@ -139,24 +139,24 @@ impl Log {
         }
     }
 
-    /// Whether the log is that in which the database takes part.
+    /// Whether this is the log that the database belongs to.
     async fn is_the_same(&self, session: &Session) -> Result<bool, OperationError> {
         let Some(about) = self.about.get() else { return Ok(true) };
         let root = self.config.connect.root();
-        // A new session may be with a server of ZooKeeper that is behind.
+        // A new session may be connected to a lagging ZooKeeper server.
         session.sync("/").await?;
         if session.read(&format!("{root}/log")).await?.is_none_or(|(data, _)| data != *about) {
             return Ok(false);
         }
         let Some(seen) = self.newest else { return Ok(true) };
         Ok(match session.read(&request_path(root, seen.number)).await? {
-            // An operator may have taken it out.
+            // An operator may have removed it.
             Some((data, _)) => xxh3_64(&data) == seen.hash || Batch::decode(&data).is_err(),
             None => seen.number.wrapping_sub(number(super::begin::trimmed(session, root).await?)) < 0,
         })
     }
 
-    /// Carries out commands until the connection breaks.
+    /// Executes commands until the connection breaks.
     async fn serve(&mut self, session: &Session) {
         let (root, appender) = (self.config.connect.root().to_owned(), Appender::new());
         let reads = records::Reads::default();
@@ -246,13 +246,13 @@ pub(super) async fn wait_for(session: &Session, path: &str) -> Result<Vec<u8>, O
     }
 }
 
-/// Finds out why a request is missing although there is a later one. A server that finds somebody else's
-/// znode in its place notes that, because that znode may be deleted later.
+/// Determines why a request is missing although a later one exists. A server that finds a foreign znode with
+/// its number records that, because the znode may be deleted later.
 async fn explain(session: &Session, root: &str, number: i32) -> Result<Input, OperationError> {
     if let Some((data, _)) = session.read(&request_path(root, number)).await? {
         return Ok(Input::Found { number, data });
     }
-    // A request that the servers have deleted is gone, whatever else stands in the folder.
+    // A trimmed request is gone, whatever other children the parent has.
     let trimmed = super::begin::trimmed(session, root).await?;
     if number.wrapping_sub(self::number(trimmed)) < 0 {
         return Ok(Input::Explained { number, foreign: false });

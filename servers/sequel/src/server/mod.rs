@@ -1,4 +1,4 @@
-//! A server: its database, the log, and clients.
+//! The IO around the core: the front end, the ZooKeeper log, the database task and background work.
 
 mod admin;
 pub(crate) mod append;
@@ -45,16 +45,16 @@ use owner::Owner;
 use sums::Summer;
 use upkeep::Upkeep;
 
-/// Events that wait for the owner of the core.
+/// The capacity of the owner's event queue.
 const EVENTS: usize = 4_096;
 
-/// Commands that wait for ZooKeeper. The core has fewer under way.
+/// The capacity of the ZooKeeper command queue. The core keeps fewer in flight.
 const COMMANDS: usize = 1_024;
 
-/// How long a client waits for a server that has trouble. Another one may serve it.
+/// How long a client waits for a faulty server before it is told to try another.
 const TROUBLE_WAIT: Duration = Duration::from_secs(3);
 
-/// How long ZooKeeper may take to end a session.
+/// The timeout for closing the ZooKeeper session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const OUTVOTED: &str = "this database differs from those of the majority, so its server takes no clients: give it a copy (sequeld copy)";
@@ -70,73 +70,73 @@ pub struct Config {
     pub zookeeper: ConnectString,
     /// The name of this server among those of the log.
     pub name: String,
-    /// Where others reach this server.
+    /// The advertised address.
     pub advertised: String,
-    /// The users that may log in; everybody if there is no list.
+    /// The users that may log in; `None` disables authentication.
     pub users: Option<Users>,
-    /// The most clients.
+    /// The maximum number of client connections.
     pub max_connections: usize,
     /// The port for health and metrics; 0 for any free port.
     pub admin_port: Option<u16>,
-    /// The shortest pause between two comparisons of the databases; zero for none.
+    /// The minimum interval between comparisons of the databases; zero disables them.
     pub compare_every: Duration,
-    /// Whether writes are refused that would be warned of.
+    /// Whether warnings about writes become errors.
     pub strict: bool,
-    /// The most that PostgreSQL's planner may expect a write to cost.
+    /// The maximum estimated cost of a write.
     pub max_cost: Option<u64>,
 }
 
-/// Where a database is.
+/// The location of a database.
 #[derive(Clone, Debug)]
 pub enum Place {
-    /// On a PostgreSQL server.
+    /// A PostgreSQL server.
     Postgres(Address),
-    /// In a file of SQLite.
+    /// A SQLite file.
     Sqlite(PathBuf),
 }
 
-/// Why a server has not begun, or has ended.
+/// Why a server failed to start, or stopped.
 #[derive(Debug, Error)]
 pub enum ServerError {
-    /// The port cannot be had.
+    /// The port cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// It cannot go on.
+    /// A fatal error.
     #[error("{0}")]
     Stopped(String),
 }
 
-/// How a server is, for all of its parts.
+/// The server's state, shared by all its tasks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Status {
     /// Whether the database has been open, so that it belongs to this log and its position is known.
     pub admitted: bool,
-    /// Whether the database has all that was ordered before it was opened.
+    /// Whether the database has applied everything that was ordered before it was opened.
     pub caught_up: bool,
     /// The findings of the comparisons.
     pub finding: Finding,
     /// Whether clients are served.
     pub serving: bool,
-    /// The position of the next request that the database lacks.
+    /// The next position to apply.
     pub position: u64,
-    /// Up to where the database has everything on disk.
+    /// The position up to which the database is durable.
     pub durable: u64,
     /// The number of executed requests of this server's clients.
     pub answered: u64,
-    /// Requests before this position have to go, because the log is too large.
+    /// Requests before this position have to be trimmed, because the log is too large.
     pub heavy: u64,
-    /// Why the server does not get on.
+    /// Why the server makes no progress.
     pub trouble: Option<String>,
-    /// The number of its process in its batches.
+    /// Its sender id.
     pub sender: u64,
-    /// The hold at which it stands.
+    /// The hold at which it has stopped.
     pub held: Option<Hold>,
-    /// The position of a batch that has another outcome here than the recorded one.
+    /// The position of a batch whose local outcome differs from the recorded one.
     pub diverged: Option<u64>,
 }
 
 impl Status {
-    /// Why waiting for this server is of little use, for people.
+    /// Why clients should not wait for this server.
     fn hindrance(&self) -> Option<String> {
         self.finding.outvoted.then(|| OUTVOTED.to_owned()).or_else(|| self.trouble.clone())
     }
@@ -149,7 +149,7 @@ enum Event {
     Stop(String),
 }
 
-/// Gives requests their place in the order.
+/// A handle that submits requests to the log.
 #[derive(Clone, Debug)]
 pub struct Orderer {
     events: mpsc::Sender<Event>,
@@ -174,7 +174,7 @@ impl Orderer {
         }
     }
 
-    /// Has a request executed everywhere, and returns its result here.
+    /// Replicates a request, and returns its local result.
     pub async fn order(&self, request: Request) -> Answer {
         if roles::changes_roles(&request)
             && let Some(refusal) = self.check_roles().await
@@ -195,16 +195,17 @@ impl Orderer {
         answer
     }
 
-    /// Whether the database has all that was ordered before the server began.
+    /// Whether the server has caught up, and serves clients.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.status.borrow().serving
     }
 
-    /// Waits until it is so.
+    /// Waits until the server serves clients.
     ///
     /// # Errors
-    /// Why it is not, for people.
+    ///
+    /// The reason why it does not.
     pub async fn served_within(&self, limit: Duration) -> Result<(), String> {
         let mut status = self.status.clone();
         for limit in [TROUBLE_WAIT.min(limit), limit.saturating_sub(TROUBLE_WAIT)] {
@@ -223,7 +224,7 @@ impl Orderer {
     }
 }
 
-/// A server that runs. Dropping it ends it.
+/// A running server. Dropping it stops it.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -234,10 +235,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// Begins, and accepts connections. Clients are served when the database has everything.
+    /// Starts the server and accepts connections. Clients are served once the database has caught up.
     ///
     /// # Errors
-    /// The port cannot be had.
+    ///
+    /// The port cannot be bound.
     pub async fn start(config: Config) -> Result<Self, ServerError> {
         let listener = Listener::bind(config.listen.ip(), config.listen.port())?;
         let admin = config.admin_port.map(|port| Listener::bind(config.listen.ip(), port)).transpose()?;
@@ -344,14 +346,14 @@ impl Server {
     pub fn serves(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut status = self.orderer.status.clone();
         async move {
-            // Without an owner, the server has ended, which `failed` says.
+            // Without an owner the server has stopped, which `failed` reports.
             if status.wait_for(|status| status.serving).await.is_err() {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Ends the server, and takes it off the list of those that run.
+    /// Stops the server, and removes its liveness znode.
     pub async fn stop(mut self) {
         let session = self.session.borrow().clone();
         self.tasks.shutdown().await;
@@ -360,13 +362,13 @@ impl Server {
         }
     }
 
-    /// How it is.
+    /// The current status.
     #[must_use]
     pub fn status(&self) -> Status {
         self.orderer.status.borrow().clone()
     }
 
-    /// Returns when the server cannot go on, and says why.
+    /// Waits for a fatal error, and returns it.
     pub async fn failed(&mut self) -> String {
         loop {
             match self.tasks.join_next().await {
@@ -379,7 +381,7 @@ impl Server {
     }
 }
 
-/// Begins the tasks that answer clients, and questions about health.
+/// Spawns the tasks for clients and for the admin endpoints.
 fn serve(
     config: Config,
     backend: Backend,

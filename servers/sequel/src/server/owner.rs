@@ -1,4 +1,4 @@
-//! The task that owns the core: it passes on what happens, and has others do what follows.
+//! The task that owns the core: it feeds it inputs, and dispatches its outputs.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use super::{Event, Finding, Status};
 use crate::core::ballot::Question;
 use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 
-/// How often the core looks at the time.
+/// The interval of the core's timer.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The most bytes of requests that ZooKeeper keeps in memory for us.
+/// The maximum size of the requests that ZooKeeper retains in memory.
 const MAX_BYTES: usize = 256 << 20;
 
 /// A command to the database.
@@ -69,7 +69,7 @@ impl Owner {
         }
     }
 
-    /// Runs until the server cannot go on, and says why.
+    /// Runs until a fatal error, and returns it.
     pub(super) async fn run(mut self) -> String {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -105,7 +105,7 @@ impl Owner {
         }
     }
 
-    /// Does what the core wants. Returns why the server cannot go on, if it cannot.
+    /// Dispatches an output of the core. Returns the error if it is fatal.
     async fn carry_out(&mut self, output: Output) -> Option<String> {
         let command = match output {
             Output::Append { batch, end, data } => {
@@ -127,7 +127,7 @@ impl Owner {
             Output::Answer(ticket, answer) => {
                 self.answered += u64::from(matches!(answer, Answer::Reply(_)));
                 if let Some(client) = self.clients.remove(&ticket) {
-                    // The client may be gone.
+                    // The client may have disconnected.
                     let _ = client.send(answer);
                 }
                 return None;
@@ -203,7 +203,7 @@ fn now() -> i64 {
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// How many of the newest requests may stay, by their size.
+/// The sizes of the newest requests, for size-based retention.
 #[derive(Debug, Default)]
 struct Weights {
     sizes: VecDeque<usize>,
@@ -224,7 +224,7 @@ impl Weights {
         }
     }
 
-    /// The number of newest requests that together are not too large.
+    /// The number of newest requests that fit within the size limit.
     fn light(&self) -> u64 {
         if self.total < MAX_BYTES / 2 { u64::MAX } else { self.sizes.len() as u64 }
     }

@@ -73,7 +73,7 @@ impl Reads {
     }
 }
 
-/// Keeps a server that has fallen behind from creating a znode again that was trimmed.
+/// Prevents a lagging server from recreating a trimmed znode.
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
     /// The content and the version of the znode `trimmed`, as they were read last.

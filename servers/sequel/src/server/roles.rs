@@ -1,4 +1,4 @@
-//! Refuses writes that change roles while two servers of the log share one PostgreSQL. Roles belong to all of
+//! Rejects writes that change roles while two servers of the log share one PostgreSQL. Roles belong to all of
 //! its databases, so the write would succeed for the first server and stop the other.
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn is_of_roles(words: &Words<'_>, at: usize) -> bool {
         && (at == 0 || !words.have(&["table"]))
 }
 
-/// The refusal of such a request, if two of these servers share a PostgreSQL.
+/// The error for such a request, if two of these servers share a PostgreSQL.
 pub(super) fn refusal(servers: &BTreeMap<String, (About, bool)>) -> Option<Message> {
     servers.iter().find_map(|(name, server)| {
         let (other, _) = servers.iter().find(|(_, other)| share_postgres(server, other))?;

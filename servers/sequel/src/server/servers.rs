@@ -8,44 +8,44 @@ use serde::{Deserialize, Serialize};
 use crate::core::Hold;
 use crate::database::{Installation, Instance};
 
-/// A server's description of itself.
+/// The state that a server publishes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct About {
-    /// Where clients reach it.
+    /// Its advertised address.
     pub address: String,
-    /// The position of the next request that its database lacks.
+    /// The next position to apply.
     pub position: u64,
-    /// Up to where its database has everything on disk.
+    /// The position up to which its database is durable.
     pub durable: u64,
     /// Whether it serves clients.
     pub serving: bool,
-    /// Why it does not get on.
+    /// Why it makes no progress.
     pub trouble: Option<String>,
     /// The difference between the databases at the last comparison.
     pub difference: Option<String>,
-    /// Whether a majority has other contents, so that it takes no clients.
+    /// Whether a majority has different contents, so that it rejects clients.
     pub outvoted: bool,
-    /// The number of its process in its batches.
+    /// Its sender id.
     pub sender: u64,
-    /// The hold at which it stands.
+    /// The hold at which it has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Hold>,
     /// Whether it commits only writes that have the recorded outcomes. Older versions do not.
     pub verifies_outcomes: bool,
-    /// The position of a batch that has another outcome on it than the recorded one.
+    /// The position of a batch whose outcome on it differs from the recorded one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged: Option<u64>,
-    /// Where its database is, if that is in PostgreSQL.
+    /// Its PostgreSQL instance, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<Instance>,
     /// Its version.
     pub version: String,
-    /// That of its database.
+    /// The installation of its database.
     pub installation: Installation,
 }
 
-/// A line for each thing in which the installations of these servers differ, for people.
+/// A line for each property in which the installations of these servers differ.
 #[must_use]
 pub fn differing_installations<'a>(
     servers: impl Iterator<Item = (&'a String, &'a Installation)>,
@@ -67,10 +67,11 @@ pub fn differing_installations<'a>(
     values.into_iter().filter(|(_, values)| values.len() > 1).map(line).collect()
 }
 
-/// All servers that the log knows, each with whether it runs.
+/// All registered servers, each with whether it is running.
 ///
 /// # Errors
-/// ZooKeeper does not answer.
+///
+/// ZooKeeper does not respond.
 pub async fn list(session: &Session, root: &str) -> Result<BTreeMap<String, (About, bool)>, OperationError> {
     let up = session.children(&format!("{root}/up")).await?.unwrap_or_default();
     let mut servers = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Sums up the tables of this server's database, while the database goes on executing requests.
+//! Checksums the tables of this server's database while it keeps applying requests.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::core::verdict::Tables;
 use crate::database::{DatabaseError, Summing};
 
-/// The most tables that are published by name. The others are published as one, since a znode has 1 MiB.
+/// The maximum number of tables that are published by name. The others are published as one, since a znode
+/// has 1 MiB.
 const MAX_NAMED: usize = 4_000;
 
-/// How long a change of definitions waits for sums that are under way.
+/// How long a schema change waits for a running checksum.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// A server's part of the last comparison.
@@ -30,7 +31,7 @@ pub(crate) struct Sums {
 pub(crate) enum Summed {
     Working,
     Done(Tables),
-    /// The server had something more urgent to do. The next comparison may succeed.
+    /// The work was preempted. The next comparison may succeed.
     Abandoned,
     Failed(String),
 }
@@ -39,12 +40,12 @@ pub(crate) fn path(root: &str, name: &str) -> String {
     format!("{root}/sums/{name}")
 }
 
-/// Reads the sums that a server has published.
+/// Reads the checksums that a server has published.
 pub(crate) async fn read(session: &Session, root: &str, name: &str) -> Result<Option<Sums>, OperationError> {
     Ok(session.read(&path(root, name)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
 }
 
-/// Has one snapshot summed up at a time.
+/// Checksums one snapshot at a time.
 pub(super) struct Summer {
     latest: watch::Sender<Option<Sums>>,
     working: Option<AbortOnDropHandle<()>>,
@@ -55,7 +56,7 @@ impl Summer {
         Self { latest, working: None }
     }
 
-    /// Begins with the snapshot of this position. `None` leaves this comparison out.
+    /// Starts on the snapshot at this position. `None` skips this comparison.
     pub(super) fn begin(&mut self, position: u64, snapshot: Option<Result<Summing, DatabaseError>>) {
         self.latest.send_replace(Some(Sums { position, took: Duration::ZERO, summed: Summed::Working }));
         let (latest, begun) = (self.latest.clone(), Instant::now());
@@ -78,7 +79,7 @@ impl Summer {
         self.working.as_ref().is_some_and(|working| !working.is_finished())
     }
 
-    /// Ends the work, unless it is nearly done. It holds locks on tables, and would read values with the new
+    /// Aborts the work, unless it is nearly done. It holds table locks, and would read values with the new
     /// names of their types.
     pub(super) async fn give_way(&mut self) {
         if let Some(working) = self.working.take()
@@ -90,7 +91,7 @@ impl Summer {
     }
 }
 
-/// Notes how a comparison has ended, unless it has ended otherwise or another one has begun.
+/// Records the result of a comparison, unless it already has one or a later comparison has begun.
 fn end(latest: &watch::Sender<Option<Sums>>, ended: Sums) {
     latest.send_modify(|latest| {
         if latest

@@ -1,4 +1,4 @@
-//! Says how far this server is, and deletes requests that nobody needs.
+//! Publishes this server's progress, and trims the log.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::core::Input;
 use crate::core::trim::deletable;
 use crate::database::{Installation, Instance};
 
-/// How often that happens.
+/// The interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Requests that are deleted at a time.
+/// The number of requests deleted in one operation.
 const DELETES_PER_MULTI: u64 = 500;
 
 pub(super) struct Upkeep {
@@ -26,7 +26,7 @@ pub(super) struct Upkeep {
     pub(super) orderer: Orderer,
     pub(super) root: String,
     pub(super) name: String,
-    /// Where others reach this server.
+    /// The advertised address.
     pub(super) address: String,
     pub(super) installation: watch::Receiver<(Installation, Option<Instance>)>,
 }
@@ -41,7 +41,7 @@ impl Upkeep {
             address,
             installation,
         } = self;
-        // A server that is refused must not stand on the list, where others would wait for it.
+        // A rejected server must not be registered, or others would wait for it.
         status.wait_for(|status| status.admitted).await.ok()?;
         let mut told = About::default();
         let mut registered = None;
@@ -79,7 +79,7 @@ impl Upkeep {
                     session.write(&format!("{root}/servers/{name}"), &text).await?;
                     told = about;
                 }
-                // The owner may be gone.
+                // The owner may have stopped.
                 let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
                 if now.serving {
                     trim(&session, &root, &now).await?;
@@ -107,14 +107,14 @@ impl Upkeep {
             if now.serving {
                 sleep(INTERVAL).await;
             } else {
-                // Ballots wait for this server only when it has said that it serves.
+                // Ballots wait for this server only once it has published that it serves.
                 let _ = timeout(INTERVAL, status.wait_for(|status| status.serving)).await;
             }
         }
     }
 }
 
-/// Shows that this server runs. An earlier session may have left its znode behind.
+/// Creates this server's liveness znode. An earlier session may have left one behind.
 async fn register(session: &Session, root: &str, name: &str) -> Result<(), OperationError> {
     session.create(&format!("{root}/up"), b"").await?;
     let path = format!("{root}/up/{name}");
@@ -127,7 +127,7 @@ async fn register(session: &Session, root: &str, name: &str) -> Result<(), Opera
     Ok(())
 }
 
-/// Deletes requests that every known server has on disk, and those for which there is no room.
+/// Deletes requests that are durable on every known server, and those beyond the retention limits.
 async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), OperationError> {
     let path = format!("{root}/trimmed");
     let Some((trimmed, version)) = trimmed_with_version(session, root).await? else { return Ok(()) };
@@ -143,7 +143,7 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
         let paths: Vec<String> = (from..to).map(|position| request_path(root, number(position))).collect();
         let text = to.to_string();
         if !session.replace_and_delete(&path, text.as_bytes(), version, paths.clone()).await? {
-            // Another server was quicker, or one of them is somebody else's.
+            // Another server won the race, or one of them is a foreign znode.
             let mut existing = Vec::new();
             for path in paths {
                 if session.created(&path).await?.is_some() {

@@ -6,7 +6,7 @@ use squawk_lexer::{LiteralKind, TokenKind};
 
 use super::{Words, name};
 
-/// Bodies within bodies are followed so far, since each takes room on the stack.
+/// The maximum nesting of bodies, which bounds the recursion.
 pub(super) const MAX_BODY_DEPTH: usize = 8;
 
 /// A body without its quotes.
@@ -16,14 +16,14 @@ pub(super) struct Body<'a> {
 }
 
 impl Body<'_> {
-    /// Another text in the quotes of this body.
+    /// Quotes a text in the same way as this body.
     pub(super) fn quoted(&self, text: &str) -> String {
         let quote = self.quote;
         if quote == "'" { format!("'{}'", text.replace('\'', "''")) } else { format!("{quote}{text}{quote}") }
     }
 }
 
-/// The bodies of a statement, each with the index of its word. One that has escapes, or is made of several
+/// The bodies of a statement, each with the index of its token. One that has escapes, or is made of several
 /// literals, is `None`.
 pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     let is_function =
@@ -31,7 +31,7 @@ pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     if !is_function && !words.is(0, "do") {
         return Vec::new();
     }
-    // A parameter may be called `language`, and stands before the clause.
+    // A parameter may be called `language`, and precedes the clause.
     let clause = (0..words.len()).rev().find(|&at| words.is(at, "language"));
     let language = clause.map(|at| name(words.text(at + 1).trim_matches('\'')));
     if language.is_some_and(|language| language != "sql" && language != "plpgsql") {
@@ -50,7 +50,7 @@ pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     (0..words.len()).filter(is_body).map(|at| (at, body(words, at).filter(|_| !is_literal(at + 1)))).collect()
 }
 
-/// The body of a `DO`, unless it has escapes or another language.
+/// The body of a `DO`, unless it has escapes or a different language.
 #[must_use]
 pub fn block_body<'a>(words: &Words<'a>) -> Option<Cow<'a, str>> {
     bodies(words).into_iter().find_map(|(_, body)| Some(body?.text))
@@ -67,7 +67,7 @@ pub(super) fn is_scalar(words: &Words<'_>) -> bool {
         && !["setof", "table", "void"].into_iter().any(|set| has("returns", set))
 }
 
-/// The text of the literal at this word, unless it has escapes.
+/// The text of the literal at this token, unless it has escapes.
 pub(super) fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
     let whole = words.text(at);
     let quote = match words.kind(at) {

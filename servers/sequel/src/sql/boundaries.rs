@@ -1,5 +1,5 @@
-//! Refuses writes that reach beyond the application's own tables: into another database, which would get
-//! them from every server, or into the schema `sequel`, which stands in the search path of every write.
+//! Rejects writes that reach beyond the application's tables: into a remote database, which would receive
+//! them from every server, or into the schema `sequel`, which is in the search path of every write.
 
 use super::{Catalog, SideEffects, Words, begins_with};
 use crate::request::Statement;
@@ -8,11 +8,11 @@ use crate::wire::Message;
 /// The tables of the schema `sequel`.
 pub(super) const OWN_TABLES: &[&str] = &["applied", "named", "senders", "sequences"];
 
-/// Settings with which a slow or failing write ends the session that executes it.
+/// Settings with which a slow or failing write terminates the applier's session.
 pub(super) const ENDS_SESSION: &[&str] = &["exit_on_error", "transaction_timeout"];
 
-/// Statements that fail, on every server, if the write before them has locked a foreign table for writing, has
-/// changed something in the schema `sequel`, or has put a sequence out of this program's reach.
+/// Statements that fail, on every server, if the write before them has locked a foreign table for writing,
+/// has changed something in the schema `sequel`, or has put a sequence out of sequeld's reach.
 const CHECK_FOREIGN: &str = include_str!("check_foreign.sql");
 const CHECK_SCHEMA: &str = include_str!("check_schema.sql");
 const CHECK_SEQUENCES: &str = include_str!("check_sequences.sql");
@@ -21,7 +21,7 @@ const CHECK_SEQUENCES: &str = include_str!("check_sequences.sql");
 /// transaction and of its subtransactions have no positive age.
 const CHECK_CREATION: &str = include_str!("check_creation.sql");
 
-/// The applier may hold a lock on its table `sequences` before a request, so this goes by the search path.
+/// The applier may hold a lock on its table `sequences` before a request, so this checks the search path.
 const CHECK_PATH: &str = "DO $$BEGIN IF pg_catalog.to_regclass('sequences') = 'sequel.sequences'::regclass THEN \
     RAISE undefined_table USING MESSAGE = 'relation \"sequences\" does not exist'; END IF; END$$";
 
@@ -77,8 +77,8 @@ pub(super) fn ends_session(setting: &str) -> Message {
     )
 }
 
-/// The statements to add to a write, for what only the database can tell: the effects of its own definitions,
-/// of rules and of dynamic SQL. `has_own_path` says that its session has set `search_path`.
+/// The statements to append to a write, for what only the database can detect: the effects of its own
+/// definitions, of rules and of dynamic SQL. `has_own_path` means that its session has set `search_path`.
 #[must_use]
 pub fn boundary_checks(
     effects: &SideEffects,
@@ -133,11 +133,10 @@ fn is_stored_code(sql: &str) -> bool {
     }
 }
 
-/// Refuses a statement whose literals this program would delimit differently than PostgreSQL does with
+/// Rejects a statement whose literals sequeld would delimit differently than PostgreSQL does with
 /// `standard_conforming_strings = off`.
 ///
-/// # Errors
-/// It has a quote that a backslash escapes.
+/// # Errors It has a quote that a backslash escapes.
 pub fn check_escaped_quotes(sql: &str) -> Result<(), Message> {
     if sql.replace(r"\\", "").contains(r"\'") {
         let message = r"a write cannot contain \' while standard_conforming_strings is off";

@@ -15,7 +15,7 @@ use super::effects::{Code, Effects, Verb};
 use super::{SideEffects, Words, begins_with, name};
 use crate::request::Statement;
 
-/// The definitions of one database. An empty catalog knows no table, so warnings go by the names of columns.
+/// The definitions of one database. An empty catalog knows no table, so warnings rely on column names.
 #[derive(Debug, Default)]
 pub struct Catalog {
     tables: HashMap<String, Table>,
@@ -104,14 +104,15 @@ pub(super) struct Trigger {
 }
 
 impl Catalog {
-    /// Works out what each function does, also through the functions, defaults and triggers that it sets off.
+    /// Computes the transitive effects of each function, through the functions, defaults and triggers that it
+    /// invokes.
     #[must_use]
     pub fn new(definitions: Definitions) -> Self {
         let Definitions { tables, functions, types, foreign, expressions, mut presets, reserved_prefixes } =
             definitions;
         let defaults = tables.iter().flat_map(|table| &table.defaults).map(|default| &default.expression);
         let codes = functions.iter().map(|function| &function.body).chain(defaults).chain(&expressions);
-        // A write brings these along even if they are empty, so that they exist on every server.
+        // A write carries these even if they are empty, so that they exist on every server.
         let revealing = codes.clone().filter(|code| code.sees_history);
         presets.extend(revealing.flat_map(|code| code.effects.side.read_settings.iter().cloned()));
         let settings =
@@ -124,7 +125,7 @@ impl Catalog {
                 Entry::Vacant(free) => drop(free.insert(table)),
             }
         }
-        // Effects only grow, so this ends, also with functions that call each other.
+        // Effects only grow, so this reaches a fixed point even with mutual recursion.
         let mut changed = true;
         while std::mem::take(&mut changed) {
             for Function { name, body, is_stable } in &functions {
@@ -138,14 +139,14 @@ impl Catalog {
         catalog
     }
 
-    /// Whether any function catches the refusal of its own write. Those that were created through this
-    /// program do not.
+    /// Whether any function catches the refusal of its own write. Those that were created through sequeld do
+    /// not.
     #[must_use]
     pub fn has_hidden_writes(&self) -> bool {
         !self.hiding.is_empty()
     }
 
-    /// The names of those functions and of their callers, for people.
+    /// The names of those functions and of their callers.
     #[must_use]
     pub fn hiding_functions(&self) -> Vec<String> {
         self.hiding.iter().map(|name| format!("{name}()")).collect()
@@ -210,14 +211,15 @@ impl Catalog {
         self.settings.iter().map(String::as_str)
     }
 
-    /// Whether new sessions get this setting from `ALTER DATABASE` or `ALTER ROLE`, or a definition can tell
-    /// an empty value from none.
+    /// Whether new sessions get this setting from `ALTER DATABASE` or `ALTER ROLE`, or a definition can
+    /// distinguish empty from unset.
     #[must_use]
     pub fn is_preset(&self, setting: &str) -> bool {
         self.presets.iter().any(|preset| preset == setting)
     }
 
-    /// Whether a setting belongs to an extension, so that a session may lack the right to read or change it.
+    /// Whether a setting belongs to an extension, so that a session may lack the privilege to read or change
+    /// it.
     #[must_use]
     pub fn is_reserved(&self, setting: &str) -> bool {
         setting
@@ -233,7 +235,7 @@ impl Catalog {
         !self.foreign.is_empty()
     }
 
-    /// Whether a write with these effects may reach a foreign table, by the present definitions.
+    /// Whether a write with these effects may reach a foreign table, by the current definitions.
     pub(super) fn may_reach_foreign(&self, effects: &SideEffects) -> bool {
         self.foreign.iter().any(|foreign| {
             foreign.is_reachable
@@ -250,7 +252,7 @@ impl Catalog {
         })
     }
 
-    /// Functions that use what has another value on every server, for people.
+    /// Descriptions of the functions that use non-deterministic features.
     #[must_use]
     pub fn differing_functions(&self) -> Vec<String> {
         let line = |(name, effects): (&String, &Effects)| {
@@ -290,7 +292,7 @@ impl Catalog {
         fired.filter_map(|trigger| Some((trigger, self.function(&trigger.function)?)))
     }
 
-    /// A trigger whose result has the order of its rows, and which this write fires.
+    /// An order-dependent trigger that this write fires.
     pub(super) fn ordering_trigger<'a>(&'a self, table: &'a Table, verb: Verb) -> Option<&'a str> {
         self.triggers(table, verb).find_map(|(trigger, effects)| {
             let sees_earlier_rows = trigger.is_before && effects.reads.contains(&table.name);
@@ -299,7 +301,7 @@ impl Catalog {
         })
     }
 
-    /// Such a trigger of a table in which a delete goes on, through foreign keys.
+    /// Such a trigger on a table to which a delete cascades.
     pub(super) fn cascading_trigger<'a>(&'a self, table: &'a Table) -> Option<&'a str> {
         self.cascades(table).into_iter().find_map(|table| {
             self.ordering_trigger(table, Verb::Delete).or_else(|| self.ordering_trigger(table, Verb::Update))
@@ -320,7 +322,7 @@ impl Catalog {
 
     fn effects(&self, code: &Code) -> Effects {
         let mut effects = code.effects.clone();
-        // Only these are looked at later, and callers would collect all others.
+        // Only these are needed later, and callers would accumulate all others.
         effects.side.targets.retain(|(_, table)| {
             OWN_TABLES.contains(&table.as_str()) || self.foreign.iter().any(|foreign| foreign.name == *table)
         });
@@ -361,7 +363,7 @@ fn is_definition(words: &Words<'_>) -> bool {
 }
 
 impl Table {
-    /// Takes in a table of the same name in another schema.
+    /// Merges a table of the same name in another schema.
     fn merge(&mut self, other: Self) {
         fn unite<T>(known: &mut Vec<T>, more: Vec<T>, is_same: impl Fn(&T, &T) -> bool) {
             for one in more {

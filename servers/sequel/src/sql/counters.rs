@@ -7,7 +7,7 @@ use crate::wire::Message;
 /// The names of these functions.
 pub const COUNTERS: &[&str] = &["last_insert_rowid", "changes", "total_changes"];
 
-/// The error for a call that would not see the write that it asks about.
+/// The error for a call that would not see the write that it refers to.
 #[must_use]
 pub fn unknown_counter(function: &str) -> Message {
     let message = format!("{function}() does not know the writes of earlier messages: use RETURNING");

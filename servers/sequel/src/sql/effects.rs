@@ -9,7 +9,7 @@ use super::times::is_time_keyword;
 use super::writes::{OF_REQUEST, differing};
 use super::{SideEffects, Words, name};
 
-/// Functions that return the next of a series of values, so that it matters which row asks first.
+/// Functions that return the next value of a series, so that the order of rows matters.
 pub(super) const DRAWS: &[&str] = &["gen_random_uuid", "nextval", "random", "random_normal"];
 
 /// How a statement writes rows.
@@ -24,38 +24,39 @@ pub(super) enum Verb {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Effects {
-    /// Whether the order of several calls shows in the data: they draw numbers or random values, the first or
-    /// the last one wins, or one sees what another has written.
+    /// Whether the order of calls affects the data: they use sequences or random values, the first or last
+    /// one wins, or one reads another's writes.
     pub(super) has_order: bool,
-    /// The thing that it uses and that has another value on every server, if any.
+    /// A non-deterministic feature that it uses, if any.
     pub(super) differs: Option<String>,
     /// The tables in which it sees what the statement that calls it has written so far.
     pub(super) reads: BTreeSet<String>,
     pub(super) side: SideEffects,
 }
 
-/// A text, as far as it is known without the other definitions.
+/// The facts about a text that need no other definitions.
 #[derive(Deserialize, PartialEq, Eq, Debug, Default)]
 #[serde(from = "Source")]
 pub(super) struct Code {
     pub(super) effects: Effects,
     pub(super) calls: Vec<String>,
     pub(super) writes: Vec<(Verb, String)>,
-    /// Columns that it adds to. The order shows if they have floating-point numbers.
+    /// Columns that it increments. The order matters if they are floating-point.
     pub(super) adds: Vec<String>,
-    /// Whether it calls PostgreSQL's own `current_setting()`, which tells if the session has ever had a setting.
+    /// Whether it calls the built-in `current_setting()`, which reveals whether the session ever had a
+    /// setting.
     pub(super) sees_history: bool,
 }
 
 #[derive(Deserialize)]
 struct Source {
     text: String,
-    /// Whether `now()` without a schema is PostgreSQL's own here, and not that of the request.
+    /// Whether an unqualified `now()` resolves to the built-in here, instead of the request's time.
     has_own_path: bool,
 }
 
 impl Verb {
-    /// The write that begins at this word, and where the name of its table stands.
+    /// The write that begins at this token, and the index of its table's name.
     pub(super) fn at(words: &Words<'_>, at: usize) -> Option<(Self, usize)> {
         let verbs = [
             (Self::Insert, "insert", Some("into")),
@@ -64,7 +65,7 @@ impl Verb {
             (Self::Merge, "merge", Some("into")),
         ];
         let (verb, _, next) = verbs.into_iter().find(|(_, word, _)| words.is(at, word))?;
-        // Triggers, rules, policies, rights, foreign keys and locks name a verb without doing it.
+        // Triggers, rules, policies, grants, foreign keys and locks name a verb without executing it.
         let named = ["after", "before", "do", "for", "grant", "key", "of", "on", "or", "revoke"];
         let is_named = next.is_none()
             && (words.follows(at, &named)
@@ -85,7 +86,7 @@ pub fn stores_rows(words: &Words<'_>) -> bool {
 }
 
 impl Effects {
-    /// Returns whether something was new.
+    /// Merges other effects. Returns whether any was new.
     pub(super) fn add(&mut self, other: &Self) -> bool {
         let is_new = other.has_order && !self.has_order || other.differs.is_some() && self.differs.is_none();
         let is_new = is_new || !other.reads.is_subset(&self.reads);
@@ -134,7 +135,7 @@ impl Code {
             if words.follows(at, &["from", "join"]) && !words.follows(at - 1, &["delete", "distinct"]) {
                 code.effects.reads.insert(name(words.text(words.last_part(at))));
             }
-            // The first row wins, or a counter returns how far it is.
+            // The first row wins, or a counter returns its current value.
             code.effects.has_order |= words.is(at, "nothing") && words.follows(at, &["do"])
                 || words.is(at, "returning") && !code.adds.is_empty();
             match words.kind(at) {
@@ -153,7 +154,7 @@ impl Code {
     }
 }
 
-/// Whether the assignment at this `=` adds to its column, or takes from it.
+/// Whether the assignment at this `=` increments or decrements its column.
 fn adds(words: &Words<'_>, at: usize) -> bool {
     let value = words.last_part(at + 1);
     name(words.text(value)) == name(words.text(at - 1)) && matches!(words.text(value + 1), "+" | "-")

@@ -29,7 +29,7 @@ const MATCHING: &[&str] = &[
     "transaction_rollback",
 ];
 
-/// The indexes of the words `EXCEPTION` in a body whose handlers may catch such an error.
+/// The indexes of the tokens `EXCEPTION` in a body whose handlers may catch such an error.
 pub(super) fn unguarded(words: &Words<'_>) -> Vec<usize> {
     if !(0..words.len()).any(|at| words.follows(at, &["when", "or"]) && words.is_named(at, MATCHING)) {
         return Vec::new();

@@ -1,30 +1,30 @@
-//! Sorts statements by their first words, which decide where each is executed.
+//! Classifies statements by their first tokens, which decide where each is executed.
 
 use squawk_lexer::TokenKind;
 
 use super::{Dialect, Words};
 use crate::wire::Message;
 
-/// Which way a statement goes.
+/// The class of a statement, which determines its route.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// To the session's own database. If that says that the statement writes, it is ordered.
+    /// It runs on the local database, and is ordered if that reports a write.
     Read,
-    /// Into the log.
+    /// It is ordered through the log.
     Write,
     /// It begins a transaction.
     Begin,
-    /// It ends one, with what it has done.
+    /// It commits a transaction.
     Commit,
-    /// It ends one, without.
+    /// It rolls back a transaction.
     Rollback,
     /// It changes settings of the session.
     Setting,
-    /// It changes something else of the session, and has no place in the log.
+    /// It changes other session state, and is never ordered.
     Session,
-    /// It sends rows in another way than queries do, so only the session's own database can answer it.
+    /// It uses the `COPY` protocol, so only the local database can answer it.
     Copy,
-    /// It cannot be the same everywhere. The message says what to do instead.
+    /// It cannot be replicated. The message suggests an alternative.
     Refused(Box<Message>),
 }
 
@@ -34,7 +34,7 @@ fn refused(message: &str, hint: &str) -> Kind {
     Kind::Refused(Box::new(Message::error(NO_TRANSACTION, message).hint(hint)))
 }
 
-/// Which way one statement goes.
+/// Classifies one statement.
 #[must_use]
 pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
     let first = words.text(0).to_ascii_lowercase();
@@ -80,7 +80,7 @@ pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
 
 /// A query, unless it is known to write. The database finds the writes that are missed here.
 fn select(words: &Words<'_>) -> Kind {
-    // Before `FROM` or a dot, the word is the name of a table or of a schema.
+    // Before `FROM` or a dot, the token is the name of a table or of a schema.
     let is_modifier =
         |at| words.is_one_of(at, TEMPORARY) && words.is_name(at + 1) && !words.is(at + 1, "from");
     if (0..words.len()).any(|at| words.follows(at, &["into", "global", "local"]) && is_modifier(at)) {
@@ -93,12 +93,12 @@ fn select(words: &Words<'_>) -> Kind {
     }
 }
 
-/// Functions that write, and that PostgreSQL permits where nothing may be written.
+/// Functions that write, but that PostgreSQL permits in a read-only transaction.
 pub(super) const LARGE_OBJECTS: &[&str] =
     &["lo_creat", "lo_create", "lo_from_bytea", "lo_import", "lo_put", "lo_truncate", "lo_unlink", "lowrite"];
 
-/// Whether PostgreSQL would do this write in a transaction that may only read, so that the session's own
-/// database must never get it. A notification would reach only the listeners of this server.
+/// Whether PostgreSQL would perform this write in a read-only transaction, so that it must never reach the
+/// local session. A notification would reach only this server's listeners.
 #[must_use]
 pub fn writes_anyway(words: &Words<'_>) -> bool {
     words.is(0, "notify")
@@ -176,7 +176,7 @@ fn two_phases() -> Kind {
     refused("transactions in two phases are not possible here", "Commit in one phase.")
 }
 
-/// `COPY … TO` reads. Its direction stands after the table or the query.
+/// `COPY … TO` is a read. The direction follows the table or the query.
 fn copy(words: &Words<'_>) -> Kind {
     let mut parentheses = 0_usize;
     for at in 1..words.len() {

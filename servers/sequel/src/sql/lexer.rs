@@ -1,7 +1,8 @@
-//! Cuts a text into tokens by the rules of its dialect.
+//! Tokenizes SQL by the rules of its dialect.
 //!
 //! SQLite differs from PostgreSQL in where comments and quotes end: its comments do not nest, only a line
-//! feed ends `--`, names may stand in brackets or backticks, and there are no `E'…'` or dollar-quoted strings.
+//! feed ends `--`, identifiers may be in brackets or backticks, and there are no `E'…'` or dollar-quoted
+//! strings.
 
 use std::ops::Range;
 
@@ -9,7 +10,7 @@ use squawk_lexer::{TokenKind, tokenize};
 
 use super::{Dialect, Words};
 
-/// The tokens of a text with their places, including spaces and comments.
+/// The tokens of a text with their ranges, including whitespace and comments.
 pub(super) fn tokens(dialect: Dialect, sql: &str) -> impl Iterator<Item = (TokenKind, Range<usize>)> {
     let mut postgres = tokenize(sql);
     let mut end = 0;

@@ -1,4 +1,4 @@
-//! Finds loops of PL/pgSQL that wait for the clock, which stands still during a write.
+//! Finds PL/pgSQL loops that wait for the clock, which is constant during a write.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) fn awaited_functions(words: &Words<'_>) -> BTreeSet<String> {
     // For each open loop, whether it or one around it has no bound. A `FOR` ends by itself.
     let mut loops: Vec<bool> = Vec::new();
     let (mut first, mut assigned, mut tested) = (0, Vec::new(), BTreeSet::new());
-    // The functions that the present statement calls, and the word of the variable that it sets.
+    // The functions that the current statement calls, and the token of the variable that it sets.
     let (mut calls, mut variable) = (Vec::new(), 0);
     for at in 0..words.len() {
         let has_label = at >= 2 && (words.text(at - 2), words.text(at - 1)) == (">", ">");

@@ -1,9 +1,8 @@
-//! Reads SQL as far as this program has to: it finds the end of a statement, and whether it is likely to
-//! write.
+//! Lexical analysis of SQL: splits, classifies, checks and rewrites statements.
 //!
-//! The database has the last word. A statement that is taken for a read runs in a transaction that may not
-//! write, and is ordered if the database says that it would. So no statement has to be parsed, and none is
-//! refused because it is unknown here.
+//! The database is the authority. A statement classified as a read runs in a read-only transaction, and is
+//! ordered if the database reports that it would write. So no parser is needed, and no statement is rejected
+//! for being unknown here.
 
 mod bodies;
 mod boundaries;
@@ -41,7 +40,7 @@ pub use warnings::warning_of_parameters;
 pub use words::{Words, begins_with};
 pub use writes::{Write, needs_catalog, write};
 
-/// Whose statements they are.
+/// A SQL dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
     /// PostgreSQL's.
@@ -50,7 +49,7 @@ pub enum Dialect {
     Sqlite,
 }
 
-/// The statements of a text, without those that are empty.
+/// Splits a text into its non-empty statements.
 #[must_use]
 pub fn split(dialect: Dialect, sql: &str) -> Vec<&str> {
     let words = Words::in_dialect(dialect, sql);
@@ -67,8 +66,7 @@ pub fn split(dialect: Dialect, sql: &str) -> Vec<&str> {
     statements
 }
 
-/// The parts of a text that each end with the end of a transaction, and the rest. Nothing if the text is one
-/// such part.
+/// Splits a text after each end of a transaction. Empty if there would be only one part.
 #[must_use]
 pub fn transactions(dialect: Dialect, sql: &str) -> Vec<&str> {
     if !sql.trim_end().trim_end_matches(';').contains(';') {

@@ -6,11 +6,11 @@ use super::writes::edited;
 use super::{Catalog, Dialect, Words};
 use crate::request::Statement;
 
-/// Types from this OID on were created in one database, and have other OIDs in the others.
+/// The first OID of user-defined types, whose OIDs differ between databases.
 const FIRST_USER_OID: u32 = 16_384;
 
-/// Fixes the types of a statement's parameters. `described` has those that the client was told when it
-/// prepared the statement: they hold even if a column has changed its type since.
+/// Pins the types of a statement's parameters. `described` holds those that were described to the client when
+/// it prepared the statement: they apply even if a column's type has changed since.
 pub fn pin_types(dialect: Dialect, statement: &mut Statement, described: &[u32], catalog: &Catalog) {
     if statement.types.len() < described.len() {
         statement.types.resize(described.len(), 0);

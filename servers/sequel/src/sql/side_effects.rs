@@ -9,10 +9,10 @@ use super::effects::Verb;
 use super::writes::edited;
 use super::{Words, handlers, loops, name};
 
-/// Stands for a setting whose name, or whose scope, is computed.
+/// The placeholder for a setting whose name or scope is computed.
 pub const COMPUTED: &str = "";
 
-/// The first words of statements that a read-only transaction refuses.
+/// The first tokens of statements that a read-only transaction refuses.
 const WRITES: &[&str] = &[
     "alter", "comment", "create", "delete", "drop", "grant", "insert", "merge", "refresh", "revoke",
     "truncate", "update",
@@ -48,7 +48,7 @@ pub struct SideEffects {
 }
 
 impl SideEffects {
-    /// Those of the words themselves, without the functions and triggers that they set off.
+    /// The direct side effects of the tokens, without the functions and triggers that they invoke.
     pub(super) fn of(words: &Words<'_>) -> Self {
         let awaited = loops::awaited_functions(words);
         let mut effects = Self {
@@ -80,14 +80,14 @@ impl SideEffects {
         effects
     }
 
-    /// Takes in those of the literals, as if each were executed.
+    /// Adds the side effects of the literals, as if each were executed.
     pub(super) fn scan_literals(&mut self, words: &Words<'_>) {
         for literal in (0..words.len()).filter_map(|at| body(words, at)) {
             self.scan(&Words::of(&literal.text));
         }
     }
 
-    /// Takes in those of something that is called. Returns whether any was new.
+    /// Merges the side effects of a callee. Returns whether any was new.
     pub fn add(&mut self, other: &Self) -> bool {
         let before = self.count();
         self.session_settings.extend(other.session_settings.iter().cloned());
@@ -165,7 +165,7 @@ impl SideEffects {
         self.writes = true;
     }
 
-    /// A call whose last argument is at this word.
+    /// A call whose last argument is at this token.
     fn set_config(&mut self, setting: String, words: &Words<'_>, last: usize) {
         let scope = words.text(last).trim_matches('\'').to_ascii_lowercase();
         match (words.text(last - 1), scope.as_str()) {
@@ -175,7 +175,7 @@ impl SideEffects {
         };
     }
 
-    /// A `SET` or `RESET` whose next word is this one.
+    /// A `SET` or `RESET` whose next token is this one.
     fn set(&mut self, words: &Words<'_>, next: usize) {
         let has_scope = words.is_one_of(next, &["local", "session"]);
         let mut at = next + usize::from(has_scope);
@@ -213,7 +213,7 @@ pub fn with_bound_setting_names(sql: &str, values: &[Option<Vec<u8>>]) -> Option
     (!literals.is_empty()).then(|| edited(sql, literals))
 }
 
-/// The name of a setting, if the argument at this word is a literal.
+/// The name of a setting, if the argument at this token is a literal.
 fn literal_name(words: &Words<'_>, at: usize) -> String {
     let is_whole = matches!(words.text(at + 1), "," | ")")
         || words.is(at + 3, "text") && words.text(at + 1) == ":" && matches!(words.text(at + 4), "," | ")");

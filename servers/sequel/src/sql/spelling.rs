@@ -49,7 +49,7 @@ fn unicode_name(words: &Words<'_>, at: usize) -> Option<(Range<usize>, String)> 
     Some((words.range(at).start..words.range(last).end, format!(" \"{}\" ", name.replace('"', "\"\""))))
 }
 
-/// The escape character of the name or literal that ends at this word, and the last word of its `UESCAPE`.
+/// The escape character of the name or literal that ends at this token, and the last token of its `UESCAPE`.
 fn escape_character(words: &Words<'_>, at: usize) -> Option<(char, usize)> {
     if !words.is(at + 1, "uescape") {
         return Some(('\\', at));
@@ -57,7 +57,7 @@ fn escape_character(words: &Words<'_>, at: usize) -> Option<(char, usize)> {
     Some((body(words, at + 2)?.text.parse().ok()?, at + 2))
 }
 
-/// The value of the literal that begins at this word, and its last word. It continues after a line break.
+/// The value of the literal that begins at this token, and its last token. It continues after a line break.
 fn literal(sql: &str, words: &Words<'_>, at: usize) -> Option<(String, usize)> {
     let TokenKind::Literal { kind } = words.kind(at) else { return None };
     let prefix = match kind {
@@ -142,7 +142,7 @@ fn backslashes(mut text: &str) -> Option<String> {
     String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
-/// The number with so many digits that a text begins with, and the rest.
+/// Parses a number with this many digits at the start of a text. Returns it and the rest.
 fn number(text: &str, radix: u32, digits: Range<usize>) -> Option<(u32, &str)> {
     let count = text.chars().take(digits.end - 1).take_while(|digit| digit.is_digit(radix)).count();
     let code = u32::from_str_radix(&text[..count], radix).ok()?;

@@ -55,7 +55,7 @@ impl Template {
     }
 }
 
-/// The name of something as PostgreSQL knows it.
+/// Normalizes an identifier as PostgreSQL does.
 #[must_use]
 pub fn name(word: &str) -> String {
     match word.strip_prefix('"').and_then(|word| word.strip_suffix('"')) {
@@ -64,7 +64,7 @@ pub fn name(word: &str) -> String {
     }
 }
 
-/// The items between the commas in the parentheses that open at this word, and the index of the word after
+/// The items between the commas in the parentheses that open at this token, and the index of the token after
 /// them.
 fn list(sql: &str, words: &Words<'_>, first: usize) -> (Vec<String>, usize) {
     if words.kind(first) != TokenKind::OpenParen {
@@ -113,7 +113,7 @@ mod tests {
                 "execute p(f(1, 2), ARRAY[1, 2], NULL)",
                 "INSERT INTO t VALUES (CAST(f(1, 2) AS int), CAST(ARRAY[1, 2] AS varchar(9)), (NULL), '$1')",
             ),
-            // PostgreSQL says what is wrong.
+            // PostgreSQL reports the error.
             ("PREPARE p AS DELETE FROM t WHERE a = $1", "EXECUTE p", "DELETE FROM t WHERE a = $1"),
         ] {
             let (name, template) = Template::of(prepare, &Words::of(prepare)).expect(prepare);

@@ -1,6 +1,6 @@
-//! Replaces PostgreSQL's keywords for the time, such as `CURRENT_DATE`, by the time of the request.
+//! Replaces PostgreSQL's time keywords, such as `CURRENT_DATE`, with the time of the request.
 //!
-//! A keyword gives its name to a column, and may stand after `FROM`. An expression does neither by itself.
+//! A keyword gives its name to a column, and may follow `FROM`. An expression does neither by itself.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use squawk_lexer::TokenKind;
 
 use super::Words;
 
-/// Words that end a list of columns or of tables.
+/// Keywords that end a list of columns or of tables.
 const CLAUSES: &[&str] = &[
     "except",
     "fetch",
@@ -33,7 +33,7 @@ const JOINS: &[&str] = &["cross", "full", "inner", "join", "left", "natural", "r
 /// The parentheses around a keyword through which its name is followed.
 const MAX_DEPTH: usize = 8;
 
-/// The part of a query that a word stands in.
+/// The clause that contains a token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Clause {
     /// No query, so `FROM` belongs to a function such as `EXTRACT`.
@@ -43,12 +43,12 @@ enum Clause {
     Other,
 }
 
-/// Whether this word is one of PostgreSQL's for the time.
+/// Whether this token is a time keyword.
 pub(super) fn is_time_keyword(words: &Words<'_>, at: usize) -> bool {
     type_of(words, at).is_some()
 }
 
-/// The places to replace, each with its new text.
+/// The ranges to replace, each with its new text.
 pub(super) fn edits(words: &Words<'_>) -> Vec<(Range<usize>, String)> {
     let (mut edits, mut outer, mut clause) = (Vec::new(), Vec::new(), Clause::Expression);
     for at in 0..words.len() {

@@ -1,4 +1,4 @@
-//! The words of a text, without spaces and comments.
+//! A token sequence without whitespace and comments.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use squawk_lexer::{TokenKind, tokenize};
 
 use super::{Dialect, lexer};
 
-/// The words of a text.
+/// The significant tokens of a text.
 #[derive(Clone, Debug)]
 pub struct Words<'a> {
     sql: &'a str,
@@ -14,13 +14,13 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Those of a text for PostgreSQL.
+    /// Tokenizes a text in PostgreSQL's dialect.
     #[must_use]
     pub fn of(sql: &'a str) -> Self {
         Self::in_dialect(Dialect::Postgres, sql)
     }
 
-    /// Those of a text in this dialect.
+    /// Tokenizes a text in this dialect.
     #[must_use]
     pub fn in_dialect(dialect: Dialect, sql: &'a str) -> Self {
         let mut tokens = Vec::with_capacity(sql.len() / 4);
@@ -30,28 +30,29 @@ impl<'a> Words<'a> {
         Self { sql, tokens }
     }
 
-    /// How many there are.
+    /// The number of tokens.
     #[must_use]
     pub fn len(&self) -> usize {
         self.tokens.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no tokens.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tokens.is_empty()
     }
 
-    /// The kind of this word; [`TokenKind::Eof`] after the last.
+    /// The kind of this token; [`TokenKind::Eof`] after the last.
     #[must_use]
     pub fn kind(&self, at: usize) -> TokenKind {
         self.tokens.get(at).map_or(TokenKind::Eof, |(kind, _)| *kind)
     }
 
-    /// Where it stands in the text.
+    /// The byte range of a token.
     ///
     /// # Panics
-    /// There is none.
+    ///
+    /// The index is out of bounds.
     #[must_use]
     pub fn range(&self, at: usize) -> Range<usize> {
         self.tokens[at].1.clone()
@@ -84,13 +85,13 @@ impl<'a> Words<'a> {
         self.is_name(at) && starts.iter().any(begins)
     }
 
-    /// Whether the word before it is one of these.
+    /// Whether the token before it is one of these.
     #[must_use]
     pub fn follows(&self, at: usize, words: &[&str]) -> bool {
         self.is_one_of(at.wrapping_sub(1), words)
     }
 
-    /// Whether it may be the first word of a statement, also in PL/pgSQL.
+    /// Whether it may be the first token of a statement, also in PL/pgSQL.
     #[must_use]
     pub fn begins_statement(&self, at: usize) -> bool {
         at == 0
@@ -117,7 +118,7 @@ impl<'a> Words<'a> {
         is_value && (self.is_name(next) || matches!(self.text(next), "" | "," | ")" | ";" | ":"))
     }
 
-    /// The last part of the name that begins at this word, after `ONLY` and what qualifies it.
+    /// The last part of the name that begins at this token, after `ONLY` and what qualifies it.
     #[must_use]
     pub fn last_part(&self, first: usize) -> usize {
         let first = first + usize::from(self.is(first, "only"));
@@ -125,13 +126,13 @@ impl<'a> Words<'a> {
         (first..first + 6).step_by(2).find(|&at| self.kind(at + 1) != TokenKind::Dot).unwrap_or(first + 6)
     }
 
-    /// Where the name at this word begins, with its schema.
+    /// Where the name at this token begins, with its schema.
     #[must_use]
     pub fn qualified(&self, at: usize) -> usize {
         if at >= 2 && self.kind(at - 1) == TokenKind::Dot { at - 2 } else { at }
     }
 
-    /// Whether one of these stands anywhere.
+    /// Whether any of these keywords occurs.
     #[must_use]
     pub fn have(&self, words: &[&str]) -> bool {
         (0..self.len()).any(|at| self.is_one_of(at, words))

@@ -1,4 +1,4 @@
-//! Makes a statement that writes the same everywhere, or says why that is not possible.
+//! Rewrites a write to be deterministic, or rejects it.
 
 use std::cell::OnceCell;
 use std::ops::Range;
@@ -14,18 +14,18 @@ use super::warnings::{Text, warning};
 use super::{Catalog, Dialect, SideEffects, Words, times, unescaped};
 use crate::wire::Message;
 
-/// A statement that every database can execute alike.
+/// A statement that every database executes identically.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Write {
     /// The statement.
     pub sql: String,
-    /// A warning of results that may differ all the same.
+    /// A warning, if its results may still differ.
     pub warning: Option<String>,
     /// What it does besides changing rows.
     pub effects: SideEffects,
 }
 
-/// PostgreSQL's functions that say something about one server, one session or one moment.
+/// PostgreSQL's functions whose result depends on the server, the session or the clock.
 const DIFFERENT: &[&str] = &[
     "array_sample",
     "array_shuffle",
@@ -71,8 +71,7 @@ const DIFFERENT: &[&str] = &[
     "version",
 ];
 
-/// How the names of more such functions begin. Whether an advisory lock is free depends on the sessions of
-/// one server.
+/// The prefixes of more such functions. Whether an advisory lock is free depends on one server's sessions.
 const DIFFERENT_FAMILIES: &[&str] = &[
     "pg_control_",
     "pg_current_",
@@ -96,10 +95,10 @@ const SESSION_LOCKS: &[&str] = &[
     "pg_advisory_unlock_shared",
 ];
 
-/// Columns that say where a row stands in one database.
+/// Columns that expose the physical location or version of a row.
 const SYSTEM_COLUMNS: &[&str] = &["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
-/// Functions without arguments that take their result from the request, if they are those of this program's
+/// Functions without arguments that take their result from the request, if they are those of sequeld's
 /// schema.
 pub(super) const OF_REQUEST: &[&str] = &[
     "clock_timestamp",
@@ -110,23 +109,24 @@ pub(super) const OF_REQUEST: &[&str] = &[
     "transaction_timestamp",
 ];
 
-/// How far the end of an argument is looked for. Without a limit, nested calls would take quadratic time.
+/// The lookahead for the end of an argument. Without a limit, nested calls would take quadratic time.
 const MAX_ARGUMENT_WORDS: usize = 256;
 
-/// Functions with arguments that this program's schema has too. PostgreSQL's `age()` reads the clock, and its
-/// `current_setting()` tells whether the session has ever had a setting.
+/// Functions with arguments that sequeld overrides. The built-in `age()` reads the clock, and
+/// `current_setting()` reveals whether the session ever had a setting.
 const OF_SESSION: &[&str] = &["age", "current_setting"];
 
-/// Checks a statement, and has it take the time from the request.
+/// Checks a statement, and rewrites it to use the request's time.
 ///
 /// # Errors
-/// It can have another result on every server.
+///
+/// It is non-deterministic.
 pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Message> {
     if dialect == Dialect::Sqlite {
         if super::begins_with(sql, &["alter"]) {
             check_rename(sql)?;
         }
-        // Its tables stand in the order of their keys, and its own functions are replaced.
+        // SQLite stores tables in key order, and its non-deterministic functions are overridden.
         return Ok(Write { sql: unambiguous(sql), ..Write::default() });
     }
     let words = Words::of(sql);
@@ -183,14 +183,14 @@ pub fn needs_catalog(words: &Words<'_>) -> bool {
         || !bodies(words).is_empty()
 }
 
-/// The first function or column in a text that is never the same on two servers.
+/// The first non-deterministic function or column in a text.
 pub(super) fn differing(words: &Words<'_>) -> Option<String> {
     let upsert = OnceCell::new();
     let is_upsert = || *upsert.get_or_init(|| words.have(&["conflict"]));
     (0..words.len()).filter(|&at| words.is_name(at)).find_map(|at| {
         let word = words.unquoted(at);
         if words.kind(at + 1) != TokenKind::OpenParen {
-            // After an upsert, this says whether the row is new, which is the same everywhere.
+            // After an upsert, this indicates whether the row is new, which is deterministic.
             let is_new = words.is_named(at, &["xmax"])
                 && (words.text(at + 1), words.text(at + 2)) == ("=", "0")
                 && is_upsert();
@@ -205,7 +205,7 @@ pub(super) fn differing(words: &Words<'_>) -> Option<String> {
     })
 }
 
-/// Refuses what is never the same on two servers.
+/// Rejects non-deterministic features.
 fn check(words: &Words<'_>) -> Result<(), Message> {
     if words.is(0, "declare") && (1..words.len()).any(|at| words.is(at - 1, "with") && words.is(at, "hold")) {
         return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
@@ -304,7 +304,7 @@ fn nested_definitions(sql: &str, words: &Words<'_>, depth: usize) -> Vec<(Range<
     edits
 }
 
-/// The edit that makes a call one of this program's schema.
+/// The edit that makes a call one of sequeld's schema.
 fn function_of_request(words: &Words<'_>, at: usize, is_body: bool) -> Option<(Range<usize>, String)> {
     let first = words.qualified(at);
     let is_defined = words.follows(first, &["function", "routine"])
@@ -342,7 +342,7 @@ fn has_one_argument(words: &Words<'_>, function: usize) -> bool {
     false
 }
 
-/// A text with these places replaced. An edit that overlaps an earlier one is left out.
+/// Applies edits to a text. An edit that overlaps an earlier one is ignored.
 pub(super) fn edited(sql: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
     edits.sort_by_key(|(place, _)| place.start);
     let (mut changed, mut copied) = (String::with_capacity(sql.len()), 0);

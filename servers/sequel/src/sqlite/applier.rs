@@ -1,4 +1,4 @@
-//! The connection that writes, on a thread of its own: SQLite's calls wait for the disk.
+//! The writing connection. It has its own thread, because SQLite's calls block on the disk.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::writer::Writer;
 use crate::core::{Failure, Outcome, Standing, Step};
 use crate::database::{Database, DatabaseError, Identity, Interrupter, Summing};
 
-/// The tables of this program. Any copy of the database holds them, and so is a start for another server.
+/// sequeld's own tables. Every copy of the database includes them, and so can seed another server.
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS _sequel_log (log TEXT NOT NULL, position INTEGER NOT NULL, time INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS _sequel_senders (sender INTEGER PRIMARY KEY, number INTEGER NOT NULL);
@@ -37,11 +37,11 @@ pub struct Applier {
     worker: Option<Worker>,
 }
 
-/// The thread that has the connection. It ends when nobody can send commands any more.
+/// The thread that owns the connection. It exits when the command channel closes.
 struct Worker {
     /// There is one command at a time, since each waits for its answer.
     commands: mpsc::Sender<Command>,
-    /// Is closed when the thread has ended, and the file is free.
+    /// Closes when the thread has exited and released the file.
     ended: oneshot::Receiver<()>,
     interrupt: Arc<InterruptHandle>,
 }
@@ -52,7 +52,7 @@ impl fmt::Debug for Worker {
     }
 }
 
-/// Hears whether the thread has opened the database.
+/// Reports whether the thread has opened the database.
 type Opened = oneshot::Sender<Result<(Identity, InterruptHandle), DatabaseError>>;
 
 enum Command {
@@ -65,13 +65,13 @@ enum Command {
 const LOST: &str = "the thread that writes to the database has ended";
 
 impl Applier {
-    /// An applier for the database in this file. Nothing is opened yet.
+    /// Creates an applier for this file, without opening it.
     #[must_use]
     pub const fn new(path: PathBuf) -> Self {
         Self { path, worker: None }
     }
 
-    /// Has the thread do something, and waits for it.
+    /// Sends a command to the thread, and waits for its result.
     async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.worker.as_ref()?.commands.send(command(answer)).await.ok()?;
@@ -137,7 +137,7 @@ fn explained<T>(path: &Path, result: Option<rusqlite::Result<T>>) -> Result<T, D
     result.ok_or_else(|| DatabaseError::Unavailable(LOST.to_owned()))?.map_err(|error| refusal(path, &error))
 }
 
-/// The error for a file that cannot be used, which says whether waiting helps.
+/// The error for an unusable file, classified as transient or permanent.
 fn refusal(path: &Path, error: &rusqlite::Error) -> DatabaseError {
     let text = format!("{}: {error}", path.display());
     match super::errors::message(error).code.as_str() {
@@ -147,7 +147,7 @@ fn refusal(path: &Path, error: &rusqlite::Error) -> DatabaseError {
     }
 }
 
-/// Opens the database, and does what it is told until nobody is there.
+/// Opens the database, and executes commands until the channel closes.
 fn serve(path: &Path, opened: Opened, commands: mpsc::Receiver<Command>) {
     let mut opened = Some(opened);
     if let Err(error) = work(path, &mut opened, commands)
@@ -164,7 +164,7 @@ fn work(
     mut commands: mpsc::Receiver<Command>,
 ) -> Result<(), DatabaseError> {
     let refuse = |error| refusal(path, &error);
-    // It is given back after everything else, since what comes first is dropped last.
+    // Declared first, so that it is released last.
     let _lock = Lock::take(path)?;
     let (connection, guard, present) = open(path).map_err(refuse)?;
     let identity = identity(&connection).map_err(refuse)?;
@@ -181,7 +181,7 @@ fn work(
             Command::Leave(answer) => drop(answer.send(connection.execute_batch("DELETE FROM _sequel_log"))),
             Command::Standing(answer) => drop(answer.send(standing(&connection))),
             Command::Run(steps, answer) => {
-                // SQLite would go on writing into a file that has no name any more.
+                // SQLite would keep writing to an unlinked file.
                 let is_lost = matches!(steps.first(), Some(Step::Begin { durable: true, .. }))
                     && self::file(path) != file;
                 let outcome = if is_lost {
@@ -196,7 +196,7 @@ fn work(
     Ok(())
 }
 
-/// Which file has this name.
+/// The device and inode of the file at this path.
 fn file(path: &Path) -> Option<(u64, u64)> {
     let metadata = std::fs::metadata(path).ok()?;
     Some((metadata.dev(), metadata.ino()))
@@ -210,14 +210,14 @@ fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, Present)> {
     let mut connection = Connection::open(path)?;
     let mode: String = connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
-        // Clients could not read while a transaction is written.
+        // Without WAL, a write transaction would block readers.
         let message =
             format!("the file system does not let SQLite use WAL (its mode stays {mode}); use a local disk");
         return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CANTOPEN), Some(message)));
     }
     connection.pragma_update(None, "foreign_keys", true)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    // A column that does not exist would be taken for a text.
+    // A quoted unknown column would be treated as a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     connection.execute_batch(
         "PRAGMA temp_store = MEMORY; CREATE TEMP TABLE _sequel_none (id INTEGER PRIMARY KEY)",

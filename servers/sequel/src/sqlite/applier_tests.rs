@@ -38,7 +38,7 @@ async fn open(path: &Path) -> Applier {
     applier
 }
 
-/// The answers of a reply in words.
+/// The frames of a reply as text.
 fn answers(reply: &Reply) -> Vec<String> {
     let mut bytes = bytes::BytesMut::new();
     reply.frames.iter().for_each(|frame| bytes.extend_from_slice(frame));
@@ -148,7 +148,7 @@ async fn values_come_in_the_formats_of_the_client() {
     let mut applier = open(&directory.path().join("a.db")).await;
     alone(&mut applier, 0, "CREATE TABLE t (id INTEGER PRIMARY KEY, ok BOOLEAN, data BLOB, at TIMESTAMP)")
         .await;
-    // The client was told these types before, by a session.
+    // A session has described these types to the client earlier.
     let statement = Statement {
         sql: "INSERT INTO t VALUES ($1, $2, $3, $4) RETURNING at, ok, data, id".to_owned(),
         types: vec![0, 0, 0, 1114],
@@ -245,7 +245,7 @@ async fn no_request_takes_others_with_it() {
     let mut steps = vec![Step::Undo, execute(1, "INSERT INTO u VALUES (3)")];
     steps.extend(finish(1, 2));
     assert_eq!(applier.run(steps).await.failure, None);
-    // A definition that is undone has changed nothing, here too.
+    // Rolled-back DDL has no effect here either.
     assert_eq!(alone(&mut applier, 2, "DROP TABLE c; SELECT nonsense").await, ["E 42703"]);
     assert_eq!(alone(&mut applier, 3, "INSERT INTO c VALUES (9)").await, ["E 23503"]);
     let sql = "SELECT (SELECT group_concat(a) FROM u), (SELECT group_concat(p) FROM c), (SELECT group_concat(id) FROM p)";
@@ -294,7 +294,7 @@ async fn a_damaged_database_stops_the_server() {
     let path = directory.path().join("a.db");
     let mut applier = open(&path).await;
     alone(&mut applier, 0, "CREATE TABLE t (a); INSERT INTO t SELECT zeroblob(100000)").await;
-    // The last connection writes everything into the file itself.
+    // The last connection checkpoints the WAL on close.
     drop(applier);
     while directory.path().join("a.db-wal").exists() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;

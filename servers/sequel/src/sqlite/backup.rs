@@ -1,5 +1,4 @@
-//! Sends a copy of the database. It holds the position up to which the log was executed, so another server
-//! can begin with it.
+//! Streams a copy of the database. It includes the applied position, so it can seed another server.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -19,8 +18,8 @@ pub(super) fn send(path: &Path, out: &mut Output) -> Result<(), Stop> {
     let refuse = |error: std::io::Error| {
         Message::error("58030", format!("cannot make a copy of the database: {error}"))
     };
-    // It is as large as the database, so it stands beside it and not where temporary files are. It is deleted
-    // when this is done.
+    // The copy is as large as the database, so it goes beside it rather than into the temporary directory. It
+    // is deleted afterwards.
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let copy = tempfile::Builder::new().prefix(".sequel-backup-").tempfile_in(directory).map_err(refuse)?;
     write(path, copy.path()).map_err(|error| super::errors::message(&error))?;
@@ -44,7 +43,7 @@ pub(super) fn send(path: &Path, out: &mut Output) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Writes a whole copy, of one moment, into an empty file.
+/// Writes a consistent snapshot into an empty file.
 fn write(path: &Path, copy: &Path) -> rusqlite::Result<()> {
     let connection = Connection::open_with_flags(
         path,

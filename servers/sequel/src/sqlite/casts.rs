@@ -1,4 +1,4 @@
-//! `expression::type`, which PostgreSQL's clients write everywhere, as SQLite understands it.
+//! Translates PostgreSQL's `expression::type` for SQLite.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use super::kinds::Kind;
 use super::parameters;
 use crate::sql::{Dialect, Words};
 
-/// Words that a type can have after its first.
+/// Keywords that a type can have after its first.
 const TYPE_NAME_TAILS: &[&str] = &["precision", "varying", "with", "without", "time", "zone"];
 
 /// The statement without `::`, but for parameters: SQLite takes `$1::INT8` for the name of one, which tells
@@ -18,8 +18,8 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
         return Cow::Borrowed(sql);
     }
     let words = Words::in_dialect(Dialect::Sqlite, sql);
-    // Each edit is a place, the length that it replaces, and the text that is put there. Casts of casts begin
-    // at the same place.
+    // Each edit is an offset, the length that it replaces, and the new text. Nested casts begin at the same
+    // offset.
     let mut edits: Vec<(usize, usize, String)> = Vec::new();
     let mut at = 1;
     while at + 2 < words.len() {
@@ -52,7 +52,7 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
     Cow::Owned(translated)
 }
 
-/// A type that begins here, and the word after it.
+/// A type that begins here, and the token after it.
 fn kind(words: &Words<'_>, start: usize) -> (Kind, usize) {
     let mut end = start + 1;
     while words.is_one_of(end, TYPE_NAME_TAILS) {
@@ -154,7 +154,7 @@ fn open(words: &Words<'_>, close: usize) -> usize {
     0
 }
 
-/// The last word before a cast whose type ends here.
+/// The last token before a cast whose type ends here.
 fn before_type(words: &Words<'_>, mut at: usize) -> Option<usize> {
     while at > 0 && words.is_one_of(at, TYPE_NAME_TAILS) {
         at -= 1;

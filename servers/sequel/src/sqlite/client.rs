@@ -21,7 +21,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Begins a session, and returns what the server says first.
+    /// Opens a session, and returns the server's startup messages.
     pub(super) fn connect(path: &Path) -> (Self, Vec<String>) {
         Self::begin(&Sessions::new(path.to_owned()))
     }
@@ -46,7 +46,7 @@ impl Client {
         }
     }
 
-    /// The answers up to the next `ReadyForQuery`, in words.
+    /// The responses up to the next `ReadyForQuery`, as text.
     pub(super) fn answers(&mut self) -> Vec<String> {
         let mut answers = Vec::new();
         loop {
@@ -99,7 +99,7 @@ impl Client {
     }
 }
 
-/// A message in words, as tests compare it.
+/// A message as text, for assertions.
 pub(super) fn words(frame: &Frame) -> String {
     let mut body = Body(frame.body());
     match frame.tag() {

@@ -15,15 +15,15 @@ use super::rows::owned;
 use super::times;
 use crate::wire::Message;
 
-/// A function, and how many arguments stand before the time.
+/// Each function, with the index of its time argument.
 const FUNCTIONS: &[(&str, usize)] =
     &[("date", 0), ("time", 0), ("datetime", 0), ("julianday", 0), ("unixepoch", 0), ("strftime", 1)];
 
-/// The words of standard SQL, and the functions that are the same.
+/// The keywords of standard SQL, and the equivalent functions.
 const WORDS: &[(&str, &str)] =
     &[("current_timestamp", "datetime"), ("current_date", "date"), ("current_time", "time")];
 
-/// Without the clock they always have the same result, so they can stand in indexes and generated columns.
+/// Without the clock they are deterministic, so they are allowed in indexes and generated columns.
 const CONSTANT: FunctionFlags = CHANGING.union(FunctionFlags::SQLITE_DETERMINISTIC);
 
 #[derive(Clone)]

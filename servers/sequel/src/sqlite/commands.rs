@@ -1,4 +1,4 @@
-//! Statements that PostgreSQL knows and SQLite does not, or knows otherwise.
+//! PostgreSQL statements that SQLite lacks or interprets differently.
 
 use std::borrow::Cow;
 
@@ -32,26 +32,26 @@ pub(super) enum Command {
     },
     /// Resets a setting, or all.
     Reset(Option<String>),
-    /// Forgets everything that belongs to the session.
+    /// Discards all session state.
     Discard {
         all: bool,
         what: String,
     },
-    /// Forgets a statement, or all.
+    /// Deallocates one statement, or all.
     Deallocate(Option<String>),
-    /// Begins a query whose rows are fetched by this name.
+    /// Declares a cursor.
     Declare {
         name: String,
         sql: String,
     },
-    /// Sends the next rows of such a query, or all that are left if `count` is 0.
+    /// Fetches rows from a cursor; all remaining ones if `count` is 0.
     Fetch {
         name: String,
         count: u64,
     },
-    /// Ends such a query, or all.
+    /// Closes one cursor, or all.
     Close(Option<String>),
-    /// A feature that PostgreSQL has, and this program has not.
+    /// An unsupported PostgreSQL feature.
     Refused(&'static str, &'static str),
     /// Sends a copy of the database.
     Backup,
@@ -59,7 +59,7 @@ pub(super) enum Command {
     Nothing(&'static str),
 }
 
-/// Words of standard SQL that are functions without parentheses.
+/// Keywords of standard SQL that are functions without parentheses.
 const FUNCTIONS: &[&str] =
     &["current_user", "session_user", "current_role", "current_catalog", "current_schema", "user"];
 
@@ -145,7 +145,7 @@ fn fetch(words: &Words<'_>) -> Command {
     Command::Fetch { name: name(words, last), count }
 }
 
-/// A name as it is meant: in lower case, unless it is quoted.
+/// Normalizes an identifier: lowercase, unless it is quoted.
 fn name(words: &Words<'_>, at: usize) -> String {
     let text = words.text(at);
     match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
@@ -237,7 +237,7 @@ fn with_functions(sql: &str, words: &Words<'_>) -> String {
     changed
 }
 
-/// Whether a word is such a function, and not a name that is given with `AS`.
+/// Whether a token is such a function, and not a name that is given with `AS`.
 fn is_function(words: &Words<'_>, at: usize) -> bool {
     words.is_one_of(at, FUNCTIONS) && words.is(0, "select") && (at == 0 || !words.is(at - 1, "as"))
         // A table may have a column or an alias of this name.

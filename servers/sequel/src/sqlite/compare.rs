@@ -37,8 +37,8 @@ async fn blocking<T: Send + 'static>(
     done.and_then(|done| done.map_err(|error| error.to_string())).map_err(DatabaseError::Unavailable)
 }
 
-/// How many rows each table has, and a sum of their hashes. A sum does not depend on their order, and two
-/// equal rows do not cancel each other out. The work ends when it is no longer `wanted`.
+/// The row count and the sum of the row hashes of each table. A sum is independent of row order, and two
+/// equal rows do not cancel out. The work stops when it is no longer `wanted`.
 fn tables(connection: &Connection, wanted: &Weak<()>) -> rusqlite::Result<Tables> {
     let mut tables = connection.prepare(
         "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name",

@@ -1,4 +1,4 @@
-//! Queries whose rows a client fetches by a name. In PostgreSQL they are portals, and so they are here.
+//! Cursors. As in PostgreSQL, they are portals.
 
 use super::portal::Portal;
 use super::session::{Session, Stop, no_portal};

@@ -1,10 +1,9 @@
-//! Constraints that SQLite checks at `COMMIT` only.
+//! Constraints that SQLite checks only at `COMMIT`.
 //!
-//! One request that breaks such a constraint would take all others of its transaction with it, so each
-//! request has to be checked by itself. SQLite has no statement for that but `COMMIT`, which first checks the
-//! constraints, and then takes the locks of all databases that it writes. So there is a second one, in
-//! memory, whose lock is held: a `COMMIT` then ends with "locked" if the constraints are kept, and leaves the
-//! transaction as it was.
+//! A request that violates one would abort all others in its transaction, so each request has to be checked
+//! separately. SQLite's only statement for that is `COMMIT`, which first checks the constraints, and then
+//! locks all databases that it writes. So a second, in-memory database is attached and kept locked: `COMMIT`
+//! then fails with "locked" if the constraints hold, and leaves the transaction open.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,7 +12,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 /// Distinguishes the databases of one process.
 static NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// The lock without which nothing can be committed.
+/// The lock that blocks every commit while it is held.
 #[derive(Debug)]
 pub(super) struct Brake<'h> {
     /// A query of another connection. It holds the lock between its first row and its end.
@@ -36,12 +35,11 @@ impl<'h> Brake<'h> {
         Ok(Self { query: other.prepare("SELECT held FROM _sequel_brake")? })
     }
 
-    /// Has every `COMMIT` fail. A transaction takes the locks of all databases when it begins, so this comes
-    /// before.
+    /// Makes every `COMMIT` fail. A transaction locks all databases when it begins, so call this first.
     pub(super) fn hold(&mut self) -> rusqlite::Result<()> {
         let mut rows = self.query.raw_query();
         rows.next()?;
-        // Dropped, they would give back the lock.
+        // Dropping the rows would release the lock.
         std::mem::forget(rows);
         Ok(())
     }
@@ -60,8 +58,8 @@ impl<'h> Brake<'h> {
 pub(super) fn check(committed: rusqlite::Result<usize>) -> rusqlite::Result<()> {
     match committed {
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => Ok(()),
-        // The lock was not held, which the writer does not let happen: others would see a transaction without
-        // its position.
+        // The writer always holds the lock here. Otherwise readers would see a transaction without its
+        // position.
         Ok(_) => unreachable!("a transaction was committed while its lock was held"),
         Err(error) => Err(error),
     }

@@ -1,4 +1,4 @@
-//! SQLite's errors with PostgreSQL's codes.
+//! SQLite's errors with SQLSTATEs.
 
 use rusqlite::ErrorCode;
 use rusqlite::ffi::{
@@ -9,7 +9,7 @@ use rusqlite::ffi::{
 
 use crate::wire::Message;
 
-/// SQLite's messages that have no code of their own, and PostgreSQL's codes for them.
+/// SQLite's messages that have no code of their own, and SQLSTATEs for them.
 const TEXTS: &[(&str, &str)] = &[
     ("syntax error", "42601"),
     ("incomplete input", "42601"),
@@ -67,7 +67,7 @@ fn code(code: ErrorCode, extended: i32, text: &str) -> &'static str {
         ErrorCode::Unknown => {
             TEXTS.iter().find(|(part, _)| text.contains(part)).map_or("42000", |(_, code)| code)
         }
-        // The remaining errors concern this process or this file, and no statement.
+        // The remaining errors concern this process or file, not the statement.
         _ => "58000",
     }
 }

@@ -1,5 +1,4 @@
-//! Types of columns that come from no table, such as `count(*)`. Drivers want to know them before there is a
-//! row.
+//! Infers the types of computed columns, such as `count(*)`. Drivers need them before the first row.
 
 use rusqlite::Connection;
 use squawk_lexer::{LiteralKind, TokenKind};
@@ -8,7 +7,7 @@ use super::kinds::Kind;
 use super::schema::{Schema, name};
 use crate::sql::{Dialect, Words};
 
-/// Words that end the list of a statement's columns.
+/// Keywords that end the list of a statement's columns.
 const AFTER_COLUMNS: &[&str] =
     &["from", "where", "group", "having", "window", "order", "limit", "union", "intersect", "except"];
 
@@ -61,7 +60,7 @@ const POSTGRES: &[(&str, Kind)] = &[
 ];
 const SAME: &[&str] = &["min", "max", "sum", "abs", "coalesce", "ifnull", "nullif"];
 
-/// The types of a statement's columns, as far as their text tells them.
+/// The types of a statement's columns, as far as they can be inferred from its text.
 pub(super) fn kinds(connection: &Connection, sql: &str, count: usize) -> Vec<Option<Kind>> {
     let words = Words::in_dialect(Dialect::Sqlite, sql);
     let items = items(&words);
@@ -211,7 +210,7 @@ impl Text<'_> {
             let first = start + 2 + usize::from(words.is(start + 2, "distinct"));
             let comma = (first..end).find(|&at| words.kind(at) == TokenKind::Comma).unwrap_or(end - 1);
             let kind = self.kind(first, comma);
-            // A sum of truths is a number.
+            // A sum of booleans is a number.
             return if words.is(start, "sum") && kind == Some(Kind::Bool) { Some(Kind::Int8) } else { kind };
         }
         if let Some(kind) = self.postgres(start) {

@@ -38,7 +38,7 @@ impl Present {
 }
 
 impl State {
-    /// The next random number: SplitMix64, which is the same in all versions of this program.
+    /// The next random number: SplitMix64, which is the same in all versions of sequeld.
     fn draw(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -61,8 +61,8 @@ impl State {
     }
 }
 
-/// As SQLite's own functions that are not constant: they can stand in defaults, checks and triggers, and not
-/// in indexes.
+/// Like SQLite's own volatile functions, they are allowed in defaults, checks and triggers, but not in
+/// indexes.
 pub(super) const CHANGING: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
 
 /// Adds PostgreSQL's functions that SQLite lacks.
@@ -74,14 +74,14 @@ pub(super) fn add(connection: &Connection, present: &Present) -> rusqlite::Resul
         .create_scalar_function("now", 0, CHANGING, move |_| Ok(times::timestamp_text(state.lock().time)))
 }
 
-/// Takes the place of SQLite's functions that ask the clock, chance or the connection.
+/// Overrides SQLite's functions that depend on the clock, randomness or the connection.
 pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reason) -> rusqlite::Result<()> {
     let state = present.clone();
     connection
         .create_scalar_function("random", 0, CHANGING, move |_| Ok(state.lock().draw().cast_signed()))?;
     let state = present.clone();
     connection.create_scalar_function("randomblob", 1, CHANGING, move |context| {
-        // SQLite makes one byte of less than one.
+        // SQLite treats a length below 1 as 1.
         let length = context.get::<Option<i64>>(0).unwrap_or_default().unwrap_or_default().max(1);
         match usize::try_from(length) {
             Ok(bytes) if length <= MAX_VALUE_BYTES => Ok(state.lock().bytes(bytes)),

@@ -1,4 +1,4 @@
-//! Refuses statements of clients that SQLite would permit, but that must not run behind this server.
+//! Rejects client statements that SQLite would permit, but that are unsafe to replicate.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use crate::wire::Message;
 
 const NOT_HERE: &str = "0A000";
 
-/// The beginning of the names of this program's own tables.
+/// The prefix of sequeld's own tables.
 pub(super) const OWN: &str = "_sequel_";
 
-/// Settings that say what tables are like. They are the same in every database.
+/// Pragmas that describe the schema. They are the same in every database.
 const SCHEMA: &[&str] = &[
     "table_info",
     "table_xinfo",
@@ -24,14 +24,14 @@ const SCHEMA: &[&str] = &[
     "index_xinfo",
     "foreign_key_list",
     "foreign_key_check",
-    // ALTER TABLE asks for this itself.
+    // ALTER TABLE uses this internally.
     "quick_check",
 ];
 
 /// Numbers that are part of the data, and may be written.
 const NUMBERS: &[&str] = &["user_version", "application_id"];
 
-/// The further pragmas that a session may read, but not set, in its own database.
+/// The further pragmas that a session may read, but not set, in its local database.
 const LOCAL: &[&str] = &[
     "integrity_check",
     "database_list",
@@ -76,19 +76,19 @@ pub(super) enum Purpose {
     Local,
 }
 
-/// Watches the statements of a connection while it is on.
+/// Authorizes the statements of a connection while it is enabled.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Guard {
     on: Arc<AtomicBool>,
     reason: Reason,
 }
 
-/// Why a statement was refused. SQLite itself says only that it is not authorized, or passes on no code.
+/// Why a statement was rejected. SQLite itself reports only "not authorized", or drops the code.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reason(Arc<Mutex<Option<Message>>>);
 
 impl Reason {
-    /// Notes it for the error that follows.
+    /// Stores it for the error that follows.
     pub(super) fn keep_first(&self, message: Message) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
     }
@@ -99,7 +99,7 @@ impl Reason {
 }
 
 impl Guard {
-    /// Has SQLite ask before it prepares a statement.
+    /// Installs the authorizer, which SQLite calls while it prepares a statement.
     pub(super) fn install(connection: &mut Connection, purpose: Purpose) -> rusqlite::Result<Self> {
         let guard = Self::default();
         let Self { on, reason } = guard.clone();
@@ -110,7 +110,7 @@ impl Guard {
             if let AuthAction::Analyze { table_name } = context.action
                 && is_own(table_name)
             {
-                // ANALYZE goes past this table.
+                // ANALYZE skips this table.
                 return Authorization::Ignore;
             }
             match judge(&context, purpose) {
@@ -130,7 +130,7 @@ impl Guard {
         self.reason.take();
     }
 
-    /// Where functions note why they refuse.
+    /// The slot in which functions store their error.
     pub(super) fn reason(&self) -> Reason {
         self.reason.clone()
     }
@@ -141,7 +141,7 @@ impl Guard {
     }
 }
 
-/// Why something is refused.
+/// The error for an action, if it is forbidden.
 fn judge(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
     let action = &context.action;
     let refuse = |message: &str, hint: &str| Some(Message::error(NOT_HERE, message).hint(hint));
@@ -213,7 +213,7 @@ fn creates_temporary(context: &AuthContext<'_>) -> bool {
     }
 }
 
-/// Refuses a write's own `PRAGMA` of those that virtual tables may read. The authorizer cannot tell who asks.
+/// Rejects a write's own `PRAGMA` of those that virtual tables may read. The authorizer cannot tell who asks.
 pub(super) fn check_pragma(sql: &str) -> Result<(), Message> {
     let words = Words::in_dialect(Dialect::Sqlite, sql);
     let name = words.unquoted(words.last_part(1)).trim_matches('\'').to_ascii_lowercase();

@@ -1,8 +1,8 @@
-//! Types of parameters that nobody has named. PostgreSQL would find them, and drivers ask for them: they
-//! cannot send a number as text.
+//! Infers the types of untyped parameters, as PostgreSQL would. Drivers need them, since they cannot send a
+//! number as text.
 //!
-//! SQLite has no types for parameters, so they are taken from the columns beside them. A parameter without
-//! such a column is text, which SQLite compares with numbers as one expects.
+//! SQLite has no parameter types, so they are taken from the adjacent columns. A parameter without such a
+//! column is text, which SQLite compares with numbers as expected.
 
 use rusqlite::Connection;
 use squawk_lexer::TokenKind;
@@ -11,7 +11,7 @@ use super::kinds::Kind;
 use super::schema::{Schema, name};
 use crate::sql::{Dialect, Words};
 
-/// The types of parameters, as far as the text tells them, with their numbers from 0.
+/// The inferred types of parameters, with their zero-based numbers.
 pub(super) fn parameters(connection: &Connection, sql: &str) -> Vec<(usize, Kind)> {
     let words = Words::in_dialect(Dialect::Sqlite, sql);
     let places = places(&words);
@@ -31,7 +31,7 @@ pub(super) fn parameters(connection: &Connection, sql: &str) -> Vec<(usize, Kind
     places.iter().filter_map(find).collect()
 }
 
-/// Where parameters stand, and their numbers.
+/// The token index and the number of each parameter.
 fn places(words: &Words<'_>) -> Vec<(usize, usize)> {
     let mut unnamed = 0..;
     (0..words.len())
@@ -100,7 +100,7 @@ fn beside(words: &Words<'_>, at: usize) -> Option<String> {
     listed.then(|| column(open - if words.is(open - 2, "not") { 3 } else { 2 })).flatten()
 }
 
-/// Where the values of an `INSERT` stand, with the columns that they are for.
+/// The token index of each value of an `INSERT`, with its column.
 fn inserted(words: &Words<'_>, schema: &Schema) -> Vec<(usize, String)> {
     let Some(into) = (0..words.len()).find(|&at| words.is(at, "into")) else { return Vec::new() };
     let Some(values) = (into..words.len()).find(|&at| words.is(at, "values")) else { return Vec::new() };

@@ -62,7 +62,7 @@ impl Kind {
         }
     }
 
-    /// PostgreSQL's number of the type.
+    /// The type's OID.
     pub(super) const fn oid(self) -> u32 {
         match self {
             Self::Bool => 16,
@@ -90,7 +90,7 @@ impl Kind {
         }
     }
 
-    /// Its name, for people.
+    /// Its name.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Bool => "boolean",

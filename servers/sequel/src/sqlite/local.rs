@@ -16,7 +16,7 @@ use super::settings::{Settings, server_version};
 use crate::sql::{COUNTERS, unknown_counter};
 use crate::wire::Message;
 
-/// SQLite's instructions between two looks at the effort that a trial may take.
+/// The number of SQLite instructions between two checks of a trial run's budget.
 const INSTRUCTIONS: i32 = 1_000;
 
 /// The state that a session shares with its functions.
@@ -25,7 +25,7 @@ pub(super) struct Shared {
     settings: Arc<Mutex<Settings>>,
     pub(super) present: Present,
     pub(super) guard: Guard,
-    /// How much longer a trial may take, in thousands of instructions. Everything else has no end.
+    /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
     pub(super) effort: Arc<AtomicI64>,
 }
 

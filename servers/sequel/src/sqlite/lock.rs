@@ -1,4 +1,4 @@
-//! Keeps a second server away from a database.
+//! The file lock that keeps a second server out of a database.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
@@ -8,12 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::database::DatabaseError;
 
-/// How long a server that is about to end may keep the lock.
+/// How long to wait for a stopping server to release the lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The file is locked as long as this lives. The system gives the lock back when the process ends, however it
-/// does.
+/// Holds the file lock. The operating system releases it when the process exits, even after a crash.
 #[derive(Debug)]
 pub(super) struct Lock {
     _file: File,

@@ -1,8 +1,8 @@
-//! SQLite as one of the databases.
+//! The SQLite backend.
 //!
-//! [`Applier`] is the one connection that writes. [`Sessions`] gives each client a session of its own, which
-//! reads, and speaks PostgreSQL's protocol as a PostgreSQL server would. Both read parameters and write rows
-//! with the same code: `parameters`, `kinds`, `values`, `rows`.
+//! [`Applier`] is the only connection that writes. [`Sessions`] gives each client a read-only session that
+//! emulates a PostgreSQL server. Both decode parameters and encode rows with the same code: `parameters`,
+//! `types`, `values`, `rows`.
 
 mod applier;
 mod backup;

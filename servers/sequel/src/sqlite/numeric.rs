@@ -6,7 +6,7 @@ use crate::wire::{Body, WireError};
 
 const NEGATIVE: u16 = 0x4000;
 
-/// Writes the number of a text such as `-12.50`. Returns false if it is none.
+/// Encodes a decimal such as `-12.50`. Returns false if the text is not a number.
 pub(super) fn put(out: &mut BytesMut, text: &str) -> bool {
     let (sign, digits) = text.strip_prefix('-').map_or((0, text), |digits| (NEGATIVE, digits));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -30,7 +30,7 @@ pub(super) fn put(out: &mut BytesMut, text: &str) -> bool {
     }
     let zeros = groups.iter().take_while(|group| **group == 0).count();
     groups.drain(..zeros);
-    // The weight of nothing is 0, and else that of the first group.
+    // The weight is that of the first group, or 0 for zero.
     let weight = if groups.is_empty() {
         0
     } else {

@@ -7,7 +7,7 @@ use super::kinds::Kind;
 use super::{guesses, numeric, times, values};
 use crate::wire::{Message, WireError};
 
-/// PostgreSQL's numbers of types that results do not have.
+/// The OIDs of types that occur only in parameters.
 const INT2: u32 = 21;
 const INT4: u32 = 23;
 const OID: u32 = 26;
@@ -19,8 +19,8 @@ const JSONB: u32 = 3802;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Parameters {
     types: Vec<Type>,
-    /// The parameter, from 0, that each of SQLite's variables stands for. They are in the order of their
-    /// first places in the text, and not in that of their numbers.
+    /// The zero-based parameter of each SQLite variable. Variables are ordered by first occurrence in the
+    /// text, not by number.
     variables: Vec<usize>,
 }
 
@@ -76,7 +76,7 @@ impl Parameters {
         Ok(Self { types, variables })
     }
 
-    /// PostgreSQL's numbers of their types.
+    /// The OIDs of their types.
     pub(super) fn oids(&self) -> Vec<u32> {
         self.types.iter().map(|kind| kind.oid()).collect()
     }
@@ -138,7 +138,7 @@ fn read(kind: Type, binary: bool, bytes: &[u8]) -> Result<Value, String> {
             Ok(utf8(bytes).map_or_else(|_| Value::Blob(bytes.to_vec()), |text| Value::Text(text.to_owned())))
         }
         Type::Guessed(kind) if binary => read_binary(kind.oid(), bytes),
-        // SQLite makes numbers of texts where it compares or keeps them as such. It does not know these two.
+        // SQLite converts text to numbers by affinity, but has no conversion for these two types.
         Type::Guessed(kind @ (Kind::Bool | Kind::Bytea)) => {
             let text = utf8(bytes)?;
             Ok(read_text(kind.oid(), text).unwrap_or_else(|_| Value::Text(text.to_owned())))
@@ -163,7 +163,7 @@ fn read_text(kind: u32, text: &str) -> Result<Value, String> {
     })
 }
 
-/// PostgreSQL takes each beginning of these words that is not the beginning of another.
+/// PostgreSQL accepts any unique prefix of these words.
 pub(super) fn boolean(text: &str) -> Option<bool> {
     let text = text.to_ascii_lowercase();
     match text.as_str() {
@@ -176,7 +176,7 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Bytes as `\x0aff`, or as text in which `\\` and `\012` stand for others.
+/// Decodes the hex format (`\x0aff`) or the escape format (`\\`, `\012`).
 fn bytea(text: &str) -> Option<Vec<u8>> {
     if let Some(digits) = text.strip_prefix("\\x") {
         return values::bytes_of(digits);
@@ -216,7 +216,7 @@ fn read_binary(kind: u32, bytes: &[u8]) -> Result<Value, String> {
         1114 | 1184 => Value::Text(times::timestamp_from_postgres(i64::from_be_bytes(fixed(bytes)?))),
         1700 => Value::Text(numeric::text(bytes).map_err(|error: WireError| error.to_string())?),
         2950 => Value::Text(values::uuid_text(&fixed(bytes)?)),
-        // A version stands before the text.
+        // A version byte precedes the text.
         JSONB => Value::Text(utf8(bytes.strip_prefix(b"\x01").unwrap_or(bytes))?.to_owned()),
         // Text, and what has the same form: varchar, name, json, unknown.
         0 | 18 | 19 | 25 | 114 | 705 | 1042 | 1043 => Value::Text(utf8(bytes)?.to_owned()),

@@ -18,14 +18,13 @@ use super::session::{Output, Stop};
 use super::tags::Tag;
 use crate::wire::Message;
 
-/// Rows that are looked at before the client is told the types of columns that have none in the schema.
+/// The number of rows that are sampled to infer the types of undeclared columns.
 const LOOKAHEAD_ROWS: usize = 100;
 
 /// The same in bytes.
 const AHEAD_BYTES: usize = 1 << 20;
 
-/// How long a statement may run, only to find the types of its columns, in thousands of SQLite's
-/// instructions.
+/// The budget of a trial run that infers column types, in thousands of SQLite instructions.
 const TRIAL_BUDGET: i64 = 1_000;
 
 /// A statement that a client has prepared.
@@ -33,7 +32,7 @@ pub(super) struct Prepared<'c> {
     pub(super) command: Command,
     parameters: Parameters,
     known: Known,
-    /// The columns, if the client was told them. They stay as they are.
+    /// The columns, once they were described to the client. They never change afterwards.
     columns: OnceCell<Columns>,
     /// The statement, unless a portal has it.
     idle: RefCell<Option<Statement<'c>>>,
@@ -66,7 +65,7 @@ impl<'c> Prepared<'c> {
         Ok(prepared)
     }
 
-    /// The statement, for one use. There is none if SQLite has no part in it.
+    /// Takes the statement for one use. `None` if SQLite does not execute the command.
     fn take(&self, shared: &Shared) -> Result<Option<Statement<'c>>, Message> {
         let Some(sql) = self.sql() else { return Ok(None) };
         if let Some(idle) = self.idle.take() {
@@ -121,7 +120,7 @@ impl<'c> Prepared<'c> {
     }
 }
 
-/// An error for the client. Programs that look for PostgreSQL's own tables are told what there is.
+/// An error for the client, with a hint for queries of PostgreSQL's catalogs.
 fn explain(shared: &Shared, sql: &str, error: &rusqlite::Error) -> Message {
     let message = shared.guard.explain(error);
     if message.hint.is_none() && (sql.contains("pg_catalog") || sql.contains("information_schema")) {
@@ -131,23 +130,24 @@ fn explain(shared: &Shared, sql: &str, error: &rusqlite::Error) -> Message {
     message
 }
 
-/// A statement with its values, and how far it is.
+/// A bound statement, and its execution state.
 pub(super) struct Portal<'c> {
     pub(super) prepared: Rc<Prepared<'c>>,
     statement: Option<Statement<'c>>,
     columns: Option<Columns>,
     /// The formats of the columns.
     pub(super) formats: Vec<i16>,
-    /// Rows that were looked at, and not sent yet.
+    /// Sampled rows that are not sent yet.
     ahead: VecDeque<Vec<Value>>,
     ended: Cell<bool>,
 }
 
 impl<'c> Portal<'c> {
-    /// Gives a statement its values.
+    /// Binds values to a statement.
     ///
     /// # Errors
-    /// They do not fit, or the statement would write.
+    ///
+    /// They are invalid, or the statement would write.
     pub(super) fn bind<V: AsRef<[u8]>>(
         prepared: Rc<Prepared<'c>>,
         shared: &Shared,
@@ -157,7 +157,7 @@ impl<'c> Portal<'c> {
     ) -> Result<Self, Message> {
         let mut statement = prepared.take(shared)?;
         if let Some(statement) = &mut statement {
-            // PostgreSQL says so here, too.
+            // PostgreSQL reports this at the same point.
             if !reads(statement) {
                 let tag = Tag::of(prepared.sql().unwrap_or_default());
                 let message = format!("cannot execute {} in a read-only transaction", tag.verb());
@@ -199,16 +199,17 @@ impl<'c> Portal<'c> {
             bytes += row.iter().map(size).sum::<usize>();
             self.ahead.push_back(row);
         }
-        // Dropped, they would begin again.
+        // Dropping the rows would reset the statement.
         std::mem::forget(rows);
         self.columns = Some(self.prepared.columns(statement, self.ahead.make_contiguous()));
         Ok(())
     }
 
-    /// Sends rows, at most so many if `limit` is not 0. Returns their number, and whether there may be more.
+    /// Sends up to `limit` rows, or all if it is 0. Returns their number, and whether there may be more.
     ///
     /// # Errors
-    /// The statement fails, or the client is gone.
+    ///
+    /// The statement fails, or the client has disconnected.
     pub(super) fn send(
         &mut self,
         shared: &Shared,
@@ -240,7 +241,7 @@ impl<'c> Portal<'c> {
             (left, count) = (left - 1, count + 1);
         }
         if left == 0 {
-            // Dropped, they would begin again.
+            // Dropping the rows would reset the statement.
             std::mem::forget(rows);
         }
         Ok((count, left == 0))

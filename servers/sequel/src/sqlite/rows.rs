@@ -1,5 +1,5 @@
-//! Rows as clients get them. The types of their columns come from what was declared and from what the rows
-//! hold: SQLite takes any value in most columns.
+//! Encodes result rows. Column types come from both the declarations and the values, since SQLite accepts any
+//! value in most columns.
 
 use std::cell::RefCell;
 
@@ -18,13 +18,12 @@ pub(super) struct Columns {
     kinds: Vec<Kind>,
 }
 
-/// The types of a statement's columns, as far as they are known before there are rows. They are looked for
-/// once.
+/// The column types that are known before the first row. They are computed once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known(RefCell<Vec<Option<Kind>>>);
 
 impl Known {
-    /// The types of the columns that the statement has now: a table can have got more.
+    /// The types of the statement's current columns: a table may have gained some.
     pub(super) fn of(
         &self,
         connection: &Connection,
@@ -54,7 +53,7 @@ pub(super) fn values(row: &Row<'_>) -> Vec<Value> {
     (0..row.as_ref().column_count()).map(|index| owned(row.get_ref_unwrap(index))).collect()
 }
 
-/// A value that lasts. A text that is not UTF-8 is only bytes.
+/// An owned value. Text that is not UTF-8 becomes a blob.
 pub(super) fn owned(value: ValueRef<'_>) -> Value {
     match value {
         ValueRef::Null => Value::Null,
@@ -66,7 +65,7 @@ pub(super) fn owned(value: ValueRef<'_>) -> Value {
     }
 }
 
-/// About how many bytes a value takes.
+/// The approximate size of a value in bytes.
 pub(super) fn size(value: &Value) -> usize {
     match value {
         Value::Text(text) => text.len() + 24,
@@ -83,7 +82,7 @@ impl Columns {
             let first = || values().find_map(Kind::of);
             let chosen = known.or_else(first).unwrap_or(Kind::Text);
             let fits = |kind: &Kind| values().all(|value| values::fits(value, *kind));
-            // Whole numbers and others come together in many columns.
+            // Many columns mix integers and reals.
             let wider = matches!(chosen, Kind::Int8 | Kind::Float8).then_some(Kind::Float8);
             [Some(chosen), wider].into_iter().flatten().find(fits).unwrap_or(Kind::Text)
         });

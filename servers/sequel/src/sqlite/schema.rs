@@ -8,23 +8,23 @@ use squawk_lexer::TokenKind;
 use super::kinds::Kind;
 use crate::sql::Words;
 
-/// Words after which a table is named.
+/// Keywords after which a table is named.
 const BEFORE_TABLE: &[&str] = &["from", "join", "into", "update"];
 
-/// Words that are no table's name, and end a list of tables.
+/// Keywords that are no table's name, and end a list of tables.
 const AFTER_TABLES: &[&str] =
     &["where", "set", "on", "using", "values", "select", "group", "order", "limit", "returning"];
 
 /// The columns of the tables that a statement names.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
-    /// The types of all columns. One that has another type in another table has none.
+    /// The types of all columns. A name whose type differs between tables has none.
     kinds: HashMap<String, Option<Kind>>,
     /// The columns of the first table, in their order.
     pub(super) first: Vec<String>,
 }
 
-/// A name as it is compared.
+/// Normalizes a name for comparison.
 pub(super) fn name(words: &Words<'_>, at: usize) -> String {
     words.text(at).trim_matches(['"', '`']).to_ascii_lowercase()
 }
@@ -67,7 +67,7 @@ impl Schema {
     }
 }
 
-/// The names of tables. A name that is none finds no columns.
+/// The table names. A false match yields no columns.
 fn tables(words: &Words<'_>) -> Vec<String> {
     let mut tables = Vec::new();
     let mut named = false;

@@ -20,13 +20,13 @@ use crate::wire::{
     Bind, Body, Frame, Message, Parse, WireError, command_complete, empty, parameter_status, ready,
 };
 
-/// Answers that are longer are sent in parts.
+/// The output buffer is flushed at this size.
 const BUFFER: usize = 64 * 1024;
 
-/// Why a message was not done.
+/// Why a message failed.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// The client is told, and goes on.
+    /// The client gets this error, and the session continues.
     Refused(Box<Message>),
     /// The client is gone.
     Gone(io::Error),
@@ -58,7 +58,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Sends what there is.
+    /// Flushes the buffer.
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
             self.stream.write_all(&self.buffer)?;
@@ -67,7 +67,7 @@ impl Output {
         Ok(())
     }
 
-    /// Sends what there is if it is much.
+    /// Flushes the buffer if it is full.
     pub(super) fn make_room(&mut self) -> io::Result<()> {
         if self.buffer.len() < BUFFER { Ok(()) } else { self.flush() }
     }
@@ -82,7 +82,7 @@ pub(super) struct Session<'c> {
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
     pub(super) savepoints: Vec<String>,
-    /// Whether the next message begins something new, for which the clock counts.
+    /// Whether the next message starts a transaction, which reads the clock.
     is_new: bool,
     /// Whether everything up to the next `Sync` is skipped, because of an error.
     skipping: bool,
@@ -105,7 +105,7 @@ impl<'c> Session<'c> {
         }
     }
 
-    /// Serves the client until it goes.
+    /// Serves the client until it disconnects.
     pub(super) fn serve(&mut self, process: i32, secret: i32) -> io::Result<()> {
         self.report();
         crate::wire::backend_key(&mut self.out.buffer, process, secret);
@@ -179,14 +179,14 @@ impl<'c> Session<'c> {
         Ok(())
     }
 
-    /// The functions that ask for the time have the same for a whole transaction, as in PostgreSQL.
+    /// Fixes the time for a whole transaction, as PostgreSQL does.
     fn look_at_clock(&self) {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let time = i64::try_from(since.as_micros()).unwrap_or(i64::MAX);
         self.shared.present.begin(Moment { position: 0, time, seed: rand::random() });
     }
 
-    /// The client is told that it can go on.
+    /// Sends `ReadyForQuery`.
     fn end_message(&mut self) {
         self.skipping = false;
         if self.transaction == b'I' {
@@ -249,7 +249,7 @@ impl<'c> Session<'c> {
     }
 
     fn bind(&mut self, bind: Bind<'_>) -> Result<(), Stop> {
-        // The one that it replaces gives its statement back first.
+        // The replaced portal releases its statement first.
         self.portals.remove(bind.portal);
         let prepared = Rc::clone(self.statement(bind.statement)?);
         let portal = Portal::bind(prepared, &self.shared, &bind.formats, &bind.values, bind.results)?;
@@ -276,7 +276,7 @@ impl<'c> Session<'c> {
         Ok(())
     }
 
-    /// Writes the columns that come back.
+    /// Writes the description of the result columns.
     fn describe_portal(&mut self, portal: &mut Portal<'c>) -> Result<(), Message> {
         let prepared = Rc::clone(&portal.prepared);
         match &prepared.command {
@@ -290,7 +290,7 @@ impl<'c> Session<'c> {
     }
 
     fn execute(&mut self, name: &str, limit: u64) -> Result<(), Stop> {
-        // It comes back afterwards, unless it ends the transaction, and itself with it.
+        // It is reinserted afterwards, unless it ends the transaction, which closes it.
         let portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         self.check_transaction(&portal.prepared.command)?;
         if let Some(portal) = self.run(portal, limit)? {
@@ -299,7 +299,7 @@ impl<'c> Session<'c> {
         Ok(())
     }
 
-    /// Executes a portal, and gives it back unless something else has it now.
+    /// Executes a portal, and returns it unless a cursor has taken it over.
     fn run(&mut self, mut portal: Portal<'c>, limit: u64) -> Result<Option<Portal<'c>>, Stop> {
         let prepared = Rc::clone(&portal.prepared);
         let tag = match &prepared.command {

@@ -69,7 +69,7 @@ fn columns_with_other_values_are_text() {
         client.query("SELECT * FROM t"),
         ["T a:25 b:701", "D 1|1", "D x|1.5", "D 2.5|2", "C SELECT 3", "Z I"]
     );
-    // A client that was told one type cannot be told another.
+    // A described type cannot change afterwards.
     client.parse("s", "SELECT a FROM t", &[]);
     client.describe(b'S', "s");
     client.bind("", "s", 0, &[], 1);
@@ -221,7 +221,7 @@ fn a_query_can_be_cancelled() {
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT sum(i) FROM n";
     let ended = AtomicBool::new(false);
     let answers = std::thread::scope(|scope| {
-        // Nothing is cancelled before it has begun, so this goes on until it has.
+        // A cancel has no effect before the query starts, so it is repeated.
         scope.spawn(|| {
             while !ended.load(Ordering::Relaxed) {
                 sessions.cancel(process, secret);

@@ -13,13 +13,13 @@ use super::local;
 use super::session::Session;
 use crate::wire::Message;
 
-/// SQLite needs most of it for deep expressions. The system gives only what is used.
+/// The stack size, which SQLite needs for deep expressions. Only touched pages are allocated.
 const STACK: usize = 1 << 20;
 
 /// Distinguishes the sessions of this process.
 static PROCESS: AtomicI32 = AtomicI32::new(1);
 
-/// The sessions that can be cancelled, by the two numbers that only the client of a session knows.
+/// The cancellable sessions, by process id and secret key.
 type Running = Arc<Mutex<HashMap<(i32, i32), InterruptHandle>>>;
 
 /// Gives clients sessions with a SQLite database.
@@ -52,15 +52,14 @@ impl Sessions {
         let Self { path, running } = self.clone();
         thread::Builder::new().name("sqlite session".to_owned()).stack_size(STACK).spawn(move || {
             if let Err(error) = serve(&path, &running, server) {
-                // The client has gone while it was answered.
+                // The client disconnected during a response.
                 tracing::debug!(%error, "a session has ended");
             }
         })?;
         Ok(client)
     }
 
-    /// Ends what a session is executing. `process` and `secret` are those of its `BackendKeyData`. Nothing
-    /// happens if there is none.
+    /// Cancels a session's running query, if any. `process` and `secret` come from its `BackendKeyData`.
     pub fn cancel(&self, process: i32, secret: i32) {
         if let Some(handle) = lock(&self.running).get(&(process, secret)) {
             handle.interrupt();

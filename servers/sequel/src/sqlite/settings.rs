@@ -1,4 +1,4 @@
-//! The settings of a session. They change nothing in SQLite; clients set them, and expect to find them again.
+//! The settings of a session. They have no effect on SQLite, but clients expect to read back what they set.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ pub(super) struct Settings {
     known: Values,
 }
 
-/// PostgreSQL's version that clients are told. They look for features by it.
+/// The PostgreSQL version reported to clients, which detect features by it.
 pub(super) fn server_version() -> String {
     format!("15.0 (SQLite {})", rusqlite::version())
 }
@@ -79,10 +79,11 @@ impl Settings {
         self.values.get(&name.to_ascii_lowercase()).map(|setting| setting.value.as_str())
     }
 
-    /// Sets a value, for this transaction only if it is local. Returns the value as it is kept.
+    /// Sets a value, for this transaction only if `local`. Returns the normalized value.
     ///
     /// # Errors
-    /// This program can only do it in another way.
+    ///
+    /// The value is not supported.
     pub(super) fn set(&mut self, name: &str, value: &str, local: bool) -> Result<String, Message> {
         let key = name.to_ascii_lowercase();
         let value = accepted(&key, value)?;
@@ -104,7 +105,7 @@ impl Settings {
         Ok(value)
     }
 
-    /// Gives a setting its usual value, or all of them.
+    /// Resets one setting, or all, to the default.
     pub(super) fn reset(&mut self, name: Option<&str>) {
         let Some(name) = name.map(str::to_ascii_lowercase) else {
             self.values = self.usual.clone();
@@ -137,7 +138,7 @@ impl Settings {
         }
     }
 
-    /// The changed values, which the client has to be told.
+    /// The changed values to report to the client.
     pub(super) fn changes(&mut self) -> Vec<(String, String)> {
         if self.known == self.values {
             return Vec::new();

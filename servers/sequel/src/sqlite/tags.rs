@@ -1,18 +1,18 @@
-//! PostgreSQL's command tags, which name a statement that is done.
+//! PostgreSQL's command tags.
 
 use crate::sql::{Dialect, Words};
 
-/// Words between `CREATE` and what is created.
+/// Keywords between `CREATE` and what is created.
 const CREATE_MODIFIERS: &[&str] = &["unique", "virtual", "temp", "temporary"];
 
-/// The tag of `CommandComplete`, but for its numbers.
+/// The tag of `CommandComplete`, without its counts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Tag {
-    /// With the number of rows that have come back.
+    /// With the number of returned rows.
     Rows,
     /// With the number of rows that were written.
     Changes(&'static str),
-    /// `CREATE TABLE` and the like, which change what tables there are.
+    /// DDL, such as `CREATE TABLE`.
     Definition(String),
     /// Another word.
     Other(String),
@@ -45,7 +45,7 @@ impl Tag {
         }
     }
 
-    /// The verb of the statement, for people.
+    /// The verb of the statement.
     pub(super) fn verb(&self) -> &str {
         match self {
             Self::Rows => "SELECT",
@@ -55,7 +55,7 @@ impl Tag {
     }
 }
 
-/// The first word, or that after the queries of a `WITH`.
+/// The first token, or that after the queries of a `WITH`.
 fn verb(words: &Words<'_>) -> String {
     let (mut depth, mut at) = (0_usize, 0);
     if words.is(0, "with") {

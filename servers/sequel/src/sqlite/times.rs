@@ -8,7 +8,7 @@ use jiff::civil::{Date, date};
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
 
-/// The days from 1970 to 2000, where PostgreSQL begins to count.
+/// The days from 1970 to 2000, PostgreSQL's epoch.
 const TO_2000: i64 = 10_957;
 
 /// The days of 400 years, after which the calendar repeats.

@@ -1,12 +1,12 @@
-//! Transactions of a session. They only read, so that nothing has to be undone; clients still expect each of
-//! their states.
+//! The transactions of a session. They are read-only, so there is nothing to roll back, but clients still
+//! expect each state.
 
 use super::commands::Command;
 use super::session::Session;
 use crate::wire::Message;
 
 impl Session<'_> {
-    /// In a transaction that has failed, everything fails but its end.
+    /// In an aborted transaction, every command fails except those that end it.
     pub(super) fn check_transaction(&self, command: &Command) -> Result<(), Message> {
         let ends =
             matches!(command, Command::Commit | Command::Rollback | Command::RollbackTo(_) | Command::Empty);
@@ -17,7 +17,7 @@ impl Session<'_> {
         Err(Message::error("25P02", message))
     }
 
-    /// Has SQLite execute a command of this program.
+    /// Has SQLite execute an internal command.
     fn own(&self, sql: &str) -> Result<(), Message> {
         self.shared.guard.watch(false);
         let done = self.connection.execute_batch(sql).map_err(|error| super::errors::message(&error));
@@ -47,7 +47,7 @@ impl Session<'_> {
         } else {
             self.portals.clear();
             self.savepoints.clear();
-            // There is nothing to undo, so it is the same for SQLite.
+            // There is nothing to commit, so both are the same for SQLite.
             self.own("ROLLBACK")?;
             self.shared.settings().end(committed);
             self.transaction = b'I';
@@ -55,7 +55,7 @@ impl Session<'_> {
         Ok(if committed { "COMMIT" } else { "ROLLBACK" })
     }
 
-    /// Savepoints change nothing in a transaction that only reads, but that it can go on after an error.
+    /// In a read-only transaction, savepoints only allow recovery from an error.
     pub(super) fn savepoint(&mut self, command: &Command) -> Result<&'static str, Message> {
         if self.transaction == b'I' {
             return Err(Message::error("25P01", "savepoints can only be used in transaction blocks"));

@@ -8,7 +8,8 @@ use rusqlite::types::ValueRef;
 use super::kinds::Kind;
 use super::{numeric, times};
 
-/// Writes a value with its length. Returns false, and has written anything, if the type has no such value.
+/// Writes a length-prefixed value. Returns false, leaving unspecified output, if the type cannot represent
+/// it.
 pub(super) fn put(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind, binary: bool) -> bool {
     if value == ValueRef::Null {
         out.put_i32(-1);
@@ -22,7 +23,7 @@ pub(super) fn put(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind, binary: b
     fits
 }
 
-/// Whether a type has this value.
+/// Whether a type can represent this value.
 pub(super) fn fits(value: ValueRef<'_>, kind: Kind) -> bool {
     match (kind, value) {
         (_, ValueRef::Null)
@@ -102,7 +103,7 @@ pub(super) fn uuid_text(bytes: &[u8; 16]) -> String {
 
 fn float(value: ValueRef<'_>) -> Option<f64> {
     match value {
-        // Whole numbers up to 2^53 are exact; others would be shown wrong.
+        // Integers up to 2^53 are exact; larger ones would be rounded.
         #[allow(clippy::cast_precision_loss)]
         ValueRef::Integer(number) if number.unsigned_abs() <= 1 << 53 => Some(number as f64),
         ValueRef::Real(number) => Some(number),
@@ -180,7 +181,7 @@ fn put_display(out: &mut BytesMut, number: i64) {
     let _ = write!(out, "{number}");
 }
 
-/// The shortest text that is this number again, with an exponent where PostgreSQL has one.
+/// The shortest text that round-trips, with an exponent where PostgreSQL uses one.
 fn put_float(out: &mut BytesMut, number: f64) {
     let size = number.abs();
     let _ = if number.is_infinite() {

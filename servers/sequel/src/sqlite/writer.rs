@@ -19,13 +19,13 @@ use crate::database::{recall, remember};
 use crate::request::{self, Request, Work};
 use crate::wire::{Message, command_complete, empty};
 
-/// The most bytes of rows that a client gets back from a write.
+/// The maximum number of bytes of rows that a client gets back from a write.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 
-/// Statements that stay prepared.
+/// The capacity of the statement cache.
 const MAX_PREPARED: usize = 256;
 
-/// How long another program may hold the database before this counts as trouble.
+/// How long another program may lock the database before that counts as a fault.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This statement sets a request's savepoint.
@@ -38,25 +38,25 @@ pub(super) struct Writer<'c> {
     guard: Guard,
     present: Present,
     brake: Brake<'c>,
-    /// Statements of this program, and those of clients that came before.
+    /// The cached internal and client statements.
     own: HashMap<&'static str, Statement<'c>>,
     prepared: HashMap<String, Prepared<'c>>,
     /// Whether commits wait for the disk.
     durable: Option<bool>,
     /// Whether there are constraints that only a commit checks.
     deferred: bool,
-    /// Whether the transaction has changed what tables there are.
+    /// Whether the transaction has changed the schema.
     redefined: bool,
     /// The requests that the transaction has executed so far.
     done: Vec<(Arc<Request>, Moment)>,
 }
 
-/// A statement of a client that may come again.
+/// A cached client statement.
 struct Prepared<'c> {
-    /// As SQLite has it.
+    /// The text translated for SQLite.
     sql: String,
     statement: Statement<'c>,
-    /// The types that the client has named, and what came of them.
+    /// The types that the client specified, and the resolved parameters.
     named: Vec<u32>,
     parameters: Parameters,
     known: Known,
@@ -84,7 +84,7 @@ impl<'c> Writer<'c> {
         })
     }
 
-    /// Does steps up to the first that fails.
+    /// Executes steps up to the first that fails.
     pub(super) fn run(&mut self, steps: Vec<Step>) -> Outcome {
         let (mut results, count) = (Vec::new(), steps.len());
         for (index, step) in steps.into_iter().enumerate() {
@@ -127,7 +127,7 @@ impl<'c> Writer<'c> {
         failure(self.guard.explain(error))
     }
 
-    /// Executes a statement of this program.
+    /// Executes an internal statement.
     fn own(&mut self, sql: &'static str, values: impl Params) -> rusqlite::Result<usize> {
         if !self.own.contains_key(sql) {
             self.own.insert(sql, self.connection.prepare(sql)?);
@@ -141,14 +141,14 @@ impl<'c> Writer<'c> {
             self.durable = Some(durable);
         }
         self.done.clear();
-        // The last transaction may have been undone.
+        // The last transaction may have been rolled back.
         self.look_at_schema()?;
         self.redefined = false;
         self.open()
     }
 
     fn open(&mut self) -> rusqlite::Result<()> {
-        // A transaction that was not committed may still hold the brake.
+        // An uncommitted transaction may still hold the commit guard.
         self.brake.release();
         self.brake.hold()?;
         self.connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -185,8 +185,8 @@ impl<'c> Writer<'c> {
         }
     }
 
-    /// Does everything once more that was done before a request that has undone it: `ON CONFLICT ROLLBACK`
-    /// and `RAISE(ROLLBACK)` end the whole transaction, and not only their request.
+    /// Re-executes the requests that a later one has rolled back: `ON CONFLICT ROLLBACK` and
+    /// `RAISE(ROLLBACK)` abort the whole transaction, not only their request.
     fn repeat(&mut self) -> Result<(), Message> {
         let explain = |error| super::errors::message(&error);
         self.open().map_err(explain)?;
@@ -228,8 +228,8 @@ impl<'c> Writer<'c> {
         Ok(frames)
     }
 
-    /// Has `last_insert_rowid()` and `changes()` be 0, as if the connection were new: on other servers it may
-    /// be.
+    /// Resets `last_insert_rowid()` and `changes()` to 0, as on a new connection, which other servers may
+    /// have.
     fn forget_changes(&mut self) -> rusqlite::Result<()> {
         self.own("INSERT OR REPLACE INTO temp._sequel_none VALUES (0)", [])?;
         self.own("UPDATE temp._sequel_none SET id = 0 WHERE id = 1", []).map(drop)
@@ -265,8 +265,8 @@ impl<'c> Writer<'c> {
         Ok(out.freeze())
     }
 
-    /// Forgets all that was derived from a schema that has changed. Statements that are prepared before the
-    /// definition is committed are not kept, since they would be wrong after an undo.
+    /// Invalidates everything derived from a changed schema. Statements prepared before the DDL commits are
+    /// not cached, since a rollback would make them stale.
     fn look_at_schema(&mut self) -> rusqlite::Result<()> {
         if self.redefined {
             self.prepared.clear();
@@ -313,7 +313,7 @@ impl<'c> Writer<'c> {
             Message::error("54000", message).hint("SELECT them.").put(out);
             return;
         };
-        // A client that has not asked now was told the declared types before.
+        // A client that requests no description now has received the declared types earlier.
         let known = prepared.known.of(self.connection, &prepared.statement, &prepared.sql);
         let columns = Columns::of(&prepared.statement, known, if statement.describe { &rows } else { &[] });
         if statement.describe {
@@ -336,7 +336,7 @@ impl<'c> Writer<'c> {
         self.look_at_schema()
     }
 
-    /// Notes where the database is. Returns false if it is not where it should be.
+    /// Stores the progress. Returns false if the database is not at the expected position.
     fn finish(&mut self, previous: u64, standing: &Standing, named: &[Named]) -> rusqlite::Result<bool> {
         let moved = self.own(
             "UPDATE _sequel_log SET position = ?1, time = ?2 WHERE position = ?3 OR ?4",
@@ -370,7 +370,7 @@ fn failure(message: Message) -> Failure {
     Failure::Error { code: message.code, message: message.message, reply }
 }
 
-/// Rows that a client wants; `None` if they are too many.
+/// The rows for a client; `None` if they exceed the limit.
 type Kept = Option<Vec<Vec<rusqlite::types::Value>>>;
 
 /// Executes a statement to its end. Returns its rows, and how many there were.

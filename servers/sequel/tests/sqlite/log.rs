@@ -14,7 +14,7 @@ fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them
     let mut servers = Servers::start(2, Kind::Sqlite)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n INTEGER PRIMARY KEY)")?;
-    // Somebody else's znodes take numbers of the log, with and without a name like a request's.
+    // Foreign znodes consume numbers of the log, with and without a request's name.
     log.runtime.block_on(async {
         log.session.create("/sequel/requests/hello", b"").await?;
         log.session.append("/sequel/requests/r-", b"hello".to_vec()).await?;
@@ -50,7 +50,7 @@ fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them
         Ok(!status.status.success() && text(&status).contains("was deleted"))
     })?;
 
-    // One command gives it a copy, and it goes on.
+    // After one copy command, it resumes.
     let file = servers.database(1);
     let copy = [
         "copy",
@@ -72,7 +72,7 @@ fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them
     })?;
     ensure!(text(&sequeld(&copy)?).contains("exists already"), "a database is overwritten");
     for end in ["", "-wal", "-shm"] {
-        // SQLite deletes the last two when nobody has the file open.
+        // SQLite deletes the last two when the file is closed.
         let _ = fs::remove_file(format!("{file}{end}"));
     }
     let copied = sequeld(&copy)?;
@@ -116,7 +116,7 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
     ensure!(text(&of_another_log).contains("belongs to the log"), "{}", text(&of_another_log));
     servers.start_again(0)?;
 
-    // Without ZooKeeper, reads go on, and a write says that nothing was executed, or that nobody knows.
+    // Without ZooKeeper, reads continue, and a write fails as not executed or as unknown.
     let client = log.client(&servers, 0)?;
     servers.keeper.kill()?;
     log.runtime.block_on(async {
@@ -131,7 +131,7 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
         anyhow::Ok(())
     })?;
 
-    // A ZooKeeper that has lost everything has another order, or none.
+    // A ZooKeeper that has lost its data has a different log, or none.
     servers.keeper.lose_disk()?;
     servers.keeper.start_again()?;
     until(
@@ -206,8 +206,7 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
     Ok(())
 }
 
-/// An idle server would otherwise go on, without a word, once others have filled the log up to its position
-/// again.
+/// An idle server would otherwise resume silently once others have refilled the log up to its position.
 #[test]
 fn a_zookeeper_that_comes_back_older_stops_the_servers() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Sqlite)?;

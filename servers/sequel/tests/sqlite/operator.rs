@@ -1,4 +1,4 @@
-//! The actions of a test's operator: commands, statements, and a look at ZooKeeper. All functions block.
+//! Operator actions for tests: commands, statements, and ZooKeeper access. All functions block.
 
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) fn status(servers: &Servers) -> Result<String> {
     Ok(text(&sequeld(&["status", "--zookeeper", &servers.zookeeper])?))
 }
 
-/// Changes the database of one server, past the log.
+/// Changes the database of one server, bypassing the log.
 pub(crate) fn directly(servers: &Servers, at: usize, sql: &str) -> Result<()> {
     match &servers.servers[at].postgres {
         Some(postgres) => drop(postgres.run("psql", &["-d", &servers.database(at), "-c", sql])?),
@@ -38,7 +38,7 @@ pub(crate) fn directly(servers: &Servers, at: usize, sql: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 pub(crate) fn until(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     while !is()? {
@@ -82,7 +82,7 @@ impl Log {
         error.as_db_error().cloned().with_context(|| format!("{error:?} is no answer"))
     }
 
-    /// The rows of the table that all tests here have, at one server, when it has executed everything.
+    /// The rows of the common test table on one server, after it has caught up.
     pub(crate) fn rows(&self, servers: &Servers, at: usize) -> Result<i64> {
         let client = self.client(servers, at)?;
         self.runtime.block_on(async {

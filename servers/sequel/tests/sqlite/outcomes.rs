@@ -1,4 +1,4 @@
-//! A server on which a write has another outcome than its client was told stops before that write.
+//! A server whose outcome of a write differs from the acknowledged one stops before that write.
 
 use std::fs;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use crate::operator::{Log, directly, sequeld, status, text, until};
 
 const WRITE: &str = "UPDATE t SET n = n + 10";
 
-/// Has a write change two rows on server 0 and one on each of the others. Returns its position.
+/// Makes a write change two rows on server 0 and one on each of the others. Returns its position.
 fn diverge(servers: &mut Servers, log: &Log) -> Result<String> {
     let others = 1..servers.servers.len();
     log.execute(servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1), (2)")?;
@@ -63,7 +63,7 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
     ensure!(!compared.status.success(), "{}", text(&compared));
     log.execute(&servers, 0, "INSERT INTO t VALUES (100)")?;
 
-    // The record binds a server that restarts, also while the one that has made it is away.
+    // The record binds a restarted server, even while its author is offline.
     servers.kill(0)?;
     servers.kill(1)?;
     servers.spawn(1)?;
@@ -80,7 +80,7 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
     servers.kill(2)?;
     let file = servers.database(2);
     for end in ["", "-wal", "-shm"] {
-        // SQLite deletes the last two when nobody has the file open.
+        // SQLite deletes the last two when the file is closed.
         let _ = fs::remove_file(format!("{file}{end}"));
     }
     let from = servers.url(1);
@@ -119,7 +119,7 @@ fn an_operator_discards_outcomes_that_no_remaining_database_reproduces() -> Resu
         "{}",
         text(&refused)
     );
-    // Each later record rests on the lost database too.
+    // Each later record depends on the lost database too.
     let mut passed = None;
     for (flags, expected) in [
         (&["--outcomes-only"][..], "with recorded outcomes: 3."),

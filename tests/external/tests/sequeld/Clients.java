@@ -65,7 +65,7 @@ public final class Clients {
     private static void types(Connection one) throws SQLException {
         String sql = "INSERT INTO many VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?::jsonb, ?) RETURNING *";
         try (PreparedStatement insert = one.prepareStatement(sql)) {
-            // From the fifth time on, the driver has the statement prepared by a name, and wants binary values.
+            // From the fifth execution on, the driver uses a named statement and binary values.
             for (int number = 0; number < 8; number++) {
                 Object[] values = {number, 1L << 40, 1.5, new BigDecimal("123.4500"), "Zoë\n", new byte[] {0, -1}, true,
                     LocalDate.of(1969, 7, 20), LocalDateTime.of(2024, 2, 29, 1, 2, 3, 4000),

@@ -70,7 +70,7 @@ async fn a_transaction_is_done_whole_at_its_position_and_alike() -> Result<()> {
         steps.extend(finish(0, 4));
         let outcome = applier.run(steps).await;
         assert_eq!((outcome.steps, &outcome.failure), (4, &None));
-        // Nobody commits from a position where the database is not.
+        // A commit fails unless the database is at the expected position.
         let mut steps = vec![BEGIN, execute(4, "INSERT INTO t DEFAULT VALUES")];
         steps.extend(finish(0, 5));
         assert_eq!(applier.run(steps).await.failure, Some(Failure::Misplaced));
@@ -105,7 +105,8 @@ async fn the_database_may_belong_to_an_ordinary_role() -> Result<()> {
     let mut steps = vec![BEGIN, execute(0, "CREATE TABLE t (id serial PRIMARY KEY)")];
     steps.extend(finish(0, 1));
     assert_eq!(applier.run(steps).await.failure, None);
-    // The sequence of a role whose rights are not inherited is saved, and restored by the next transaction.
+    // The sequence of a role whose privileges are not inherited is saved, and restored by the next
+    // transaction.
     for position in 1..3 {
         let sql = format!("DO $$BEGIN SET LOCAL ROLE migrator; CREATE TABLE t{position} (id serial); END$$");
         let mut steps = vec![BEGIN, execute(position, &sql)];

@@ -1,8 +1,7 @@
-//! Clients write to random servers, while servers, databases and the keeper are killed. In the end, each
-//! write that was acknowledged stands once in every database, none that was refused stands in any, and all
-//! databases are equal.
+//! Clients write to random servers while servers, databases and the keeper are killed. In the end, every
+//! database has each acknowledged write exactly once and no rejected write, and all databases are equal.
 //!
-//! `SEQUEL_CHAOS_SECONDS=3600 cargo test -p quorumkv-sequel --test databases chaos` runs it for an hour.
+//! `SEQUEL_CHAOS_SECONDS=3600` runs each test for an hour.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +70,7 @@ async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
         // Some fail everywhere, after they have used up a number of the sequence.
         let fails = rng.u32(0..20) == 0;
         let sign = if fails { "-" } else { "" };
-        // A few have an error about which the servers ask each other.
+        // A few have an error that needs a ballot.
         let table = if rng.u32(0..500) == 0 { "missing" } else { "events" };
         let sql = format!("INSERT INTO {table} (client, number) VALUES ({name}, {sign}{number})");
         let fate = match timeout(CLIENT_TIMEOUT, connected.simple_query(&sql)).await {
@@ -134,7 +133,7 @@ fn fault(servers: &mut Servers, zookeeper: Option<&ZooKeeper>, rng: &mut Rng) ->
     }
 }
 
-/// Without a `zookeeper`, a keeper has the log. The servers compare their databases all the while, and must
+/// Without a `zookeeper`, a keeper stores the log. The servers compare their databases throughout, and must
 /// never find a difference.
 fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
     let arguments = ["--compare-every", "1s"];
@@ -229,8 +228,7 @@ fn postgresql_servers_stay_equal_whatever_is_killed() -> Result<()> {
     chaos(Kind::Postgres, None)
 }
 
-/// The order is kept by Apache ZooKeeper, or by whatever the environment chooses for tests
-/// (`KV_TEST_ZOOKEEPER`).
+/// The log is stored in Apache ZooKeeper, or in whatever `KV_TEST_ZOOKEEPER` selects.
 #[test]
 fn sqlite_files_stay_equal_whatever_is_killed() -> Result<()> {
     chaos(Kind::Sqlite, Some(&ZooKeeper::start(1)?))

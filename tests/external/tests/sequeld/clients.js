@@ -1,4 +1,4 @@
-// Has node-postgres do what programs do with it, and prints all that it sees.
+// Exercises node-postgres as applications do, and prints everything that it observes.
 "use strict";
 
 const { Client, Pool } = require("pg");

@@ -133,7 +133,7 @@ def psycopg(binary: bool) -> None:
     with one.pipeline():
         for sql in ("BEGIN", "INSERT INTO other.here VALUES (8)", "DELETE FROM other.here", "COMMIT"):
             one.execute(sql)
-    # The driver has the oldest forgotten.
+    # The driver deallocates the oldest.
     for number in range(120):
         for _ in range(2):
             one.execute(f"UPDATE item SET price = %s WHERE id = {-number}", (1,), prepare=True)

@@ -1,5 +1,5 @@
-//! Clients of PostgreSQL, unchanged. Each does the same with PostgreSQL itself and with a server in front of
-//! it, and has to see the same.
+//! Unmodified PostgreSQL clients. Each runs against PostgreSQL directly and through sequeld, and has to
+//! observe the same.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -34,7 +34,7 @@ fn run(command: &mut Command) -> Result<String> {
     Ok(stdout.into_owned())
 }
 
-/// Has a directory filled once, and keeps it in cargo's for such things.
+/// Populates a directory once, and caches it in cargo's temporary directory.
 fn made(name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     if !folder.join("complete").exists() {
@@ -74,7 +74,7 @@ fn node_modules() -> Result<PathBuf> {
     Ok(folder.join("usr/share/nodejs"))
 }
 
-/// Fails with the first line that is another one.
+/// Fails at the first line that differs.
 fn compare(name: &str, directly: &str, through: &str) -> Result<()> {
     for (number, (directly, through)) in (1..).zip(directly.lines().zip(through.lines())) {
         ensure!(directly == through, "{name}, line {number}:\n{directly}\n{through}");
@@ -83,7 +83,7 @@ fn compare(name: &str, directly: &str, through: &str) -> Result<()> {
     Ok(())
 }
 
-/// Has a client print what it sees of the server and of PostgreSQL itself. `client` makes its command from
+/// Compares a client's output through sequeld with that against PostgreSQL. `client` builds its command from
 /// port and database.
 fn see_the_same(name: &str, ports: [(u16, &str); 2], client: impl Fn(&str) -> Command) -> Result<()> {
     let [directly, through] = ports.map(|(port, database)| format!("127.0.0.1:{port}/{database}"));

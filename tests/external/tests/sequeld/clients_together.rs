@@ -9,7 +9,7 @@ use quorumkv_tests::sequeld::{Kind, Servers, WAIT_TIMEOUT};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, SimpleQueryMessage};
 
-/// A session, and what comes without being asked for.
+/// A session, and its asynchronous messages.
 async fn connect(url: &str) -> Result<(Client, UnboundedReceiver<AsyncMessage>)> {
     let (client, mut connection) = tokio_postgres::connect(url, NoTls).await?;
     let (sender, messages) = unbounded();
@@ -46,7 +46,7 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
     }
     one.batch_execute("NOTIFY a, '1'").await?;
     one.execute("SELECT pg_notify('a', $1)", &[&"2"]).await?;
-    // PostgreSQL would make one of these, if they shared a transaction.
+    // PostgreSQL would merge these if they shared a transaction.
     let many =
         futures::future::try_join_all((0..8).map(|_| async { connect(&servers.url(0)).await })).await?;
     futures::future::try_join_all(many.iter().map(|(client, _)| client.batch_execute("NOTIFY a, '3'")))
@@ -58,7 +58,7 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
             "{message:?}"
         );
     }
-    // A client that has lost its server asks another one again.
+    // A client that has lost its server retries on another.
     let insert = "INSERT INTO t (name) VALUES ('once') RETURNING id";
     one.batch_execute("SET sequel.request = 'order 7'").await?;
     let first: i32 = one.query_one(insert, &[]).await?.get(0);
@@ -89,7 +89,7 @@ async fn clients_are_told_what_is_not_possible() -> Result<()> {
         error.as_db_error().and_then(|error| error.hint()).is_some_and(|hint| hint.contains("autocommit"))
     );
     one.batch_execute("ROLLBACK").await?;
-    // A transaction in one message is done whole, or not at all.
+    // A transaction in one message is atomic.
     let whole =
         "BEGIN; INSERT INTO t (name) VALUES ('a'); INSERT INTO t VALUES (99, 'b') RETURNING id; COMMIT";
     let found = one.simple_query(whole).await?;

@@ -1,5 +1,4 @@
-//! A PostgreSQL database that is replaced, by a copy or by a backup, goes on with the same rows and the same
-//! sequences.
+//! A PostgreSQL database that is replaced by a copy or a backup resumes with the same rows and sequences.
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
@@ -9,7 +8,7 @@ use super::operator::{Log, directly, sequeld, status, text, until};
 const TABLE: &str = "CREATE TABLE t (id serial PRIMARY KEY)";
 const INSERT: &str = "INSERT INTO t DEFAULT VALUES";
 
-/// Ends a server, and leaves it an empty database.
+/// Stops a server, and empties its database.
 fn lose_database(servers: &mut Servers, at: usize) -> Result<()> {
     servers.kill(at)?;
     let postgres = servers.servers[at].postgres.as_ref().context("a PostgreSQL server")?;

@@ -1,4 +1,4 @@
-//! Databases that differ are found and named without anybody asking.
+//! Differences between databases are detected and reported automatically.
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
@@ -65,7 +65,7 @@ fn of_two_servers_that_differ_both_serve_and_say_so() -> Result<()> {
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (2), (1); CREATE TABLE numbered (id serial, n int)")?;
     assert_eq!(log.rows(&servers, 1)?, 2);
-    // The same rows stand in another order on one disk.
+    // The same rows have a different physical order on one server.
     directly(&servers, 1, "CLUSTER t USING t_pkey")?;
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));

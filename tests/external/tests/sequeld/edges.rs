@@ -93,7 +93,7 @@ fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     until("the server has said so", || Ok(servers.log(1).contains("57014")))?;
 
-    // A constraint that is checked late fails the request that breaks it, and no other.
+    // A deferred constraint fails the request that violates it, and no other.
     log.execute(
         &servers,
         1,
@@ -120,7 +120,7 @@ fn a_write_that_no_server_can_execute_is_taken_out() -> Result<()> {
     let keeper = servers.keeper.address();
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
     let client = log.client(&servers, 0)?;
-    // The process of PostgreSQL that executes this ends.
+    // This terminates the PostgreSQL backend that executes it.
     let poison =
         "DO $$BEGIN INSERT INTO t VALUES (1); EXECUTE 'SELECT pg_terminate_backend(pg_backend_pid())'; END$$";
     let poisoned = log.runtime.spawn(async move { client.batch_execute(poison).await });

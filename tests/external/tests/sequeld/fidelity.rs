@@ -1,4 +1,4 @@
-//! A write does what it does in PostgreSQL alone, or is refused by name.
+//! A write behaves as in plain PostgreSQL, or is rejected explicitly.
 
 use std::error::Error;
 

@@ -96,7 +96,7 @@ fn roles_are_not_changed_while_two_servers_share_a_postgresql() -> Result<()> {
         about = found.map(|(data, _)| serde_json::from_slice::<About>(&data)).transpose()?;
         Ok(about.is_some())
     })?;
-    // A server that is away would fail when it replays the write.
+    // A server that is offline would fail when it replays the write.
     let mut other = about.context("a description")?;
     other.instance.as_mut().context("a system identifier")?.database = "second".to_owned();
     log.runtime.block_on(log.session.write("/sequel/servers/other", &serde_json::to_vec(&other)?))?;
@@ -110,7 +110,7 @@ fn roles_are_not_changed_while_two_servers_share_a_postgresql() -> Result<()> {
 #[test]
 fn a_log_outlives_the_counter_of_apache_zookeeper() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    // It ends with its input.
+    // It exits when its input closes.
     let mut zookeeper = Command::new("java")
         .args(["-Xmx256m", "-Dzookeeper.forceSync=no", "-cp", "/usr/share/java/zookeeper.jar"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sequeld/EndingCounter.java"))

@@ -5,7 +5,7 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, sequeld, status, text, until};
 
-/// One server is killed in the middle of the write, and meets it again when it replays.
+/// One server is killed during the write, and reaches it again on replay.
 fn endless_write_is_taken_out(kind: Kind, endless: &'static str) -> Result<()> {
     let mut servers = Servers::start(2, kind)?;
     let log = Log::open(&servers)?;

@@ -1,4 +1,4 @@
-//! A write has the same result everywhere, or its client hears that it may not.
+//! A write has the same result everywhere, or its client is warned.
 
 use std::process::Command;
 
@@ -39,7 +39,7 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
     until("all serve", || Ok(status(&servers)?.matches("serves").count() == 3))?;
-    // One server that has done a write outweighs two that cannot.
+    // One server that has executed a write outweighs two that cannot.
     directly(&servers, 0, "CREATE ROLE clerk")?;
     log.execute(&servers, 0, "GRANT SELECT ON t TO clerk; INSERT INTO t VALUES (1)")?;
     let reason = "role \"clerk\" does not exist (42704); server0 has no such error";
@@ -93,7 +93,7 @@ fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwis
     }
     assert_eq!(psql(&servers, &["CREATE TABLE other (n int)"])?, "CREATE TABLE\n", "a trigger is named once");
 
-    // A check finds definitions that were made past the log, and says how to mend them.
+    // A check finds definitions that bypassed the log, and shows how to fix them.
     let old = "CREATE TABLE old (a timestamptz DEFAULT CURRENT_TIMESTAMP(3), b timestamp DEFAULT LOCALTIMESTAMP, c uuid DEFAULT gen_random_uuid())";
     directly(&servers, 0, old)?;
     directly(&servers, 0, "CREATE MATERIALIZED VIEW stale AS SELECT now()")?;

@@ -1,5 +1,4 @@
-//! Messages that end transactions: what a client hears was committed is there, and none of them stops a
-//! server.
+//! Messages that end transactions: every acknowledged commit is present, and none of them stops a server.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -115,7 +114,7 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     let limited = "SELECT set_config('statement_timeout', '50', true); DELETE FROM t WHERE n = (SELECT 7 FROM pg_sleep(0.2))";
     log.execute(&servers, 0, limited)?;
 
-    // The requests of the same transaction stay, whatever stands in the log.
+    // The other requests of the transaction survive, whatever the log contains.
     let request = |texts: &[&str]| {
         let statements = texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
         Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })

@@ -1,5 +1,5 @@
-//! Warnings that follow from the definitions in PostgreSQL: they come where databases would differ, and not
-//! for writes that are safe.
+//! Warnings based on PostgreSQL's catalog: they appear where databases would diverge, and not for safe
+//! writes.
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
@@ -150,8 +150,8 @@ fn keys_defaults_triggers_and_functions_decide_what_is_warned_of() -> Result<()>
     Ok(())
 }
 
-/// The warning is no false alarm: with the rows of one server in another order on its disk, only the write
-/// that gets none leaves equal databases.
+/// The warning is a true positive: with a different physical row order on one server, only the write without
+/// a warning leaves the databases equal.
 #[test]
 fn rows_in_another_order_make_databases_differ_only_after_a_warning() -> Result<()> {
     let servers = Servers::start_with(2, Kind::Postgres, &["--strict"])?;

@@ -1,4 +1,4 @@
-//! The agreements of servers beside the log: that a request fails everywhere, and that a batch is taken out.
+//! Coordination outside the log: ballots on failed requests, and holds for removing a batch.
 
 use quorumkv_sequel::core::ballot::{Count, Question, Voter};
 use quorumkv_sequel::core::{Hold, Input};
@@ -6,7 +6,7 @@ use quorumkv_sequel::core::{Hold, Input};
 use super::servers::Server;
 use super::world::{Event, World};
 
-/// After so many looks at a ballot it is overdue, and after so many the server gives up.
+/// The number of polls after which a ballot is overdue, and after which the server gives up.
 const OVERDUE_POLLS: u32 = 10;
 const GIVE_UP: u32 = 30;
 
@@ -40,13 +40,13 @@ impl World {
         }
     }
 
-    /// Whether a server other than this one has said that it is past a position. Only then does a ballot
-    /// promise to find an error that one server has alone, whoever is killed meanwhile.
+    /// Whether another server has published a position beyond this one. Only then is a ballot guaranteed to
+    /// detect a local error, whichever servers are killed meanwhile.
     pub(super) fn another_has_passed(&self, id: usize, position: u64) -> bool {
         self.servers.iter().enumerate().any(|(other, server)| other != id && server.reached > position)
     }
 
-    /// An operator holds back a batch that is about to come.
+    /// An operator places a hold on an upcoming batch.
     pub(super) fn begin_hold(&mut self) {
         if self.hold.is_none() {
             let hold = Hold { position: self.log.end + self.rng.u64(0..3), id: self.name() };
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// The operator takes the batch out if all servers have stopped before it, and gives up otherwise.
+    /// The operator removes the batch if all servers have stopped before it, and gives up otherwise.
     pub(super) fn end_hold(&mut self) {
         let Some(hold) = self.hold else { return };
         let is_held = |server: &Server| {

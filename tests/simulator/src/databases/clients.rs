@@ -1,4 +1,4 @@
-//! Clients: they write, read, and ask again.
+//! Clients that write, read and retry.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use quorumkv_sequel::request::{Request, Statement, Work};
 use super::content::COUNTERS;
 use super::world::{Event, World};
 
-/// How long a client waits before it asks elsewhere.
+/// How long a client waits before it tries another server.
 const ANSWER_TIMEOUT: u64 = 1_500_000;
 
 /// After faults have ended, a client has to be served within this time.
@@ -17,15 +17,15 @@ const SERVED_WITHIN: u64 = 1_000_000;
 /// A client's request.
 #[derive(Clone, Debug)]
 pub(super) enum Wish {
-    /// A request with this number. With a name, it is sent until there is a result.
+    /// A write with this id. A named one is retried until it has a result.
     Write { id: u64, sql: String, name: Option<String> },
-    /// To read what everybody has seen, which is all before this position.
+    /// A linearizable read, which must see everything before this position.
     ReadLatest(u64),
-    /// To read what there is.
+    /// A local read.
     Read,
 }
 
-/// Names what a client has asked.
+/// A pending client request.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     client: usize,
@@ -133,7 +133,7 @@ impl World {
         self.tell_core(id, Input::Order(ticket, request));
     }
 
-    /// A client sees what this server's database holds.
+    /// A client reads this server's database.
     fn look(&mut self, id: usize, expected: u64) {
         let server = &mut self.servers[id];
         let end = server.database.content.end;

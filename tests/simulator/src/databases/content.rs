@@ -8,7 +8,7 @@ use quorumkv_sequel::core::{Moment, Named, Reply, Standing};
 /// Counters that requests add to.
 pub(super) const COUNTERS: usize = 4;
 
-/// A request that was executed, and what came of it.
+/// An executed request, and its result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ran {
     pub(super) id: u64,
@@ -26,7 +26,7 @@ pub(super) struct Changes {
     pub(super) noted: Option<Noted>,
 }
 
-/// The notes at the end of a transaction.
+/// The metadata stored at the end of a transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Noted {
     pub(super) standing: Standing,
@@ -40,7 +40,7 @@ pub(super) struct Noted {
 pub(super) struct Content {
     pub(super) standing: Standing,
     pub(super) counters: [i64; COUNTERS],
-    /// Where the sequence was at the last commit.
+    /// The value of the sequence at the last commit.
     pub(super) sequence: i64,
     pub(super) names: BTreeMap<String, Reply>,
     pub(super) executed: BTreeMap<u64, i64>,

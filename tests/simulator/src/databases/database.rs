@@ -1,4 +1,4 @@
-//! A model of a database: transactions, a sequence that no rollback sets back, and crashes that lose commits.
+//! A model of a database: transactions, a non-transactional sequence, and crashes that lose commits.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,9 +20,9 @@ pub(super) enum Mishap {
     Error(usize, &'static str),
     /// The database crashes before this step.
     Crash(usize),
-    /// The connection breaks before this step. The database may go on with the others all the same.
+    /// The connection breaks before this step. The database may still execute the rest.
     Cut(usize),
-    /// The connection breaks when all is done, and the server does not hear of it.
+    /// The connection breaks after the last step, and the response is lost.
     Unheard,
 }
 
@@ -31,10 +31,10 @@ pub(super) struct Database {
     /// The content on disk, and the commits after it.
     synced: Content,
     unsynced: VecDeque<Changes>,
-    /// Where the sequence is, whatever was committed.
+    /// The current value of the sequence, committed or not.
     sequence: i64,
     transaction: Option<Transaction>,
-    /// A transaction whose client is gone, and which will be committed or not.
+    /// A transaction whose client has disconnected, and which may still commit.
     orphan: Option<Transaction>,
     /// Whether it runs.
     pub(super) is_up: bool,
@@ -48,11 +48,11 @@ pub(super) struct Database {
 struct Transaction {
     changes: Changes,
     durable: bool,
-    /// Whether a step has failed, so that the transaction takes no more before that is undone.
+    /// Whether a step has failed, so that the transaction accepts only a rollback.
     failed: bool,
     /// How much was added when the last request began.
     savepoint: usize,
-    /// Whether a request can be undone alone.
+    /// Whether a request can be rolled back alone.
     savepoints: bool,
 }
 
@@ -77,8 +77,8 @@ impl Database {
         self.synced.standing.position
     }
 
-    /// The connection is gone: what was not committed is undone, but with `goes_on` a commit is under
-    /// way, and may still come.
+    /// Drops the connection and rolls back its transaction. With `goes_on`, a commit is in flight and may
+    /// still complete.
     pub(super) fn disconnect(&mut self, goes_on: bool) {
         let left = self.transaction.take().filter(|left| left.changes.noted.is_some() && !left.failed);
         if goes_on && left.is_some() {
@@ -86,7 +86,7 @@ impl Database {
         }
     }
 
-    /// The transaction whose client is gone ends.
+    /// Commits or aborts the orphaned transaction.
     pub(super) fn end_orphan(&mut self, commits: bool) -> Option<Changes> {
         let orphan = self.orphan.take().filter(|_| commits)?;
         Some(self.commit(orphan))
@@ -117,7 +117,7 @@ impl Database {
         changes
     }
 
-    /// Does steps up to the first that fails. `committed` gets what each commit has changed.
+    /// Executes steps up to the first that fails. `committed` receives the changes of each commit.
     pub(super) fn run(
         &mut self,
         steps: Vec<Step>,
@@ -203,7 +203,7 @@ impl Database {
                 }
                 let reply = Reply { failed: ran.failed, frames };
                 if ran.failed {
-                    // Some requests fail with an error that could as well be this server's.
+                    // Some requests fail with an error that could also be a local fault.
                     let code = if ran.id.is_multiple_of(8) { "42501" } else { "23505" };
                     let (code, message) = (code.to_owned(), "duplicate key".to_owned());
                     return Err(Failure::Error { code, message, reply });
@@ -218,7 +218,7 @@ impl Database {
             Step::Finish { previous, standing, named } => {
                 let sequence = self.sequence;
                 transaction.changes.noted = Some(Noted { standing, sequence, named });
-                // The orphan has the row, so this waits for its end.
+                // The orphan has locked the row, so this waits for it to end.
                 let commits = rng.bool();
                 if let Some(changes) = self.end_orphan(commits) {
                     committed(&self.content, &changes);
@@ -279,7 +279,7 @@ fn execute(
         value += *sequence;
     }
     if verb == "fail" {
-        // Its earlier changes are undone, but for the sequence.
+        // Its earlier changes are rolled back, except for the sequence.
         transaction.changes.added.push((0, 1));
         (transaction.failed, failed) = (true, true);
     }

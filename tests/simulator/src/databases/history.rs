@@ -12,7 +12,7 @@ pub(super) struct History {
     prints: BTreeMap<u64, Print>,
     acknowledged: BTreeSet<u64>,
     refused: BTreeSet<u64>,
-    /// The positions of batches that an operator has taken out.
+    /// The positions of batches that an operator has removed.
     pub(super) taken_out: BTreeSet<u64>,
     /// After the last request that any client has seen the effect of.
     pub(super) seen: u64,
@@ -36,7 +36,7 @@ impl History {
         assert_eq!(first, &print, "server {server} differs from another one at position {position}");
     }
 
-    /// A client was told a result.
+    /// Records an acknowledged result.
     pub(super) fn acknowledged(&mut self, id: u64, reply: &Reply) {
         let ran = self.results.get(&id);
         let ran = ran.unwrap_or_else(|| panic!("request {id} is acknowledged, and was not executed"));
@@ -63,7 +63,7 @@ impl History {
         self.refused.insert(id);
     }
 
-    /// All that was acknowledged is there. That it is there once was checked when it was executed.
+    /// Checks that every acknowledged request is present. Uniqueness was checked at execution.
     pub(super) fn expect_all(&self, content: &Content) {
         for id in &self.acknowledged {
             assert!(content.executed.contains_key(id), "request {id} was acknowledged, and is lost");

@@ -1,4 +1,4 @@
-//! ZooKeeper's part: znodes that get the next number, and the sessions that wait for them.
+//! A model of ZooKeeper: sequential znodes, and the sessions that watch them.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use quorumkv_sequel::core::trim;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Session {
     pub(super) server: usize,
-    /// No other connection has it.
+    /// A unique id.
     pub(super) number: u64,
 }
 
 /// The content of one position.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
-    /// A znode whose name is a request's. Somebody else may have made it all the same.
+    /// A znode with a request's name. It may still be foreign.
     Request(Vec<u8>),
-    /// Somebody else's child, which has only taken the number.
+    /// A foreign child, which has only consumed the number.
     Other,
 }
 
@@ -26,14 +26,14 @@ pub(super) struct Log {
     nodes: BTreeMap<u64, Node>,
     /// The position of the next znode.
     pub(super) end: u64,
-    /// Up to where znodes are deleted.
+    /// The position up to which znodes are deleted.
     pub(super) trimmed: u64,
     watches: BTreeMap<u64, Vec<Session>>,
     pub(super) records: BTreeMap<u64, Record>,
     pub(super) record_watches: BTreeMap<u64, Vec<Session>>,
     /// The first position that ZooKeeper cannot number.
     pub(super) counter_end: u64,
-    /// Whether a server has noted that the counter has ended.
+    /// Whether a server has marked the counter as exhausted.
     pub(super) has_marker: bool,
 }
 
@@ -57,12 +57,12 @@ impl Log {
         }
     }
 
-    /// The position that is meant by a number. All that are spoken of are near the end.
+    /// The position of a znode number. All numbers in use are near the end of the log.
     pub(super) fn position(&self, asked: i32) -> u64 {
         self.end.saturating_add_signed(i64::from(asked.wrapping_sub(number(self.end))))
     }
 
-    /// Makes a znode. Returns its position, and the sessions that wait for it.
+    /// Creates a znode. Returns its position, and the sessions that watch it.
     pub(super) fn create(&mut self, node: Node) -> (u64, Vec<Session>) {
         let position = self.end;
         self.end += 1;
@@ -72,7 +72,7 @@ impl Log {
         (position, watches)
     }
 
-    /// Replaces a batch by something that is none.
+    /// Replaces a batch with a tombstone.
     pub(super) fn take_out(&mut self, position: u64) {
         self.nodes.insert(position, Node::Request(Vec::new()));
     }
@@ -86,8 +86,8 @@ impl Log {
         None
     }
 
-    /// Why there is no request at a position: true if somebody else's znode is there, false if it was
-    /// deleted, and `None` if it is there.
+    /// Why there is no request at a position: true for a foreign znode, false if it was deleted, and `None`
+    /// if it exists.
     pub(super) fn explain(&self, position: u64) -> Option<bool> {
         match self.nodes.get(&position) {
             Some(Node::Request(_)) => None,
@@ -99,7 +99,7 @@ impl Log {
         }
     }
 
-    /// Deletes what no server needs. Returns how many znodes that were.
+    /// Deletes what no server needs. Returns the number of deleted znodes.
     pub(super) fn trim(&mut self, durable: &[u64]) -> u64 {
         let trimmed = trim::deletable(self.trimmed, self.end, durable);
         let deleted = trimmed - self.trimmed;

@@ -1,12 +1,10 @@
-//! Whole groups of databases that execute one order of requests, under random faults, with clients that watch
-//! what they are told.
+//! Simulates groups of replicated databases under random faults, with clients that check their results.
 //!
 //! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break
-//! while requests are being ordered, databases lose what they had not on disk, and servers are killed in the
-//! middle of a transaction. Some databases give writes other outcomes for a while.
-//! The guarantees to clients are checked all the while: all databases are equal at
-//! equal positions, what was acknowledged is in them once, what was refused is in none, a server never shows
-//! less than it has shown, and a read that waits for the order sees all that anybody has seen before.
+//! while requests are being ordered, databases lose unsynced commits, and servers are killed in the middle of
+//! a transaction. Some databases temporarily produce different outcomes. The guarantees are checked
+//! throughout: all databases are equal at equal positions, acknowledged writes are present exactly once,
+//! rejected writes are absent, each server's reads are monotonic, and synced reads are linearizable.
 
 mod agreements;
 mod clients;
@@ -25,7 +23,7 @@ use std::ops::Range;
 use crate::run::{Failure, caught, run_all};
 use world::World;
 
-/// How much happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Summary {
     /// Requests that were executed and acknowledged.
@@ -46,11 +44,11 @@ pub struct Summary {
     pub cuts: u64,
     /// Znodes that were deleted.
     pub deleted: u64,
-    /// Batches that an operator has taken out.
+    /// Batches that an operator has removed.
     pub taken_out: u64,
-    /// Times that a server has stopped at a write with another outcome than the recorded one.
+    /// Times that a server has stopped at a write with a different outcome from the recorded one.
     pub divergences: u64,
-    /// The last number of the random source: it is the same if everything before was.
+    /// The last output of the random source, which identifies the whole run.
     pub fingerprint: u64,
 }
 
@@ -96,15 +94,17 @@ impl fmt::Display for Summary {
 /// Runs a seed to its end. With `tell`, every step is printed.
 ///
 /// # Errors
-/// The run has broken an invariant.
+///
+/// The run violated an invariant.
 pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
     let mut world = World::new(seed, tell);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })
 }
 
-/// Runs these seeds on so many threads, up to the first that fails.
+/// Runs these seeds on `jobs` threads, up to the first failure.
 ///
 /// # Errors
+///
 /// See [`run`].
 pub fn run_many(seeds: Range<u64>, jobs: usize) -> Result<Summary, Failure> {
     run_all(seeds, jobs, |seed| run(seed, false), Summary::add)

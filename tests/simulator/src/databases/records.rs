@@ -1,7 +1,7 @@
-//! ZooKeeper's records of outcomes, and databases on which a write has another outcome.
+//! ZooKeeper's records of outcomes, and databases on which a write has a different outcome.
 //!
-//! A database that deviates gives some writes another result, and their outcomes show it. If its outcome is
-//! recorded first, the others stop. In the end an operator repairs all of them, so that they reproduce the
+//! A deviating database gives some writes a different result, which shows in their outcomes. If its outcome
+//! is recorded first, the others stop. In the end an operator repairs all of them, so that they reproduce the
 //! records.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,8 @@ impl World {
             |position: &u64| *position >= self.log.trimmed && !self.log.records.contains_key(position);
         if proposal.iter().all(|(position, _)| is_open(position)) {
             for (position, record) in proposal {
-                // One server's missing right would stop all others, and older versions wait for the ballot.
+                // One server's missing privilege would stop all others, and older versions wait for the
+                // ballot.
                 let mut ballots = self.ballots.range((*position, i64::MIN)..=(*position, i64::MAX));
                 assert!(
                     !record.iter().any(|outcome| outcome == "ERROR 42501")
@@ -67,8 +68,8 @@ impl World {
         self.servers[id].deviates_until = self.now + self.rng.u64(0..1_500_000);
     }
 
-    /// The writes among these steps that get the unusual result. A database that is sound follows the records, as
-    /// one does that was repaired.
+    /// The writes among these steps that get the deviating result. A healthy database follows the records, as
+    /// a repaired one does.
     pub(super) fn deviations(&self, id: usize, steps: &[Step]) -> BTreeSet<u64> {
         let deviates = self.now < self.servers[id].deviates_until;
         let writes = steps.iter().filter_map(|step| match step {

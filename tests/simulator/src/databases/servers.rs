@@ -1,4 +1,4 @@
-//! The servers: what their cores want is carried out here, as the shell of `sequeld` does.
+//! The servers: executes the outputs of their cores, as `sequeld` does.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +19,13 @@ pub(super) struct Server {
     pub(super) database: Database,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
-    /// How much its clock is ahead. Somebody may set it while the server runs.
+    /// The offset of its clock, which may change while the server runs.
     pub(super) ahead: i64,
     /// Until when its disk is full.
     pub(super) full_until: u64,
     /// Until when its database gives some writes other outcomes.
     pub(super) deviates_until: u64,
-    /// The position that it has published: its database has everything up to there on disk.
+    /// The durable position that it has published.
     pub(super) durable: u64,
     /// The highest position that it has published.
     pub(super) reached: u64,
@@ -40,20 +40,20 @@ pub(super) struct Process {
     pub(super) numbering: Numbering,
     /// The connection to the database.
     connection: Option<u64>,
-    /// Whether the database was last told to commit a transaction that it has executed.
+    /// Whether the last submitted step commits an executed transaction.
     is_committing: bool,
     pub(super) calls: BTreeMap<Ticket, Call>,
     pub(super) asked: Ticket,
-    /// Whether the core believes in a connection that is gone.
+    /// Whether the core has yet to learn that the connection is lost.
     misses_loss: bool,
-    /// When the last create arrives, and the last answer: none overtakes another on one connection.
+    /// The arrival times of the last create and the last response. A connection preserves their order.
     last_create: u64,
     last_answer: u64,
-    /// When the core hears of the session. It hears nothing from it before.
+    /// When the core learns of the session. It receives nothing from it earlier.
     heard: u64,
 }
 
-/// To whom an input belongs: it comes to nothing if that is gone.
+/// The recipient of an input, which is dropped if the recipient is gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scope {
     Process(u64),
@@ -143,7 +143,7 @@ impl World {
         self.schedule(delay, Event::Tell(id, scope, Box::new(Input::LogConnected)));
     }
 
-    /// A server hears something over its connection to ZooKeeper.
+    /// Delivers an input over a server's ZooKeeper connection.
     pub(super) fn hear(&mut self, session: Session, delay: u64, input: Input) {
         let now = self.now;
         if let Some(process) = &self.servers[session.server].process {
@@ -152,8 +152,7 @@ impl World {
         }
     }
 
-    /// A server loses its connection to ZooKeeper. Its core may hear of that when there is another one
-    /// already.
+    /// Breaks a server's ZooKeeper connection. Its core may learn of that only after a reconnect.
     pub(super) fn cut_off(&mut self, id: usize) {
         let (now, is_late) = (self.now, self.rng.bool());
         let incarnation = self.servers[id].incarnation;
@@ -242,7 +241,7 @@ impl World {
         let process = self.servers[id].process.as_mut().expect("it runs");
         match output {
             Output::Append { batch, end, data } => {
-                // A request to a connection that is gone is made again.
+                // The core retries a request that was sent on a lost connection.
                 let Some(session) = process.session else { return };
                 process.last_create = process.last_create.max(now + delay);
                 let delay = process.last_create - now;
@@ -280,7 +279,7 @@ impl World {
             Output::Open => self.schedule(delay, Event::Open(id, incarnation)),
             Output::Run(steps) => {
                 process.is_committing = steps == [Step::Commit];
-                // If the connection is gone, that is about to be told.
+                // A lost connection is about to be reported.
                 if let Some(connection) = process.connection {
                     self.schedule(delay, Event::Run(id, connection, steps));
                 }
@@ -328,7 +327,7 @@ impl World {
         }
     }
 
-    /// Makes a znode, and tells those that wait for it.
+    /// Creates a znode, and notifies its watchers.
     pub(super) fn append(&mut self, node: Node) -> u64 {
         let (position, watches) = self.log.create(node);
         for session in watches {
@@ -386,7 +385,7 @@ impl World {
         }
     }
 
-    /// A database does what it is told.
+    /// A database executes steps.
     pub(super) fn execute(&mut self, id: usize, connection: u64, steps: Vec<Step>) {
         let mishap = self.mishap(id, &steps);
         self.servers[id].database.deviations = self.deviations(id, &steps);

@@ -17,23 +17,24 @@ use super::numbering::Append;
 use super::servers::{Scope, Server};
 use crate::queue::Queue;
 
-/// How long there are faults, in microseconds.
+/// The duration of the fault phase, in microseconds.
 const CHAOS: u64 = 12_000_000;
 
-/// How long after them clients go on, and have to be served again. A server that had trouble may pause for 5
-/// s.
+/// The duration of the recovery phase, in which clients have to be served again. A server may back off for 5
+/// s after a fault.
 const RECOVERY: u64 = 8_000_000;
 
-/// How long after the last request all databases agree. A znode that is missing is doubted for 2 s.
+/// The time after the last request within which all databases converge. A gap in the log takes 2 s to
+/// resolve.
 const AGREE_WITHIN: u64 = 5_000_000;
 
-/// Between two looks at the time.
+/// The interval between timer ticks.
 const TICK: u64 = 100_000;
 
-/// How often servers say how far they are.
+/// The interval at which servers publish their progress.
 const PUBLISH: u64 = 1_000_000;
 
-/// Something that will happen.
+/// A scheduled event.
 pub(super) enum Event {
     Tick(usize, u64),
     Start(usize),
@@ -70,7 +71,7 @@ pub(super) struct World {
     pub(super) hold: Option<Hold>,
     /// The last batch that each process has in the log.
     pub(super) last_batches: BTreeMap<(usize, u64), u64>,
-    /// Whether clients ask nothing more.
+    /// Whether clients have stopped sending requests.
     pub(super) clients_rest: bool,
     pub(super) healed: bool,
     pub(super) is_told: bool,
@@ -82,7 +83,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, is_told: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
-        // ZooKeeper's numbers wrap at 2^31, and our positions have more digits than they at 2^32.
+        // ZooKeeper's numbers wrap at 2^31, and positions outgrow them at 2^32.
         let wraps = [0, 1 << 31, 1 << 31, 1 << 32][rng.usize(0..4)];
         let first = if wraps == 0 { 0 } else { wraps - rng.u64(1..400) };
         let counter_end = if rng.u32(0..3) == 0 { first + rng.u64(1..300) } else { u64::MAX };
@@ -244,7 +245,7 @@ impl World {
         }
     }
 
-    /// Each server says how far its database is on disk, and what nobody needs is deleted.
+    /// Each server publishes its durable position, and the log is trimmed.
     fn publish(&mut self) {
         for (id, server) in self.servers.iter_mut().enumerate() {
             if server.can_be_read()
@@ -261,7 +262,8 @@ impl World {
         self.schedule(PUBLISH, Event::Publish);
     }
 
-    /// Every database holds the same, and all that was acknowledged. Nobody waits for an answer.
+    /// Checks that all databases are equal and contain every acknowledged write, and that no request is
+    /// pending.
     fn expect_one_state(&self) {
         let first = &self.servers[0].database.content;
         for (id, server) in self.servers.iter().enumerate() {
@@ -281,7 +283,7 @@ impl World {
         self.servers[id].has(Scope::Process(incarnation))
     }
 
-    /// A number that nothing else has.
+    /// A unique id.
     pub(super) const fn name(&mut self) -> u64 {
         self.names += 1;
         self.names

@@ -1,7 +1,7 @@
-//! Handles a step that failed: its error is either the result of a request, or the trouble of this server.
+//! Classifies a failed step: its error is either the result of a request, or a local fault.
 //!
-//! An error that every database gives is the request's result. Any other is this server's trouble: everything
-//! is undone and tried again.
+//! An error that every database returns is the request's result. Any other is a fault of this server: the
+//! transaction is rolled back and retried.
 
 use quorumkv_mutants::mutant;
 
@@ -10,12 +10,12 @@ use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot, needs_m
 use crate::core::transaction::Transaction;
 use crate::core::{Failure, Output, Reply, Step};
 
-/// The number of transactions that have savepoints after a request has failed, since failures come in runs.
-/// The others have none, and are done again if a request fails.
+/// The number of transactions that use savepoints after a request has failed, since failures come in bursts.
+/// The others use none, and are re-executed if a request fails.
 const TRANSACTIONS_WITH_SAVEPOINTS: u32 = 200;
 
 impl Applier {
-    /// The step after so many has failed.
+    /// Handles a failure of the step that follows the completed ones.
     pub(super) fn failed(
         &mut self,
         now: i64,
@@ -38,7 +38,7 @@ impl Applier {
                 match transaction.question(needs_majority(&code)).filter(|_| is_result) {
                     Some(question) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
                         if transaction.has_batch_before(question.position) {
-                            // The others may wait for the records of those batches before they get to vote.
+                            // The other servers may need the records of those batches before they can vote.
                             self.suspect = self.suspect.max(transaction.end.position);
                             return self.undo(now, *transaction, outputs);
                         }
@@ -64,7 +64,7 @@ impl Applier {
         }
     }
 
-    /// The other servers have the error too, or that is not known.
+    /// Handles the result of a ballot: the other servers have the same error, or it is undecided.
     pub(in crate::core) fn consulted(
         &mut self,
         now: i64,
@@ -118,13 +118,13 @@ impl Applier {
     ) {
         self.trouble = Some(reason);
         self.suspect = transaction.end.position;
-        // A request may have left the transaction read-only, which the end of its savepoint undoes.
+        // A request may have left the transaction read-only, which releasing its savepoint reverts.
         self.careful = self.careful.max(1);
         let later = self.after_pause(now);
         self.undo(later, transaction, outputs);
     }
 
-    /// Undoes a transaction, which begins again at this time.
+    /// Rolls a transaction back, and retries it at the time `until`.
     pub(super) fn undo(&mut self, until: i64, transaction: Transaction, outputs: &mut Vec<Output>) {
         self.restore = mutant!(TroubleMovesSequences => self.restore, else true);
         for (entry, _) in transaction.entries.into_iter().rev() {
@@ -134,7 +134,7 @@ impl Applier {
         outputs.push(Output::Run(vec![Step::Rollback]));
     }
 
-    /// The connection to the database is gone. The first time it is made again at once.
+    /// Handles the loss of the database connection. The first reconnect is immediate.
     pub(super) fn lost(&mut self, now: i64, reason: String) {
         tracing::warn!(reason, "the connection to the database is lost");
         self.trouble = Some(reason);

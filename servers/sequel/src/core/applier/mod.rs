@@ -1,11 +1,11 @@
-//! Has the database execute every request once, in order.
+//! Applies every request to the database exactly once, in log order.
 //!
-//! A transaction takes some batches whole. It names the position at which the database has to be, so that one
-//! that has gone back in a crash, or that another server writes to, is noticed and nothing is executed twice
-//! or left out.
+//! A transaction contains whole batches. It asserts the database's previous position, which detects a
+//! database that lost commits in a crash or that another server writes to. So nothing is executed twice or
+//! skipped.
 //!
-//! `failures` says what follows when a step fails, `overdue` what happens to a write that does not end, and
-//! `verification` when a transaction may commit.
+//! `failures` handles failed steps, `overdue` long-running writes, and `verification` decides when a
+//! transaction may commit.
 
 mod failures;
 mod overdue;
@@ -22,20 +22,20 @@ use super::transaction::Transaction;
 use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
 use crate::request::{Batch, MAX_REQUESTS};
 
-/// Entries that wait for the database. Any more wait in the reader, which asks for none while it has enough.
+/// The capacity of the apply queue. Further entries wait in the reader, which applies backpressure.
 const MAX_QUEUED_ENTRIES: usize = 256;
 
-/// How long what was committed may be only in the database's memory, in microseconds.
+/// How long a commit may remain unsynced, in microseconds.
 const SYNC_AFTER: i64 = 1_000_000;
 
-/// The pause after trouble, in microseconds. It doubles up to the longest.
+/// The initial backoff after a fault, in microseconds. It doubles up to the maximum.
 const PAUSE: i64 = 100_000;
 const MAX_PAUSE: i64 = 5_000_000;
 
-/// After so many failures in a row this server no longer believes that the next attempt will do.
+/// The number of consecutive failures after which the server reports itself as stuck.
 const FAILURES_UNTIL_STUCK: u32 = 4;
 
-/// Failures in a row, after which the database is opened anew: the connection itself may be what is wrong.
+/// The number of consecutive failures after which the connection is reopened, since it may be the cause.
 const REOPEN_AFTER: u32 = 5;
 
 #[derive(Debug, Default)]
@@ -43,34 +43,34 @@ pub(super) struct Applier {
     state: State,
     /// The position that the database has committed, as far as this server knows.
     stored: u64,
-    /// How far this server is: there may be entries after `stored` for which the database had nothing to do.
+    /// This server's progress. It may be ahead of `stored` by entries that needed no database work.
     standing: Standing,
-    /// The last batches of senders that the database does not know yet, since it had nothing to do for them.
+    /// The last batch of each sender that is not stored yet, because it needed no database work.
     unstored: BTreeMap<u64, u64>,
     queue: VecDeque<Entry>,
-    /// Up to where the database has everything on disk, and since when.
+    /// The position up to which the database is durable, and the time of that sync.
     durable: u64,
     synced_at: i64,
-    /// Whether sequences may have moved on without a commit.
+    /// Whether sequences may have advanced without a commit.
     restore: bool,
     /// The number of further transactions that have savepoints.
     careful: u32,
-    /// Whose commit is unknown.
+    /// The transaction whose commit is in doubt.
     unsure: Option<Transaction>,
     failures: u32,
-    /// The end of the transaction that has failed. Up to there batches are executed one at a time, so that
-    /// those before the one that fails are done.
+    /// The end of the failed transaction. Up to there, batches are executed one at a time, so that those
+    /// before the failing one commit.
     suspect: u64,
     trouble: Option<String>,
-    /// Up to this position batches are executed one at a time too, because they take long.
+    /// Up to this position, batches are also executed one at a time, because they are slow.
     slow_until: u64,
-    /// When the database was interrupted last.
+    /// The time of the last interrupt.
     interrupted_at: i64,
     hold: Option<Hold>,
-    /// Whether a batch in the queue may have been taken out of the log.
+    /// Whether a queued batch may have been removed from the log.
     is_stale: bool,
     pub(super) records: Records,
-    /// The position of a batch that has had another outcome here than the recorded one.
+    /// The position of a batch whose local outcome differs from the recorded one.
     diverged: Option<u64>,
 }
 
@@ -81,19 +81,19 @@ enum State {
     Opening,
     Idle,
     Running(Box<Transaction>),
-    /// A request has failed, and the other servers are asked whether it has there too.
+    /// A request has failed, and a ballot determines whether it fails on the other servers too.
     Consulting {
         transaction: Box<Transaction>,
         reason: String,
         code: String,
         reply: Reply,
     },
-    /// A transaction is executed up to its commit since this time, and waits for its records.
+    /// A transaction is ready to commit, and has been waiting for its records since this time.
     Verifying {
         transaction: Box<Transaction>,
         since: i64,
     },
-    /// A transaction is undone; the next begins at this time.
+    /// A transaction is being rolled back; the next begins at this time.
     Undoing(i64),
     Pausing(i64),
 }
@@ -121,7 +121,7 @@ impl Applier {
         !matches!(self.state, State::Closed(_) | State::Opening)
     }
 
-    /// Whether the database has refused its work for some time.
+    /// Whether the database has failed repeatedly.
     pub(super) const fn is_stuck(&self) -> bool {
         self.failures >= FAILURES_UNTIL_STUCK
     }
@@ -147,8 +147,8 @@ impl Applier {
         sequencer: &mut Sequencer,
         outputs: &mut Vec<Output>,
     ) {
-        // A commit that has not come yet may still come: then the next transaction is misplaced, and the
-        // database is opened again.
+        // A delayed commit may still land. The next transaction then fails its position check, and the
+        // database is reopened.
         if let Some(unsure) = self.unsure.take_if(|unsure| unsure.end.position <= standing.position)
             && unsure.end.position == standing.position
         {
@@ -159,7 +159,7 @@ impl Applier {
             }, else unsure);
             Self::answer(unsure, sequencer, outputs);
         }
-        // The answer to the commit that passed it may have been lost.
+        // The response to the commit that passed it may have been lost.
         self.diverged = self.diverged.filter(|position| standing.position <= *position);
         self.stored = standing.position;
         self.standing = standing;
@@ -178,14 +178,14 @@ impl Applier {
         self.state = State::Closed(self.after_pause(now));
     }
 
-    /// When to try again after one more failure.
+    /// Counts a failure, and returns the time of the next retry.
     fn after_pause(&mut self, now: i64) -> i64 {
         let pause = (PAUSE << self.failures.min(10)).min(MAX_PAUSE);
         self.failures += 1;
         now + pause
     }
 
-    /// Opens the database, ends a pause or interrupts a transaction, if it is time.
+    /// Handles timers: opens the database, ends a backoff or interrupts a transaction.
     pub(super) fn wake(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.interrupt(now, outputs);
         if self.is_stale && self.is_at_rest() {
@@ -201,15 +201,15 @@ impl Applier {
         }
     }
 
-    /// Whether a batch comes for the first time. A create whose answer was lost is made again, so a batch may
-    /// be in the log twice. None overtakes another, since each is created when the one before it is in the
-    /// log.
+    /// Whether a batch is new rather than a duplicate. A create whose response was lost is retried, so a
+    /// batch may be in the log twice. Batches are never reordered, since each is created only after its
+    /// predecessor is in the log.
     fn is_next(last: Option<&u64>, batch: &Batch) -> bool {
         let last = last.copied().unwrap_or(0);
         mutant!(RepeatedBatchRuns => batch.number >= last, else batch.number > last)
     }
 
-    /// Goes past entries for which the database has nothing to do. Returns whether there was one.
+    /// Skips entries that need no database work. Returns whether there were any.
     pub(super) fn pass(&mut self, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) -> bool {
         if !matches!(self.state, State::Idle) {
             return false;
@@ -239,7 +239,7 @@ impl Applier {
         any
     }
 
-    /// Begins a transaction if there is one to begin.
+    /// Begins a transaction if there is work.
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
         let is_behind = durable && self.durable < self.standing.position;
@@ -256,7 +256,7 @@ impl Applier {
         self.send_steps(Box::new(transaction), outputs);
     }
 
-    /// Takes entries out of the queue, as many as one transaction should have.
+    /// Dequeues the entries for one transaction.
     fn next_transaction(&mut self, durable: bool, sequencer: &Sequencer) -> Transaction {
         let Standing { position, time, .. } = self.standing;
         let mut transaction = Transaction::new(
@@ -289,8 +289,8 @@ impl Applier {
         transaction
     }
 
-    /// Adds the requests of a batch. Only those take time for which the database has something to do, because
-    /// it depends on the server whether the others are in a transaction.
+    /// Adds the requests of a batch. Only requests with database work advance the logical time, because it
+    /// depends on the server whether the others are part of a transaction.
     fn add(batch: &Batch, position: u64, transaction: &mut Transaction, sequencer: &Sequencer) {
         let wanted = sequencer.is_of_this_server(batch);
         for (index, request) in (0_u64..).zip(&batch.requests) {
@@ -311,7 +311,7 @@ impl Applier {
         self.state = State::Running(transaction);
     }
 
-    /// The database has done what it was told, or a part of it.
+    /// Handles the completion of some or all of the submitted steps.
     pub(super) fn ran(
         &mut self,
         now: i64,
@@ -338,7 +338,7 @@ impl Applier {
             }
             (State::Undoing(until), None) => self.state = State::Pausing(until),
             (State::Undoing(until), Some(_)) => self.state = State::Closed(until),
-            // The connection broke while nothing was under way.
+            // The connection broke while idle.
             (
                 State::Idle | State::Pausing(_) | State::Consulting { .. } | State::Verifying { .. },
                 Some(Failure::Lost(reason)),
@@ -376,7 +376,7 @@ impl Applier {
         Self::answer(transaction, sequencer, outputs);
     }
 
-    /// Tells clients their results.
+    /// Sends the results to the waiting clients.
     fn answer(mut transaction: Transaction, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
         let mut replies = transaction.replies();
         for (entry, is_executed) in transaction.entries {

@@ -13,7 +13,7 @@ use crate::core::transaction::Transaction;
 /// back, since local reads may wait for them.
 const RECORD_TIMEOUT: i64 = 5_000_000;
 
-/// The pause before such a transaction is retried.
+/// The backoff before such a transaction is retried.
 const RETRY_AFTER: i64 = 500_000;
 
 impl Applier {
@@ -56,7 +56,7 @@ impl Applier {
                 if sequencer.is_connected() {
                     return self.take_as_trouble(now, *transaction, reason, outputs);
                 }
-                // This counts as no failure, since reads are served without ZooKeeper.
+                // This does not count as a failure, since reads are served without ZooKeeper.
                 self.trouble = Some(reason);
                 self.undo(now + RETRY_AFTER, *transaction, outputs);
             }

@@ -58,7 +58,7 @@ impl Applier {
         Outcome { steps: whole, results, failure }
     }
 
-    /// `frames` is what the client gets: the results of the request's statements before, and the error with
+    /// `frames` is the client's response: the results of the request's earlier statements, and the error with
     /// its notices.
     fn refused(&mut self, frame: &Frame, step: Option<&Step>, frames: Vec<Bytes>) -> Failure {
         let code = error_field(frame.body(), b'C').unwrap_or_default();
@@ -73,13 +73,13 @@ impl Applier {
         }
         self.has_failed_late |= matches!(step, Some(Step::Commit));
         self.was_cancelled |= code == "57014";
-        // The function of PostgreSQL that has found the error.
+        // The PostgreSQL routine that raised the error.
         let code = match error_field(frame.body(), b'R') {
-            // A prepared statement that no longer fits is this server's affair.
+            // A stale prepared statement is a local matter.
             Some("RevalidateCachedQuery") => "40001",
             // RAISE may choose any code, and it chooses the same on every server.
             Some("exec_stmt_raise") => "P0001",
-            // A policy refuses a row with the code of a missing right, and that follows from the data.
+            // A row security violation has the code of a missing privilege, but follows from the data.
             Some("ExecWithCheckOptions") => "44000",
             // The transaction has begun with READ WRITE, so a request has made it read-only.
             _ if code == "25006" => "25000",

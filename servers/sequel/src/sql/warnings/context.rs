@@ -24,7 +24,7 @@ pub(super) struct Context<'a> {
     pub(super) words: &'a Words<'a>,
     pub(super) catalog: &'a Catalog,
     pub(super) text: Text,
-    /// All tables that it names. Sums need them, since they stand before their `FROM`.
+    /// All tables that it names. Aggregates need them, since they precede their `FROM`.
     named: OnceCell<BTreeSet<String>>,
     /// The tables that it writes.
     written: OnceCell<BTreeSet<String>>,
@@ -65,7 +65,7 @@ impl<'a> Context<'a> {
         !called.reads.is_disjoint(written)
     }
 
-    /// The effects of the function at this word, unless it is only named there.
+    /// The effects of the function at this token, unless it is only named there.
     pub(super) fn called(&self, at: usize) -> Option<&'a Effects> {
         let words = self.words;
         let is_named = words
@@ -94,7 +94,7 @@ impl<'a> Context<'a> {
             .any(|table| table.floats.contains(column))
     }
 
-    /// Whether the query that begins at this word is that of `FOR name IN`, or of a cursor.
+    /// Whether the query that begins at this token is that of `FOR name IN`, or of a cursor.
     pub(super) fn is_loop(&self, at: usize) -> bool {
         let words = self.words;
         let is_for = words.follows(at, &["in"])

@@ -1,9 +1,9 @@
-//! Warns of writes that may come out differently on each server. Such a write is executed all the same,
-//! unless the session is strict.
+//! Warns about writes that may be non-deterministic. Such a write is still executed, unless the session is
+//! strict.
 //!
-//! Rows have no order of their own in PostgreSQL, and where they stand on the disk differs between servers.
-//! No statement is parsed: its words and the catalog are looked at. So a warning may be needless, and
-//! comparisons of the databases find what is missed.
+//! Rows have no inherent order in PostgreSQL, and their physical order differs between servers. The checks
+//! use tokens and the catalog, without parsing. So there are false positives, and table comparisons detect
+//! the false negatives.
 
 mod context;
 mod level;
@@ -19,13 +19,13 @@ use context::Context;
 pub(super) use context::Text;
 use level::Level;
 
-/// Texts that PostgreSQL takes for a moment of its own clock, if a time is wanted.
+/// Strings that PostgreSQL resolves with its own clock when they are cast to a time.
 const MOMENTS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
 
 /// The types `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
 const TIMES: &[u32] = &[1082, 1083, 1114, 1184, 1266];
 
-/// How the names of PostgreSQL's views begin that describe one server.
+/// The prefixes of PostgreSQL's views that describe one server.
 const VIEWS_OF_SERVER: &[&str] = &[
     "pg_available_",
     "pg_config",
@@ -64,7 +64,7 @@ fn warning_of_value(value: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// A time of day may follow the word, as in `tomorrow 08:00`.
+/// A time of day may follow the token, as in `tomorrow 08:00`.
 fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
     let is_moment = |moment: &&str| {
         value.trim_ascii().split_at_checked(moment.len()).is_some_and(|(word, rest)| {
@@ -79,7 +79,7 @@ fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
 pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Option<String> {
     let context = Context::new(words, catalog, text);
     let (mut outer, mut level) = (Vec::new(), Level::default());
-    // The word after the last one ends the statement.
+    // The token after the last one ends the statement.
     for at in 0..=words.len() {
         let found = match words.kind(at) {
             TokenKind::OpenParen if outer.len() == MAX_DEPTH => Some(format!(
@@ -120,7 +120,7 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Optio
     None
 }
 
-/// The warning that a word gets wherever it stands.
+/// The warning for a token in any context.
 fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
     let (words, word) = (context.words, context.words.text(at));
     if words.kind(at + 1) == TokenKind::OpenParen

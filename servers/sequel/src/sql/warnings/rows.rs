@@ -1,11 +1,11 @@
-//! Finds out whether a query has one row at most, or an order in which no two rows are equal.
+//! Determines whether a query has at most one row, or a total order.
 
 use squawk_lexer::TokenKind;
 
 use crate::sql::catalog::Catalog;
 use crate::sql::{Words, name};
 
-/// The most tables and columns of a clause that are noted, which bounds the work for a long statement.
+/// The maximum number of tracked tables and columns per clause, which bounds the work for a long statement.
 pub(super) const MAX_NOTED: usize = 64;
 
 /// Keywords that follow a table which has no alias.
@@ -76,7 +76,7 @@ pub(super) fn push<T>(noted: &mut Vec<T>, one: T) {
 }
 
 impl Column {
-    /// The column that begins at this word, and the index of the word after it.
+    /// The column that begins at this token, and the index of the token after it.
     pub(super) fn at(words: &Words<'_>, first: usize) -> (Self, usize) {
         let at = words.last_part(first);
         let qualifier = if at > first { name(words.text(at - 2)) } else { String::new() };
@@ -89,13 +89,13 @@ impl Column {
 }
 
 impl Source {
-    /// The table whose name is this word. An alias hides that name.
+    /// The table whose name is this token. An alias hides that name.
     pub(super) fn at(words: &Words<'_>, at: usize) -> Self {
         let table = name(words.text(at));
         Self { alias: alias(words, at + 1).unwrap_or_else(|| table.clone()), table, grouped: Vec::new() }
     }
 
-    /// The subquery whose parentheses close at this word.
+    /// The subquery whose parentheses close at this token.
     pub(super) fn subquery(words: &Words<'_>, at: usize, inner: Rows) -> Self {
         let grouped = inner.grouped.into_iter().filter(|_| !inner.unites).map(|column| column.name).collect();
         Self { table: String::new(), alias: alias(words, at + 1).unwrap_or_default(), grouped }
@@ -119,15 +119,15 @@ impl Source {
 }
 
 impl Rows {
-    /// Takes in a condition in parentheses.
+    /// Merges a parenthesized condition.
     pub(super) fn take_in(&mut self, inner: Self) {
         if !inner.has_or {
             inner.equalities.into_iter().for_each(|equality| push(&mut self.equalities, equality));
         }
     }
 
-    /// Notes the condition that begins at this word, if it is an equality. In a body, a bare name on the
-    /// right is taken for a variable.
+    /// Records the condition that begins at this token, if it is an equality. In a body, a bare name on the
+    /// right is assumed to be a variable.
     pub(super) fn note_condition(&mut self, words: &Words<'_>, at: usize, is_body: bool) {
         let (left, next) = Column::at(words, at);
         if words.is(next, "in") && words.is_constant(next + 2) && words.text(next + 3) == ")" {
@@ -150,7 +150,7 @@ impl Rows {
         }
     }
 
-    /// Which sources have one row at most for each place in an order, if the first so many have.
+    /// Which sources have at most one row for each value of the sort key, given that the leading ones do.
     fn determined(&self, catalog: &Catalog, ordered: &[Column], given: usize) -> Vec<bool> {
         let mut known: Vec<bool> = (0..self.sources.len()).map(|at| at < given).collect();
         loop {
@@ -187,7 +187,7 @@ impl Rows {
         !self.determined(catalog, &[], 1).contains(&false)
     }
 
-    /// Whether its rows may come in another order on another server.
+    /// Whether the order of its rows may differ between servers.
     pub(super) fn is_unordered(&self, catalog: &Catalog) -> bool {
         self.ties(catalog, &self.ordered)
     }

@@ -149,7 +149,7 @@ impl Generator {
 
     fn transaction(&mut self) -> String {
         let first = if self.0.u8(..4) == 0 { self.one_of(WRITES) } else { self.one_of(PRELUDES) };
-        // A definition after a write may meet its pending trigger events.
+        // DDL after a write may hit its pending trigger events.
         let last = if self.0.u8(..8) == 0 { self.definition() } else { self.one_of(WRITES) };
         format!("BEGIN; {first}; {}; {last}; COMMIT", self.one_of(WRITES))
     }

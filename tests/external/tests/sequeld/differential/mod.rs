@@ -1,7 +1,7 @@
-//! Generated definitions and writes have the outcomes that one plain PostgreSQL gives them, on every server.
+//! Generated DDL and writes have the same outcomes on every server as on one plain PostgreSQL.
 //!
-//! Server 0 always runs. Server 1 is away in every other round, and replays it in large transactions. Server 2
-//! restarts, crashes, gets other statistics and another order of rows, and is replaced by a copy.
+//! Server 0 always runs. Server 1 is offline in every other round, and replays it in large transactions.
+//! Server 2 restarts, crashes, gets different statistics and row order, and is replaced by a copy.
 //!
 //! `SEED=n` runs one sequence, and `SEEDS=n` that many.
 

@@ -12,7 +12,7 @@ const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers 
     ORDER BY …, id";
 
 impl Level {
-    /// `is_last` says that this is the last statement of the text.
+    /// `is_last` means that this is the last statement of the text.
     pub(in crate::sql::warnings) fn warning(&self, context: &Context<'_>, is_last: bool) -> Option<String> {
         self.warning_of_query(context, is_last)
             .map(ToOwned::to_owned)

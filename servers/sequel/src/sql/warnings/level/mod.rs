@@ -10,14 +10,14 @@ use super::rows::{Column, Rows, Source, push};
 use crate::sql::effects::{DRAWS, Verb};
 use crate::sql::{Words, name};
 
-/// Words by which a new column gives numbers to the rows that are there.
+/// Keywords with which a new column numbers the existing rows.
 const SERIALS: &[&str] = &["bigserial", "identity", "serial", "smallserial"];
 
-/// Aggregates whose result has the order of their rows.
+/// Aggregates whose result depends on the order of their rows.
 const LISTS: &[&str] =
     &["array_agg", "json_agg", "json_object_agg", "jsonb_agg", "jsonb_object_agg", "string_agg", "xmlagg"];
 
-/// Aggregates that round differently in another order, if they get floating-point numbers.
+/// Aggregates whose floating-point rounding depends on the order of their rows.
 const SUMS: &[&str] =
     &["avg", "corr", "stddev", "stddev_pop", "stddev_samp", "sum", "var_pop", "var_samp", "variance"];
 
@@ -27,7 +27,7 @@ const OTHER_AGGREGATES: &[&str] = &["bool_and", "bool_or", "count", "every", "ma
 const FLOATS: &[&str] =
     &["date_part", "double", "exp", "float", "float4", "float8", "ln", "log", "pow", "power", "real", "sqrt"];
 
-/// Window functions whose result depends on the place of a row.
+/// Window functions whose result depends on the position of a row.
 const POSITIONAL_FUNCTIONS: &[&str] =
     &["first_value", "lag", "last_value", "lead", "nth_value", "ntile", "row_number"];
 
@@ -58,17 +58,17 @@ enum Owner {
     OtherAggregate,
     /// `ARRAY(SELECT …)`.
     Array,
-    /// A window, with whether its function depends on the place of a row.
+    /// A window, with whether its function depends on the position of a row.
     Window(bool),
-    /// A query of `WITH`, with where its name stands.
+    /// A `WITH` query, with the index of its name.
     Named(usize),
     /// `FROM`, `JOIN` or `USING`.
     Source,
     /// `EXISTS`, for which one row is as good as another.
     Exists,
-    /// The `FILTER` of an aggregate, which stands before its `OVER`.
+    /// The `FILTER` of an aggregate, which precedes its `OVER`.
     Filter,
-    /// The arguments of a function that takes `FROM` for a comma.
+    /// The arguments of a function that uses `FROM` as a separator.
     Arguments,
     /// The columns of an `INSERT`, or those that an `UPDATE` sets together.
     Columns,
@@ -100,9 +100,9 @@ enum Clause {
 pub(super) struct Level {
     owner: Owner,
     clause: Clause,
-    /// How it writes, and where the name of the table stands.
+    /// How it writes, and the index of the table's name.
     write: Option<(Verb, usize)>,
-    /// Whether it is an `ALTER` that gives values to the rows that are there.
+    /// Whether it is an `ALTER` that assigns values to existing rows.
     alters: bool,
     rows: Rows,
     /// Columns that an `INSERT` has values for, or that an `UPDATE` computes.
@@ -110,21 +110,20 @@ pub(super) struct Level {
     /// Whether one of its values is `DEFAULT`.
     has_default: bool,
     selects: bool,
-    /// Whether it takes some of its rows.
+    /// Whether it selects a subset of its rows.
     chooses: bool,
     /// Whether it takes its first row into a variable.
     takes_first: bool,
-    /// Whether it draws numbers or random values, or calls a function for which the order of rows matters.
+    /// Whether it uses sequences or random values, or calls an order-dependent function.
     draws: bool,
-    /// Whether the next window is that of a function which depends on the place of a row.
+    /// Whether the next window belongs to a positional function.
     places: bool,
     /// Whether it stands within the parentheses of one of `SUMS`.
     is_summed: bool,
     has_floats: bool,
-    /// Whether it is a list whose order does not show: one of distinct values, or of the column that it is
-    /// sorted by.
+    /// Whether it is a list with a deterministic order: of distinct values, or of its own sort column.
     is_sorted: bool,
-    /// The orders of its lists and windows. They stand before the `FROM`, by which they are judged.
+    /// The sort keys of its lists and windows. They precede the `FROM`, against which they are checked.
     orders: Vec<(Owner, Vec<Column>)>,
     /// Whether it returns an OID.
     has_oid: bool,
@@ -185,7 +184,7 @@ impl Level {
         }
     }
 
-    /// Takes in the parentheses that close at this word.
+    /// Merges the nested level that closes at this token.
     pub(super) fn take_in(&mut self, context: &Context<'_>, at: usize, mut inner: Self) {
         self.draws |= inner.draws;
         self.has_default |= inner.has_default;
@@ -314,7 +313,7 @@ impl Level {
             || words.is(at, "generated") && words.follows(at, &["add"])
             || words.is(at, "identity") && words.follows(at, &["drop", "replica"])
         {
-            // The rows that are there stay as they are.
+            // Existing rows are unchanged.
             self.alters = false;
         }
         self.has_default |= words.is(at, "default");
@@ -335,7 +334,7 @@ impl Level {
     }
 }
 
-/// Whether the arguments that begin at this word are `DISTINCT …`, or `x [, separator] ORDER BY x`.
+/// Whether the arguments that begin at this token are `DISTINCT …`, or `x [, separator] ORDER BY x`.
 fn is_sorted(words: &Words<'_>, first: usize) -> bool {
     let (listed, next) = Column::at(words, first);
     let order = if words.text(next) == "," && words.is_constant(next + 1) { next + 2 } else { next };
