@@ -8,14 +8,14 @@ use std::path::PathBuf;
 
 use quorumkv_connect::{ADDRESSES_FILE, is_name, persist_in};
 
-use crate::server::{Config, Place};
+use crate::server::{Config, DatabaseLocation};
 
 /// Persists the resolved addresses of the hosts in `config` across restarts. Writes nothing if all hosts are
 /// IP addresses.
 pub fn persist(config: &Config) {
     let database = match &config.database {
-        Place::Postgres(address) => address.tcp_host(),
-        Place::Sqlite(_) => None,
+        DatabaseLocation::Postgres(address) => address.tcp_host(),
+        DatabaseLocation::Sqlite(_) => None,
     };
     if !config.zookeeper.servers().iter().map(|server| server.host()).chain(database).any(is_name) {
         return;

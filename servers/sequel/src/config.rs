@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::front::{Users, UsersError};
 use crate::postgres::{Address, ConnectError};
-use crate::server::{self, Place};
+use crate::server::{self, DatabaseLocation};
 
 /// The znode of the log, unless the connect string names another.
 const ROOT: &str = "/sequel";
@@ -144,13 +144,13 @@ pub enum ConfigError {
 /// # Errors
 ///
 /// It is neither a connection string nor a path.
-pub fn place(text: &str) -> Result<Place, ConnectError> {
+pub fn database_location(text: &str) -> Result<DatabaseLocation, ConnectError> {
     // In `host = db`, the keyword is the last word before the equals sign.
     let mut keywords = text.rsplit('=').skip(1).filter_map(|before| before.split_whitespace().next_back());
     let is_postgres = ["postgres://", "postgresql://"].iter().any(|scheme| text.starts_with(scheme))
         || keywords.any(|keyword| KEYWORDS.contains(&keyword));
     if is_postgres {
-        return Address::parse(text).map(Place::Postgres);
+        return Address::parse(text).map(DatabaseLocation::Postgres);
     }
     let path = text.strip_prefix("sqlite:").unwrap_or(text);
     let path = path.strip_prefix("//").unwrap_or(path);
@@ -163,7 +163,7 @@ pub fn place(text: &str) -> Result<Place, ConnectError> {
         return Err(ConnectError::Address("--database is neither postgres://… nor a file".to_owned()));
     }
     std::path::absolute(path)
-        .map(Place::Sqlite)
+        .map(DatabaseLocation::Sqlite)
         .map_err(|error| ConnectError::Address(format!("--database {text:?}: {error}")))
 }
 
@@ -189,8 +189,8 @@ impl Config {
     /// The matches are not those of [`Flags`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
         let flags: Flags = settings::layered(matches)?;
-        let database = place(&flags.database.ok_or(ConfigError::NoDatabase)?)?;
-        if flags.max_cost.is_some() && matches!(database, Place::Sqlite(_)) {
+        let database = database_location(&flags.database.ok_or(ConfigError::NoDatabase)?)?;
+        if flags.max_cost.is_some() && matches!(database, DatabaseLocation::Sqlite(_)) {
             return Err(ConfigError::NoEstimates);
         }
         let zookeeper = connect_string(&flags.zookeeper.ok_or(ConfigError::NoZooKeeper)?)?;
@@ -232,9 +232,9 @@ mod tests {
 
     #[test]
     fn databases_are_known_by_how_they_are_written() {
-        let name = |text: &str| match place(text).expect(text) {
-            Place::Postgres(address) => format!("postgres {}", address.database),
-            Place::Sqlite(path) => format!("sqlite {}", path.display()),
+        let name = |text: &str| match database_location(text).expect(text) {
+            DatabaseLocation::Postgres(address) => format!("postgres {}", address.database),
+            DatabaseLocation::Sqlite(path) => format!("sqlite {}", path.display()),
         };
         assert_eq!(name("postgres://ann:secret@db:5433/shop"), "postgres shop");
         assert_eq!(name("host=/run/postgresql dbname=shop"), "postgres shop");
@@ -250,7 +250,7 @@ mod tests {
             "Host=db;Password=secret",
             "Uid=a;Pwd = secret",
         ] {
-            assert!(!place(text).expect_err(text).to_string().contains("secret"));
+            assert!(!database_location(text).expect_err(text).to_string().contains("secret"));
         }
     }
 

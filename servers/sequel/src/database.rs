@@ -54,7 +54,7 @@ pub enum DatabaseError {
 pub type Interrupter = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Checksums the tables of a snapshot. Dropping it cancels the work and releases the snapshot.
-pub type Summing = BoxFuture<'static, Result<Tables, DatabaseError>>;
+pub type ChecksumFuture = BoxFuture<'static, Result<Tables, DatabaseError>>;
 
 /// The one connection that changes a database.
 pub trait Database: Send {
@@ -82,7 +82,7 @@ pub trait Database: Send {
 
     /// Takes a snapshot of the committed state on another connection, so that writes continue while it is
     /// read.
-    fn snapshot(&mut self) -> impl Future<Output = Result<Summing, DatabaseError>> + Send;
+    fn snapshot(&mut self) -> impl Future<Output = Result<ChecksumFuture, DatabaseError>> + Send;
 
     /// A handle that interrupts the current connection, if there is one.
     fn interrupter(&self) -> Option<Interrupter>;

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, fuzz};
 
 use crate::request::{Batch, Request, Statement, Work};
-use crate::sql::{Catalog, Dialect, Words, kind, split, write};
+use crate::sql::{Catalog, Dialect, Tokens, kind, split, write};
 use crate::wire::{Bind, Frame, Message, Parse, error_field};
 
 fn batch() -> Batch {
@@ -68,7 +68,7 @@ fn statement() {
         for dialect in [Dialect::Postgres, Dialect::Sqlite] {
             for statement in split(dialect, sql) {
                 assert!(sql.contains(statement) && !statement.is_empty());
-                let _ = kind(dialect, &Words::in_dialect(dialect, statement));
+                let _ = kind(dialect, &Tokens::in_dialect(dialect, statement));
                 if let Ok(write) = write(dialect, statement, &catalog) {
                     assert!(write.sql.len() <= 16 * statement.len() + 64);
                 }

@@ -81,7 +81,7 @@ pub struct Statement {
 
 /// Why a znode does not decode as a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoBatch {
+pub enum DecodeError {
     /// It was not written by sequeld.
     #[error("somebody else's")]
     Foreign,
@@ -128,7 +128,7 @@ impl Request {
     /// Whether it needs its own transaction. Servers group requests into transactions differently, so no
     /// request may observe the others.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
+    pub fn needs_own_transaction(&self) -> bool {
         match &self.work {
             Work::Nothing => false,
             Work::Compare | Work::Audit => true,
@@ -170,14 +170,14 @@ impl Batch {
     ///
     /// # Errors
     ///
-    /// [`NoBatch`].
-    pub fn decode(bytes: &[u8]) -> Result<Self, NoBatch> {
+    /// [`DecodeError`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (&format, rest) =
-            bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(NoBatch::Foreign)?;
+            bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(DecodeError::Foreign)?;
         if format > FORMAT {
-            return Err(NoBatch::Newer(format));
+            return Err(DecodeError::Newer(format));
         }
-        postcard::from_bytes(rest).map_err(|_| NoBatch::Foreign)
+        postcard::from_bytes(rest).map_err(|_| DecodeError::Foreign)
     }
 }
 
@@ -203,9 +203,9 @@ mod tests {
         let batch = Batch { sender: 1, number: 2, time: -3, seed: 4, requests: vec![Arc::new(request)] };
         let bytes = batch.encode();
         assert_eq!(Batch::decode(&bytes), Ok(batch));
-        assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(NoBatch::Foreign));
-        assert_eq!(Batch::decode(b""), Err(NoBatch::Foreign));
-        assert_eq!(Batch::decode(b"sequel"), Err(NoBatch::Foreign));
-        assert_eq!(Batch::decode(b"sequel\x03..."), Err(NoBatch::Newer(3)));
+        assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b""), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b"sequel"), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b"sequel\x03..."), Err(DecodeError::Newer(3)));
     }
 }

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::{CommandError, say};
-use crate::config::place;
+use super::{CommandError, print_line};
+use crate::config::database_location;
 use crate::postgres::hazards::{Report, report};
-use crate::server::Place;
+use crate::server::DatabaseLocation;
 
 /// Lists the non-deterministic definitions in a PostgreSQL database, with statements that fix them. Run it
 /// before a database joins a log, and after schema changes. Exits with status 1 if it finds any.
@@ -30,7 +30,7 @@ impl Check {
     ///
     /// The database is unreachable.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
-        let Place::Postgres(address) = place(&self.database)? else {
+        let DatabaseLocation::Postgres(address) = database_location(&self.database)? else {
             return Err(CommandError::Other(
                 "--database is no postgres://…; a file of SQLite needs no check".to_owned(),
             ));
@@ -38,14 +38,14 @@ impl Check {
         let Report { hazards, versions } =
             report(&address).await.map_err(|error| CommandError::Other(error.to_string()))?;
         for (heading, lines) in &hazards {
-            say(heading);
-            lines.iter().for_each(|line| say(format!("  {line}")));
-            say("");
+            print_line(heading);
+            lines.iter().for_each(|line| print_line(format!("  {line}")));
+            print_line("");
         }
-        say("Have the same on all servers, or texts may be sorted and functions may work differently:");
-        versions.iter().for_each(|line| say(format!("  {line}")));
+        print_line("Have the same on all servers, or texts may be sorted and functions may work differently:");
+        versions.iter().for_each(|line| print_line(format!("  {line}")));
         if hazards.is_empty() {
-            say("\nNothing was found that could come out differently on each server.");
+            print_line("\nNothing was found that could come out differently on each server.");
         }
         Ok(if hazards.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -9,14 +9,14 @@ use clap::Parser;
 use quorumkv_zookeeper::Session;
 use tokio::time::{Instant, sleep};
 
-use super::{CommandError, close, say, session};
+use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
 use crate::core::verdict::differences;
 use crate::request::{Batch, Request, Work};
 use crate::server::append::Appender;
 use crate::server::log::number;
 use crate::server::servers::list;
-use crate::server::sums::{self, Summed};
+use crate::server::sums::{self, ChecksumState};
 
 /// Has every server checksum its tables at the same position, and lists the tables that differ. Reads and
 /// writes continue meanwhile. Exits with status 1 if there is a difference.
@@ -58,37 +58,37 @@ impl Compare {
         if !servers.values().any(|(_, runs)| *runs) {
             return Err(CommandError::Other("no server of this log is running".to_owned()));
         }
-        say("The servers sum up their tables …");
-        let mut answers = ask(session, root, deadline).await?;
-        while answers.values().any(|summed| *summed == Summed::Abandoned) && Instant::now() < deadline {
-            say("A write or a restart has come between, so they begin again …");
-            answers = ask(session, root, deadline).await?;
+        print_line("The servers sum up their tables …");
+        let mut answers = collect_checksums(session, root, deadline).await?;
+        while answers.values().any(|summed| *summed == ChecksumState::Abandoned) && Instant::now() < deadline {
+            print_line("A write or a restart has come between, so they begin again …");
+            answers = collect_checksums(session, root, deadline).await?;
         }
         for name in servers.keys().filter(|name| !answers.contains_key(*name)) {
-            say(format!("{name} is away, and was not compared"));
+            print_line(format!("{name} is away, and was not compared"));
         }
         let (asked, mut found) = (answers.len(), BTreeMap::new());
         for (name, summed) in answers {
             match summed {
-                Summed::Done(tables) => drop(found.insert(name, tables)),
-                Summed::Failed(reason) => say(format!("{name} cannot sum up its tables: {reason}")),
-                Summed::Working | Summed::Abandoned => {
-                    say(format!("{name} has not answered within {} s", self.patience));
+                ChecksumState::Done(tables) => drop(found.insert(name, tables)),
+                ChecksumState::Failed(reason) => print_line(format!("{name} cannot sum up its tables: {reason}")),
+                ChecksumState::Working | ChecksumState::Abandoned => {
+                    print_line(format!("{name} has not answered within {} s", self.patience));
                 }
             }
         }
         let differences = differences(&found);
-        differences.iter().for_each(say);
+        differences.iter().for_each(print_line);
         match found.values().next() {
             Some(tables) if differences.is_empty() && found.len() == asked => {
                 let (unreadable, read): (Vec<_>, Vec<_>) =
                     tables.iter().partition(|(_, holds)| holds.starts_with("unreadable"));
                 for (name, _) in unreadable {
-                    say(format!("{name} was not compared: the role of the servers may not read all of it"));
+                    print_line(format!("{name} was not compared: the role of the servers may not read all of it"));
                 }
                 let tables = read.iter().filter(|(name, _)| !name.starts_with("sequence ")).count();
                 let names: Vec<&str> = found.keys().map(String::as_str).collect();
-                say(format!(
+                print_line(format!(
                     "{}: equal, in {tables} table{}",
                     names.join(", "),
                     if tables == 1 { "" } else { "s" }
@@ -102,11 +102,11 @@ impl Compare {
 
 /// Orders a comparison, and returns each running server's checksums at its position, or at that of a later
 /// comparison.
-async fn ask(
+async fn collect_checksums(
     session: &Session,
     root: &str,
     deadline: Instant,
-) -> Result<BTreeMap<String, Summed>, CommandError> {
+) -> Result<BTreeMap<String, ChecksumState>, CommandError> {
     let request = Request { work: Work::Compare, ..Request::default() };
     let batch =
         Batch { sender: rand::random(), number: 1, time: 0, seed: 0, requests: vec![Arc::new(request)] };
@@ -123,11 +123,11 @@ async fn ask(
         }
         let mut answers = BTreeMap::new();
         for (name, about, sums) in published {
-            let lacking = about.trouble.filter(|_| !about.serving).map_or(Summed::Working, Summed::Failed);
+            let lacking = about.trouble.filter(|_| !about.serving).map_or(ChecksumState::Working, ChecksumState::Failed);
             let sums = sums.filter(|sums| number(sums.position) == newest);
             answers.insert(name, sums.map_or(lacking, |sums| sums.summed));
         }
-        if Instant::now() >= deadline || !answers.values().any(|summed| *summed == Summed::Working) {
+        if Instant::now() >= deadline || !answers.values().any(|summed| *summed == ChecksumState::Working) {
             return Ok(answers);
         }
     }

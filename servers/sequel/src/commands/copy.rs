@@ -11,10 +11,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio_postgres::NoTls;
 
-use super::{CommandError, close, io, say, session};
-use crate::config::{connect_string, place};
+use super::{CommandError, close, io, print_line, session};
+use crate::config::{connect_string, database_location};
 use crate::postgres::{Address, column};
-use crate::server::Place;
+use crate::server::DatabaseLocation;
 use crate::server::servers::{About, list};
 
 /// Copies the database of another server of the log, which keeps serving. Use it for a new server, or for one
@@ -49,16 +49,16 @@ impl Copy {
     ///
     /// A step of the copy failed.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
-        let target = place(&self.database)?;
-        let about = self.keep_requests(&target).await?;
+        let target = database_location(&self.database)?;
+        let about = self.retain_requests(&target).await?;
         let source =
             if self.from.contains("://") { self.from.clone() } else { format!("postgres://{}", self.from) };
         let copied = async {
             // This also rejects an address that requires encryption.
             let address = Address::parse(&source)?;
             match &target {
-                Place::Sqlite(path) => copy_file(&source, path).await,
-                Place::Postgres(target) => dump(&address, target).await,
+                DatabaseLocation::Sqlite(path) => copy_file(&source, path).await,
+                DatabaseLocation::Postgres(target) => dump(&address, target).await,
             }
         };
         copied.await.map_err(|error| CommandError::Other(format!(
@@ -72,7 +72,7 @@ impl Copy {
             close(session).await;
             published?;
         }
-        say(
+        print_line(
             "The copy is complete. Start the server: it executes what has come since then, and takes clients.",
         );
         Ok(ExitCode::SUCCESS)
@@ -84,7 +84,7 @@ impl Copy {
     }
 
     /// Registers the target as an offline server, so that the log retains all later requests.
-    async fn keep_requests(&self, target: &Place) -> Result<About, CommandError> {
+    async fn retain_requests(&self, target: &DatabaseLocation) -> Result<About, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
         let root = connect.root();
@@ -109,13 +109,13 @@ impl Copy {
     }
 }
 
-async fn ask(address: &Address, sql: &str) -> Result<Vec<String>, CommandError> {
+async fn query_column(address: &Address, sql: &str) -> Result<Vec<String>, CommandError> {
     column(address, sql).await.map_err(|error| CommandError::Other(error.to_string()))
 }
 
-async fn expect_empty(target: &Place) -> Result<(), CommandError> {
+async fn expect_empty(target: &DatabaseLocation) -> Result<(), CommandError> {
     match target {
-        Place::Sqlite(path) => {
+        DatabaseLocation::Sqlite(path) => {
             for end in ["", "-wal", "-shm"] {
                 // SQLite would apply the leftover WAL of an older database to the copy.
                 let existing = PathBuf::from(format!("{}{end}", path.display()));
@@ -127,8 +127,8 @@ async fn expect_empty(target: &Place) -> Result<(), CommandError> {
                 }
             }
         }
-        Place::Postgres(address) => {
-            if !ask(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty() {
+        DatabaseLocation::Postgres(address) => {
+            if !query_column(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty() {
                 return Err(CommandError::Other(format!(
                     "the database {} is not empty: stop its server, rename or drop it, and create it again",
                     address.database
@@ -144,12 +144,12 @@ async fn expect_empty(target: &Place) -> Result<(), CommandError> {
 async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, CommandError> {
     let all = "SELECT quote_ident(extname) FROM pg_extension";
     let foreign =
-        ask(target, &format!("{all} WHERE extname <> 'plpgsql' AND NOT pg_has_role(extowner, 'USAGE')"))
+        query_column(target, &format!("{all} WHERE extname <> 'plpgsql' AND NOT pg_has_role(extowner, 'USAGE')"))
             .await?;
     if foreign.is_empty() {
         return Ok(Vec::new());
     }
-    let wanted = ask(source, all).await?.into_iter().filter(|name| !foreign.contains(name));
+    let wanted = query_column(source, all).await?.into_iter().filter(|name| !foreign.contains(name));
     Ok(wanted.map(|name| format!("--extension={name}")).collect())
 }
 
@@ -168,7 +168,7 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
     }
     file.sync_all().await.map_err(io(format!("write {}", partial.display())))?;
     std::fs::rename(&partial, path).map_err(io(format!("name {}", path.display())))?;
-    say(format!("copied {copied} bytes"));
+    print_line(format!("copied {copied} bytes"));
     drop(client);
     // The connection ends when the client is dropped.
     let _ = connection.await;
@@ -178,9 +178,9 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
 /// Copies the settings of `ALTER DATABASE`, which are the defaults of client sessions.
 async fn copy_settings(source: &Address, target: &Address) -> Result<(), CommandError> {
     let database = format!("\"{}\"", target.database.replace('"', "\"\""));
-    for statement in ask(source, include_str!("copy_settings.sql")).await? {
-        if let Err(error) = ask(target, &statement.replacen("$database", &database, 1)).await {
-            say(format!("warning: a superuser has to copy a setting of ALTER DATABASE: {error}"));
+    for statement in query_column(source, include_str!("copy_settings.sql")).await? {
+        if let Err(error) = query_column(target, &statement.replacen("$database", &database, 1)).await {
+            print_line(format!("warning: a superuser has to copy a setting of ALTER DATABASE: {error}"));
         }
     }
     Ok(())
@@ -190,10 +190,10 @@ async fn copy_settings(source: &Address, target: &Address) -> Result<(), Command
 async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     // Ownership determines who may alter a table, and the privileges of a function. If the source's role owns
     // everything, the target's role replaces it.
-    let has_other_owners = !ask(source, include_str!("copy_owners.sql")).await?.is_empty();
+    let has_other_owners = !query_column(source, include_str!("copy_owners.sql")).await?.is_empty();
     // Keys that are created between this and the dump are the newest ones.
-    let key_order = ask(source, include_str!("copy_key_order.sql")).await?.concat();
-    say("pg_dump and pg_restore copy the database …");
+    let key_order = query_column(source, include_str!("copy_key_order.sql")).await?.concat();
+    print_line("pg_dump and pg_restore copy the database …");
     // PGHOSTADDR would take precedence over the host in the arguments.
     let mut dump = Command::new("pg_dump")
         .args(["--format=custom", "--no-owner", "--compress=0", "--no-password"])
@@ -219,7 +219,7 @@ async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     let dumped = dump.wait().await.map_err(io("wait for pg_dump"))?;
     if dumped.success() && restored.success() {
         let block = include_str!("copy_keys.sql").replacen("$order", &key_order, 1);
-        ask(target, &format!("DO E'{}'", block.replace('\\', r"\\").replace('\'', "''"))).await?;
+        query_column(target, &format!("DO E'{}'", block.replace('\\', r"\\").replace('\'', "''"))).await?;
         return copy_settings(source, target).await;
     }
     Err(CommandError::Other("the database was not copied; PostgreSQL's programs have said why".to_owned()))

@@ -14,7 +14,7 @@ use quorumkv_server::signals::StopSignals;
 
 use super::{CommandError, io};
 use crate::config::{COMPARE_EVERY, connect_string};
-use crate::server::{Config, Place, Server};
+use crate::server::{Config, DatabaseLocation, Server};
 
 /// Runs a keeper and several SQLite-backed servers in this process, for development. Ctrl-C stops them.
 #[derive(Parser, Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct Dev {
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints a line without blocking, since the servers run in this process.
-fn say(line: impl AsRef<str>) {
+fn print_line(line: impl AsRef<str>) {
     logging::print(&format!("{}\n", line.as_ref()));
 }
 
@@ -71,7 +71,7 @@ impl Dev {
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             let config = Config {
                 listen,
-                database: Place::Sqlite(folder.join("dev.db")),
+                database: DatabaseLocation::Sqlite(folder.join("dev.db")),
                 zookeeper: connect_string(&format!("127.0.0.1:{keeper_port}"))?,
                 name: format!("server{number}"),
                 advertised: listen.to_string(),
@@ -110,23 +110,23 @@ impl Dev {
     fn describe(&self, home: &Path, servers: &[Server], keeper_port: u16) {
         let first = servers[0].address().port();
         let last = servers[servers.len() - 1].address().port();
-        say(format!(
+        print_line(format!(
             "{} servers, each with a database of its own. Write to any, and read from any:\n",
             servers.len()
         ));
-        say(format!(
+        print_line(format!(
             "  psql -h localhost -p {first} dev -c \"CREATE TABLE goals (id INTEGER PRIMARY KEY, player TEXT, at TEXT DEFAULT CURRENT_TIMESTAMP)\""
         ));
-        say(format!("  psql -h localhost -p {first} dev -c \"INSERT INTO goals (player) VALUES ('Ada')\""));
-        say(format!("  psql -h localhost -p {last} dev -c \"SELECT * FROM goals\"\n"));
+        print_line(format!("  psql -h localhost -p {first} dev -c \"INSERT INTO goals (player) VALUES ('Ada')\""));
+        print_line(format!("  psql -h localhost -p {last} dev -c \"SELECT * FROM goals\"\n"));
         // Lines to paste, however sequeld was started.
         let program = std::env::args().next().unwrap_or_default();
         let program = program.split_whitespace().next().unwrap_or("sequeld");
-        say(format!("  {program} status --zookeeper localhost:{keeper_port}"));
-        say(format!("  {program} compare --zookeeper localhost:{keeper_port}\n"));
+        print_line(format!("  {program} status --zookeeper localhost:{keeper_port}"));
+        print_line(format!("  {program} compare --zookeeper localhost:{keeper_port}\n"));
         match &self.data_dir {
-            Some(_) => say(format!("The data stays in {}. Ctrl-C ends the servers.", home.display())),
-            None => say("Ctrl-C ends the servers and deletes their data."),
+            Some(_) => print_line(format!("The data stays in {}. Ctrl-C ends the servers.", home.display())),
+            None => print_line("Ctrl-C ends the servers and deletes their data."),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::{CommandError, close, say, session};
+use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
 use crate::server::servers::list;
 use crate::server::sums;
@@ -51,7 +51,7 @@ impl Forget {
         let forgotten = forgotten.await;
         close(session).await;
         forgotten?;
-        say(format!("{} is forgotten. If it comes back, it is on the list again.", self.name));
+        print_line(format!("{} is forgotten. If it comes back, it is on the list again.", self.name));
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -72,7 +72,7 @@ fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> CommandError {
 }
 
 /// Prints a line of the result.
-fn say(line: impl AsRef<str>) {
+fn print_line(line: impl AsRef<str>) {
     quorumkv_server::command_line::print_result("sequeld", &format!("{}\n", line.as_ref()));
 }
 

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorumkv_zookeeper::{OperationError, Session};
 
-use super::{CommandError, close, say, session};
-use crate::config::{connect_string, place};
+use super::{CommandError, close, print_line, session};
+use crate::config::{connect_string, database_location};
 use crate::database::{Database, DatabaseError};
 use crate::postgres;
-use crate::server::Place;
+use crate::server::DatabaseLocation;
 use crate::server::servers::list;
 use crate::sqlite;
 
@@ -38,7 +38,7 @@ impl NewLog {
     /// The database is in use, or a server of the old log is running.
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
-        let place = place(&self.database)?;
+        let database_location = database_location(&self.database)?;
         let session = session(&connect).await?;
         let root = connect.root().to_owned();
         let begun = async {
@@ -48,11 +48,11 @@ impl NewLog {
                     "the server {name} of this log runs: stop all of them first"
                 )));
             }
-            let left = match place {
-                Place::Postgres(address) => {
+            let left = match database_location {
+                DatabaseLocation::Postgres(address) => {
                     leave(postgres::Applier::new(address, "sequeld new-log".to_owned())).await
                 }
-                Place::Sqlite(path) => leave(sqlite::Applier::new(path)).await,
+                DatabaseLocation::Sqlite(path) => leave(sqlite::Applier::new(path)).await,
             };
             left.map_err(|error| CommandError::Other(error.to_string()))?;
             delete(&session, &root).await?;
@@ -61,7 +61,7 @@ impl NewLog {
         let begun = begun.await;
         close(session).await;
         begun?;
-        say(
+        print_line(
             "The next start of this database's server begins a new log. Give the other servers a copy (sequeld copy).",
         );
         Ok(ExitCode::SUCCESS)

@@ -7,7 +7,7 @@ use clap::Parser;
 use quorumkv_zookeeper::Session;
 use tokio::time::{Instant, sleep};
 
-use super::{CommandError, close, say, session};
+use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
 use crate::core::Hold;
 use crate::request::{Batch, Work};
@@ -44,7 +44,7 @@ pub struct Skip {
 }
 
 /// The tombstone that replaces the batch. It does not decode as a batch, so every server skips it.
-const TAKEN_OUT: &[u8] = b"taken out by sequeld skip";
+const TOMBSTONE: &[u8] = b"taken out by sequeld skip";
 
 /// The timeout for all servers to stop before the batch.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ impl Skip {
         let skipped = self.skip(&session, connect.root()).await;
         close(session).await;
         skipped?;
-        say(if self.outcomes_only {
+        print_line(if self.outcomes_only {
             "The servers execute the batch again within seconds. Its clients may have been told other outcomes."
         } else {
             "The servers continue within seconds. No database has the writes of this batch."
@@ -77,7 +77,7 @@ impl Skip {
 
     async fn skip(&self, session: &Session, root: &str) -> Result<(), CommandError> {
         let is_stuck = |about: &About| about.position == self.position && about.trouble.is_some();
-        if let Some(name) = self.exception(session, root, is_stuck).await? {
+        if let Some(name) = self.find_violator(session, root, is_stuck).await? {
             return refused(format!("{name} is not stuck there, and may execute it: see `sequeld status`"));
         }
         let path = request_path(root, number(self.position));
@@ -90,9 +90,9 @@ impl Skip {
         {
             return refused("another `sequeld skip` is at work: wait for it, and look again".to_owned());
         }
-        say("The servers stop before this batch …");
+        print_line("The servers stop before this batch …");
         let deadline = Instant::now() + HOLD_TIMEOUT;
-        while let Some(name) = self.exception(session, root, |about| about.held == Some(hold)).await? {
+        while let Some(name) = self.find_violator(session, root, |about| about.held == Some(hold)).await? {
             if Instant::now() > deadline {
                 return refused(format!(
                     "{name} has not stopped within {HOLD_TIMEOUT:?}, so nothing was taken out: see its log"
@@ -124,14 +124,14 @@ impl Skip {
                 }
             }
         }
-        let content = if self.outcomes_only { &data } else { TAKEN_OUT };
+        let content = if self.outcomes_only { &data } else { TOMBSTONE };
         if !session.replace_and_delete(&path, content, version, deleted).await? {
             return refused("somebody else has just changed it; look again".to_owned());
         }
         match (later.len(), self.discard_later) {
             (0, _) => {}
-            (count, true) => say(format!("Later batches whose outcomes were discarded: {count}")),
-            (count, false) => say(format!(
+            (count, true) => print_line(format!("Later batches whose outcomes were discarded: {count}")),
+            (count, false) => print_line(format!(
                 "Later batches with recorded outcomes: {count}. If the servers stop at one of them, \
                  --discard-later discards all that remain."
             )),
@@ -142,7 +142,7 @@ impl Skip {
         for request in Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default() {
             let Work::Statements(statements) = &request.work else { continue };
             for statement in statements {
-                say(format!(
+                print_line(format!(
                     "  taken out: {:?}",
                     statement.sql.chars().take(MAX_SHOWN_CHARS).collect::<String>()
                 ));
@@ -153,7 +153,7 @@ impl Skip {
 
     /// Finds a server that does not satisfy `wanted`. Fails if any server has executed the batch, or may
     /// have.
-    async fn exception(
+    async fn find_violator(
         &self,
         session: &Session,
         root: &str,

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::{CommandError, close, say, session};
+use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
 use crate::server::servers::{differing_installations, list};
 
@@ -48,12 +48,12 @@ impl ShowStatus {
                     (name.clone(), value)
                 })
                 .collect();
-            say(serde_json::Value::Object(object).to_string());
+            print_line(serde_json::Value::Object(object).to_string());
         } else if servers.is_empty() {
-            say(format!("no server has ever begun at {connect}"));
+            print_line(format!("no server has ever begun at {connect}"));
         } else {
             let newest = servers.values().map(|(about, _)| about.position).max().unwrap_or(0);
-            say(format!(
+            print_line(format!(
                 "{:<24} {:<24} {:<10} {:>12} {:>8}",
                 "NAME", "ADDRESS", "STATE", "POSITION", "BEHIND"
             ));
@@ -67,16 +67,16 @@ impl ShowStatus {
                     (true, false) => "replays",
                 };
                 let behind = newest - about.position;
-                say(format!(
+                print_line(format!(
                     "{name:<24} {:<24} {state:<10} {:>12} {behind:>8}",
                     about.address, about.position
                 ));
                 for trouble in about.trouble.iter().chain(&about.difference).filter(|_| *runs) {
-                    say(format!("  {trouble}"));
+                    print_line(format!("  {trouble}"));
                 }
             }
             let installations = servers.iter().map(|(name, (about, _))| (name, &about.installation));
-            differing_installations(installations).into_iter().for_each(say);
+            differing_installations(installations).into_iter().for_each(print_line);
         }
         Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -47,7 +47,7 @@ pub fn is_result(code: &str) -> bool {
                         | "55"
                         | "P0"
                 )
-            ) || is_of_the_user(code)
+            ) || is_user_defined(code)
         }
     }
 }
@@ -72,13 +72,13 @@ pub(super) fn needs_majority(code: &str) -> bool {
 
 /// Whether an earlier request of the same transaction may have caused this error from within a function:
 /// through a new enum value, an open cursor, or a table that is still in use.
-pub(super) fn may_be_of_neighbours(code: &str) -> bool {
+pub(super) fn may_depend_on_earlier_request(code: &str) -> bool {
     matches!(code, "55P04" | "42P03" | "55006")
 }
 
 /// Whether the code is user-defined, as with `RAISE … USING ERRCODE`. The classes 5 to 9 and I to Z are
 /// available for that, although PostgreSQL uses some of them.
-fn is_of_the_user(code: &str) -> bool {
+fn is_user_defined(code: &str) -> bool {
     let class = code.get(..2).unwrap_or_default();
     let free = matches!(class.as_bytes().first(), Some(b'6'..=b'9' | b'I'..=b'Z'));
     free && !matches!(class, "XX")

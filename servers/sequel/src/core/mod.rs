@@ -31,13 +31,13 @@ use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::request::Request;
-pub use steps::{Done, Failure, Moment, NAMES_LAST, Named, Outcome, Step};
+pub use steps::{Done, Failure, Moment, DEDUPLICATION_WINDOW, Named, Outcome, Step};
 pub use transaction::ANYWHERE;
 
 use applier::Applier;
 use outcomes::Record;
 use reader::Reader;
-use sequencer::{Placed, Sequencer};
+use sequencer::{AppendResult, Sequencer};
 
 /// Identifies a client's request until it is answered.
 pub type Ticket = u64;
@@ -188,7 +188,7 @@ pub struct Reply {
 }
 
 /// The maximum time between two calls, in microseconds. A larger step means that the wall clock was set.
-const MAX_CALM: i64 = 1_000_000;
+const MAX_CLOCK_STEP: i64 = 1_000_000;
 
 /// The state machine of one server.
 #[derive(Debug)]
@@ -266,7 +266,7 @@ impl Core {
 
     /// Handles an input, and returns the outputs. `wall` is the wall clock in microseconds.
     pub fn handle(&mut self, wall: i64, input: Input) -> Vec<Output> {
-        self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CALM);
+        self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CLOCK_STEP);
         self.wall = wall;
         let now = mutant!(PausesFollowWallClock => wall, else self.clock);
         let mut outputs = Vec::new();
@@ -284,8 +284,8 @@ impl Core {
             Input::Appended { batch, number } => self.appended(batch, number, &mut outputs),
             Input::AppendRefused { batch, reason } => {
                 let reason = format!("ZooKeeper refuses it: {reason}");
-                let (tickets, doubtful) = self.sequencer.refused(batch);
-                let answer = if doubtful { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
+                let (tickets, in_doubt) = self.sequencer.refused(batch);
+                let answer = if in_doubt { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
                 outputs.extend(tickets.into_iter().map(|ticket| Output::Answer(ticket, answer.clone())));
             }
             Input::Found { number, data } => {
@@ -296,7 +296,7 @@ impl Core {
             Input::Explained { number, foreign } => {
                 self.reader.explained(number, foreign);
                 // There may be a long run of foreign znodes.
-                outputs.extend(self.reader.doubt(now).map(Output::Explain));
+                outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
             }
             Input::Recorded(position, record) => self.applier.records.found(position, record),
             Input::Proposed(records) => self.applier.records.proposed(records),
@@ -312,11 +312,11 @@ impl Core {
                 }
             }
             Input::Tick => {
-                self.sequencer.give_up(now, &mut outputs);
-                outputs.extend(self.reader.doubt(now).map(Output::Explain));
+                self.sequencer.expire(now, &mut outputs);
+                outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
             }
         }
-        self.go_on(now, &mut outputs);
+        self.advance(now, &mut outputs);
         outputs
     }
 
@@ -330,9 +330,9 @@ impl Core {
     fn appended(&mut self, batch: u64, number: i32, outputs: &mut Vec<Output>) {
         let position = self.reader.position(number);
         match self.sequencer.appended(batch, position) {
-            Placed::Known(batch) => self.reader.own(position, batch),
-            Placed::Unknown => {}
-            Placed::OlderLog => outputs.push(Output::Stop(format!(
+            AppendResult::Known(batch) => self.reader.own(position, batch),
+            AppendResult::Unknown => {}
+            AppendResult::OlderLog => outputs.push(Output::Stop(format!(
                 "the log goes on at position {position}, and this database is at {} already: ZooKeeper was restored from an older state, \
                  or its data was deleted; docs/sequeld/recovery.md#a-lost-log says what to do",
                 self.applier.position()
@@ -356,23 +356,23 @@ impl Core {
     }
 
     /// Starts all work that is ready.
-    fn go_on(&mut self, now: i64, outputs: &mut Vec<Output>) {
+    fn advance(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.applier.wake(now, outputs);
         self.applier.verify(now, &self.sequencer, outputs);
         loop {
-            while self.applier.has_room()
+            while self.applier.has_capacity()
                 && let Some(entry) = self.reader.take()
             {
                 self.applier.push(entry, &self.sequencer, outputs);
             }
-            if !self.applier.pass(&mut self.sequencer, outputs) {
+            if !self.applier.skip_no_ops(&mut self.sequencer, outputs) {
                 break;
             }
         }
         self.applier.begin(now, &self.sequencer, outputs);
         self.catch_up(now, outputs);
         if self.applier.is_open() {
-            outputs.extend(self.reader.asks(now).into_iter().map(Output::Read));
+            outputs.extend(self.reader.next_reads(now).into_iter().map(Output::Read));
             let (position, begins) = (self.applier.position(), !self.applier.is_stuck());
             self.sequencer.send((now, self.wall), position, begins, outputs);
         }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Output, Reply};
 use crate::request::{Request, Work};
-use crate::sql::{Words, stores_rows};
+use crate::sql::{Tokens, stores_rows};
 use crate::wire::error_field;
 
 /// How long a server waits for the record of a batch's sender, in microseconds.
@@ -67,9 +67,9 @@ pub(super) fn of_success(request: &Request, reply: &Reply) -> String {
         .collect();
     if tags.iter().any(|tag| query_verb(tag).is_some()) {
         // An empty statement has no tag.
-        let texts = statements.iter().map(|statement| Words::of(&statement.sql));
-        for (tag, words) in tags.iter_mut().zip(texts.filter(|words| !matches!(words.text(0), "" | ";"))) {
-            if let Some(verb) = query_verb(tag).filter(|_| !stores_rows(&words)) {
+        let texts = statements.iter().map(|statement| Tokens::of(&statement.sql));
+        for (tag, tokens) in tags.iter_mut().zip(texts.filter(|tokens| !matches!(tokens.text(0), "" | ";"))) {
+            if let Some(verb) = query_verb(tag).filter(|_| !stores_rows(&tokens)) {
                 *tag = verb;
             }
         }
@@ -154,7 +154,7 @@ pub(super) enum Check {
 pub(super) struct Records {
     known: BTreeMap<u64, Record>,
     /// The positions whose records are being read.
-    asked: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
     /// Whether a proposal is in flight.
     proposing: bool,
     /// Senders that are not awaited, and until when.
@@ -166,7 +166,7 @@ pub(super) struct Records {
 impl Records {
     /// Reads the record of a batch, unless that is done already.
     pub(super) fn fetch(&mut self, position: u64, outputs: &mut Vec<Output>) {
-        if !self.known.contains_key(&position) && self.asked.insert(position) {
+        if !self.known.contains_key(&position) && self.in_flight.insert(position) {
             outputs.push(Output::ReadRecord(position));
         }
     }
@@ -176,7 +176,7 @@ impl Records {
     }
 
     pub(super) fn found(&mut self, position: u64, record: Record) {
-        self.asked.remove(&position);
+        self.in_flight.remove(&position);
         self.known.insert(position, record);
     }
 
@@ -189,7 +189,7 @@ impl Records {
 
     /// Drops the reads and proposals of a lost session.
     pub(super) fn disconnected(&mut self) {
-        self.asked.clear();
+        self.in_flight.clear();
         self.proposing = false;
     }
 
@@ -201,10 +201,10 @@ impl Records {
     /// Drops the cached records before this position, and cancels their reads: a duplicate or removed batch
     /// never gets a record.
     pub(super) fn advance(&mut self, position: u64, outputs: &mut Vec<Output>) {
-        if self.asked.range(..position).any(|asked| !self.known.contains_key(asked)) {
+        if self.in_flight.range(..position).any(|in_flight| !self.known.contains_key(in_flight)) {
             outputs.push(Output::CancelRecordReads(position));
         }
-        self.asked = self.asked.split_off(&position);
+        self.in_flight = self.in_flight.split_off(&position);
         self.known = self.known.split_off(&position);
     }
 

@@ -27,7 +27,7 @@ pub(super) fn marked(reply: &Reply, request: &Request) -> Reply {
 
 /// Whether a stored result belongs to a different login.
 #[must_use]
-pub fn is_of_another(reply: &Reply, login: &str) -> bool {
+pub fn belongs_to_other_login(reply: &Reply, login: &str) -> bool {
     let mut rest = BytesMut::from(reply.frames.last().map_or(&[][..], |last| last));
     while let Ok(Some(_)) = Frame::take(&mut rest) {}
     rest.strip_prefix(MARK).is_some_and(|owner| owner != login.as_bytes())
@@ -42,8 +42,8 @@ mod tests {
     fn a_remembered_result_belongs_to_its_login() {
         let reply = Reply { failed: true, frames: vec![Message::error("23505", "a secret").bytes()] };
         let request = Request { settings: vec![(LOGIN.to_owned(), "ann".to_owned())], ..Request::default() };
-        assert!(is_of_another(&marked(&reply, &request), "bob"));
-        assert!(!is_of_another(&marked(&reply, &request), "ann"));
-        assert!(!is_of_another(&marked(&reply, &Request::default()), "bob"));
+        assert!(belongs_to_other_login(&marked(&reply, &request), "bob"));
+        assert!(!belongs_to_other_login(&marked(&reply, &request), "ann"));
+        assert!(!belongs_to_other_login(&marked(&reply, &Request::default()), "bob"));
     }
 }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
-use crate::request::{Batch, NoBatch};
+use crate::request::{Batch, DecodeError};
 
 /// The maximum number of reads in flight.
 const MAX_WINDOW: u64 = 64;
 
 /// How long a znode may be missing before the gap is investigated, in microseconds.
-const DOUBT_AFTER: i64 = 1_000_000;
+const GAP_TIMEOUT: i64 = 1_000_000;
 
 /// The content of one position of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,9 +31,9 @@ pub(super) struct Reader {
     next: u64,
     found: BTreeMap<u64, Option<Arc<Batch>>>,
     /// The start time of each read in flight.
-    asked: BTreeMap<u64, i64>,
+    in_flight: BTreeMap<u64, i64>,
     /// All positions before this one were requested or found.
-    asked_end: u64,
+    requested_end: u64,
     /// The read window: small at first, and growing as znodes arrive.
     width: u64,
     connected: bool,
@@ -58,8 +58,8 @@ impl Reader {
     /// Restarts at this position. Later entries and reads in flight stay valid.
     pub(super) fn reset(&mut self, position: u64) {
         self.found = self.found.split_off(&position);
-        self.asked = self.asked.split_off(&position);
-        (self.next, self.asked_end) = (position, position);
+        self.in_flight = self.in_flight.split_off(&position);
+        (self.next, self.requested_end) = (position, position);
         self.deleted = None;
     }
 
@@ -74,8 +74,8 @@ impl Reader {
 
     pub(super) fn lost(&mut self) {
         self.connected = false;
-        self.asked.clear();
-        self.asked_end = 0;
+        self.in_flight.clear();
+        self.requested_end = 0;
     }
 
     /// Inserts one of this server's batches, which saves reading it.
@@ -87,22 +87,22 @@ impl Reader {
         if position >= self.next {
             self.found.insert(position, batch);
         }
-        self.asked.remove(&position);
+        self.in_flight.remove(&position);
     }
 
     /// Handles the data of the znode with this number. The error is a status message.
     pub(super) fn found(&mut self, number: i32, data: &[u8]) -> Result<(), String> {
         let position = self.position(number);
-        if self.asked.contains_key(&position) {
+        if self.in_flight.contains_key(&position) {
             self.width = (self.width * 2).min(MAX_WINDOW);
         }
         match Batch::decode(data) {
             Ok(batch) => self.put(position, Some(Arc::new(batch))),
-            Err(NoBatch::Foreign) => {
+            Err(DecodeError::Foreign) => {
                 tracing::warn!(number, "a znode among the requests is somebody else's; it is skipped");
                 self.put(position, None);
             }
-            Err(newer @ NoBatch::Newer(_)) => return Err(format!("request {number}: {newer}")),
+            Err(newer @ DecodeError::Newer(_)) => return Err(format!("request {number}: {newer}")),
         }
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Reader {
     }
 
     /// The numbers of the znodes to read next.
-    pub(super) fn asks(&mut self, now: i64) -> Vec<i32> {
+    pub(super) fn next_reads(&mut self, now: i64) -> Vec<i32> {
         if !self.connected || self.deleted.is_some() {
             return Vec::new();
         }
@@ -124,24 +124,24 @@ impl Reader {
         let known = self.found.last_key_value().map_or(self.next, |(&last, _)| last);
         let end = known.max(self.next + self.width.max(1)).min(self.next + MAX_WINDOW);
         let mut wanted = Vec::new();
-        for position in self.asked_end.max(self.next)..end {
-            if !self.found.contains_key(&position) && !self.asked.contains_key(&position) {
-                self.asked.insert(position, now);
+        for position in self.requested_end.max(self.next)..end {
+            if !self.found.contains_key(&position) && !self.in_flight.contains_key(&position) {
+                self.in_flight.insert(position, now);
                 wanted.push(Self::number(position));
             }
         }
-        self.asked_end = self.asked_end.max(end);
+        self.requested_end = self.requested_end.max(end);
         wanted
     }
 
     /// The number of the next znode, if it is missing although a later one exists. While nothing arrives, the
     /// window grows, because the next znode may be missing permanently.
-    pub(super) fn doubt(&mut self, now: i64) -> Option<i32> {
-        let &since = self.asked.get(&self.next)?;
-        if now - since < DOUBT_AFTER || self.deleted.is_some() {
+    pub(super) fn suspected_gap(&mut self, now: i64) -> Option<i32> {
+        let &since = self.in_flight.get(&self.next)?;
+        if now - since < GAP_TIMEOUT || self.deleted.is_some() {
             return None;
         }
-        self.asked.insert(self.next, now);
+        self.in_flight.insert(self.next, now);
         if self.found.is_empty() {
             self.width = (self.width + 1).min(MAX_WINDOW);
             return None;

@@ -50,21 +50,21 @@ struct Sent {
     /// One for each request; `None` for one whose client was answered already.
     tickets: Vec<Option<Ticket>>,
     since: i64,
-    place: Place,
+    place: AppendState,
     /// A lower bound of the log's length when the batch was last created.
     after: u64,
     /// Whether an attempt to create it was interrupted.
-    doubtful: bool,
+    in_doubt: bool,
     /// Whether ZooKeeper rejected its requests, so that it is now empty.
     emptied: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Place {
+enum AppendState {
     /// It has to be created, possibly again.
     None,
     /// Its create is in flight.
-    Asked,
+    InFlight,
     /// It has to be created after a backoff.
     Refused,
     /// It is in the log.
@@ -73,7 +73,7 @@ enum Place {
 
 /// What the server knows about an appended batch.
 #[derive(Debug)]
-pub(super) enum Placed {
+pub(super) enum AppendResult {
     /// The znode holds this batch, so it need not be read.
     Known(Arc<Batch>),
     /// The znode has to be read, if a client still waits for it.
@@ -114,9 +114,9 @@ impl Sequencer {
 
     pub(super) fn lost(&mut self) {
         self.connected = false;
-        for sent in self.sent.iter_mut().filter(|sent| sent.place == Place::Asked) {
-            sent.place = Place::None;
-            sent.doubtful = true;
+        for sent in self.sent.iter_mut().filter(|sent| sent.place == AppendState::InFlight) {
+            sent.place = AppendState::None;
+            sent.in_doubt = true;
         }
     }
 
@@ -128,9 +128,9 @@ impl Sequencer {
         }
         for sent in &mut self.sent {
             match sent.place {
-                Place::Asked | Place::Refused => return,
-                Place::None => return outputs.push(sent.create(end)),
-                Place::At(_) => {}
+                AppendState::InFlight | AppendState::Refused => return,
+                AppendState::None => return outputs.push(sent.create(end)),
+                AppendState::At(_) => {}
             }
         }
         if begins
@@ -147,7 +147,7 @@ impl Sequencer {
         let (mut requests, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.waiting.front() {
             size += next.request.size();
-            let alone = next.request.is_alone();
+            let alone = next.request.needs_own_transaction();
             if !requests.is_empty() && (size > MAX_BATCH || requests.len() == MAX_REQUESTS || alone) {
                 break;
             }
@@ -172,9 +172,9 @@ impl Sequencer {
             data,
             tickets,
             since: now,
-            place: Place::None,
+            place: AppendState::None,
             after: 0,
-            doubtful: false,
+            in_doubt: false,
             emptied: false,
         })
     }
@@ -186,14 +186,14 @@ impl Sequencer {
     }
 
     /// Handles a successful append.
-    pub(super) fn appended(&mut self, number: u64, position: u64) -> Placed {
-        let Some(sent) = self.sent(number) else { return Placed::Unknown };
+    pub(super) fn appended(&mut self, number: u64, position: u64) -> AppendResult {
+        let Some(sent) = self.sent(number) else { return AppendResult::Unknown };
         if position < sent.after {
-            return Placed::OlderLog;
+            return AppendResult::OlderLog;
         }
-        sent.place = Place::At(position);
+        sent.place = AppendState::At(position);
         // The znode may come from an attempt before the rejection.
-        if sent.emptied { Placed::Unknown } else { Placed::Known(Arc::clone(&sent.batch)) }
+        if sent.emptied { AppendResult::Unknown } else { AppendResult::Known(Arc::clone(&sent.batch)) }
     }
 
     /// Handles ZooKeeper's rejection of a batch. Returns its tickets, and whether an earlier attempt may have
@@ -205,12 +205,12 @@ impl Sequencer {
         batch.requests.clear();
         sent.data = batch.encode();
         sent.emptied = true;
-        sent.place = mutant!(RefusedBatchLeavesGap => Place::At(u64::MAX), else Place::Refused);
-        (std::mem::take(&mut sent.tickets).into_iter().flatten().collect(), sent.doubtful)
+        sent.place = mutant!(RefusedBatchLeavesGap => AppendState::At(u64::MAX), else AppendState::Refused);
+        (std::mem::take(&mut sent.tickets).into_iter().flatten().collect(), sent.in_doubt)
     }
 
     /// Whether this server created the batch, so that clients may be waiting for its results.
-    pub(super) const fn is_of_this_server(&self, batch: &Batch) -> bool {
+    pub(super) const fn is_local(&self, batch: &Batch) -> bool {
         batch.sender == self.sender
     }
 
@@ -222,7 +222,7 @@ impl Sequencer {
     /// Handles an executed batch. Returns its tickets, if it is one of this server's.
     pub(super) fn executed(&mut self, batch: &Batch) -> Vec<Option<Ticket>> {
         let is_first = self.sent.front().is_some_and(|first| first.batch.number == batch.number);
-        if self.is_of_this_server(batch) && is_first {
+        if self.is_local(batch) && is_first {
             return self.sent.pop_front().expect("it was just seen").tickets;
         }
         Vec::new()
@@ -230,11 +230,11 @@ impl Sequencer {
 
     /// Handles the removal of the batch at this position, and notifies its waiting clients if it was one of
     /// this server's.
-    pub(super) fn taken_out(&mut self, position: u64, outputs: &mut Vec<Output>) {
-        let Some(sent) = self.sent.pop_front_if(|sent| sent.place == Place::At(position)) else { return };
+    pub(super) fn removed(&mut self, position: u64, outputs: &mut Vec<Output>) {
+        let Some(sent) = self.sent.pop_front_if(|sent| sent.place == AppendState::At(position)) else { return };
         let reason = "an operator has taken it out of the log".to_owned();
         // An interrupted attempt may have left a duplicate.
-        let answer = if sent.doubtful { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
+        let answer = if sent.in_doubt { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
         outputs
             .extend(sent.tickets.into_iter().flatten().map(|ticket| Output::Answer(ticket, answer.clone())));
     }
@@ -249,9 +249,9 @@ impl Sequencer {
     }
 
     /// Times out waiting requests, and schedules rejected batches for a retry.
-    pub(super) fn give_up(&mut self, now: i64, outputs: &mut Vec<Output>) {
-        for sent in self.sent.iter_mut().filter(|sent| sent.place == Place::Refused) {
-            sent.place = Place::None;
+    pub(super) fn expire(&mut self, now: i64, outputs: &mut Vec<Output>) {
+        for sent in self.sent.iter_mut().filter(|sent| sent.place == AppendState::Refused) {
+            sent.place = AppendState::None;
         }
         while let Some(next) = self.waiting.pop_front_if(|next| now - next.since > QUEUE_TIMEOUT) {
             let reason = if self.connected {
@@ -264,7 +264,7 @@ impl Sequencer {
         for sent in self.sent.iter_mut().filter(|sent| now - sent.since > RESULT_TIMEOUT) {
             for ticket in sent.tickets.iter_mut().filter_map(Option::take) {
                 let reason = match sent.place {
-                    Place::At(_) => {
+                    AppendState::At(_) => {
                         "it has its place in the log, and this server has not finished it within 30 s"
                     }
                     _ => "ZooKeeper has not confirmed it",
@@ -277,7 +277,7 @@ impl Sequencer {
 
 impl Sent {
     fn create(&mut self, end: u64) -> Output {
-        self.place = Place::Asked;
+        self.place = AppendState::InFlight;
         self.after = end;
         Output::Append { batch: self.batch.number, end, data: self.data.clone() }
     }

@@ -7,7 +7,7 @@ use crate::request::Request;
 
 /// The deduplication window, in positions: within it, a request with the same name gets the first one's
 /// result.
-pub const NAMES_LAST: u64 = 100_000;
+pub const DEDUPLICATION_WINDOW: u64 = 100_000;
 
 /// The result of a request that a client has named.
 #[derive(Clone, PartialEq, Eq, Debug)]

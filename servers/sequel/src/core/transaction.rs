@@ -10,7 +10,7 @@ use super::ballot::Question;
 use super::outcomes::{self, Executed, REPEATED};
 use super::ownership::marked;
 use super::reader::Entry;
-use super::{Done, Moment, NAMES_LAST, Named, Reply, Standing, Step};
+use super::{Done, Moment, DEDUPLICATION_WINDOW, Named, Reply, Standing, Step};
 use crate::request::{Request, Work};
 
 /// A position that is not checked. Only a deliberate bug uses it.
@@ -97,7 +97,7 @@ impl Transaction {
             });
             for (index, job) in self.jobs.iter().enumerate() {
                 if let Some(name) = &job.request.name {
-                    let since = job.moment.position.saturating_sub(NAMES_LAST);
+                    let since = job.moment.position.saturating_sub(DEDUPLICATION_WINDOW);
                     steps.push(Step::Recall { name: name.clone(), since });
                     self.recalled.push_back(index);
                 }

@@ -4,19 +4,19 @@ use quorumkv_mutants::mutant;
 
 /// The number of requests retained after every server has executed them, so that one restored from a backup
 /// can catch up.
-pub const MIN_KEPT: u64 = 1_000;
+pub const MIN_RETAINED: u64 = 1_000;
 
 /// The maximum number of requests retained for offline servers. ZooKeeper holds all of them in memory, and
 /// the list of their names has to stay below 1 MiB.
-pub const MAX_KEPT: u64 = 50_000;
+pub const MAX_RETAINED: u64 = 50_000;
 
 /// The position up to which requests can be deleted. `end` is the position of the next request, `trimmed` the
 /// current trim point, and `durable` the durable position of each known server.
 #[must_use]
 pub fn deletable(trimmed: u64, end: u64, durable: &[u64]) -> u64 {
     let slowest = durable.iter().copied().min().unwrap_or(trimmed).min(end);
-    let unneeded = mutant!(TrimsWhatIsNeeded => end, else slowest.min(end.saturating_sub(MIN_KEPT)));
-    let too_many = end.saturating_sub(MAX_KEPT);
+    let unneeded = mutant!(TrimsWhatIsNeeded => end, else slowest.min(end.saturating_sub(MIN_RETAINED)));
+    let too_many = end.saturating_sub(MAX_RETAINED);
     trimmed.max(unneeded).max(too_many)
 }
 
@@ -39,7 +39,7 @@ mod tests {
         let wrap = 1 << 32;
         assert_eq!(
             deletable(0, wrap + 200, &[200]),
-            wrap + 200 - MAX_KEPT,
+            wrap + 200 - MAX_RETAINED,
             "the same number is another position"
         );
     }

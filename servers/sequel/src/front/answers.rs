@@ -6,7 +6,7 @@ use crate::core::Answer;
 use crate::wire::{Frame, Message, WireError};
 
 /// The error for a malformed message.
-pub(super) fn misunderstood(error: WireError) -> Message {
+pub(super) fn malformed_message(error: WireError) -> Message {
     match error {
         WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
             .hint("SET client_encoding = 'UTF8', and send them so."),
@@ -20,7 +20,7 @@ pub(super) fn warning(message: String) -> Message {
 }
 
 /// The error for a write in an interactive transaction.
-pub(super) fn held_open() -> Message {
+pub(super) fn interactive_write() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(
         "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
     )

@@ -59,7 +59,7 @@ pub struct Front {
     /// The name of the database, as clients call it.
     pub database: String,
     /// One permit per client connection.
-    pub places: Arc<Semaphore>,
+    pub permits: Arc<Semaphore>,
     /// Whether warnings about writes become errors, unless a session overrides it.
     pub strict: bool,
     /// The cost limit for writes.
@@ -96,7 +96,7 @@ impl Backend {
                 let failed =
                     |error: io::Error| Message::error("58000", format!("cannot open the database: {error}"));
                 let stream = Stream::from(open().map_err(failed)?);
-                greeted(stream).await.map_err(failed)
+                read_greeting(stream).await.map_err(failed)
             }
         }
     }
@@ -121,7 +121,7 @@ impl Backend {
 }
 
 /// Reads a session's startup messages.
-async fn greeted(mut stream: Stream) -> io::Result<Connected> {
+async fn read_greeting(mut stream: Stream) -> io::Result<Connected> {
     let (mut buffer, mut greeting) = (BytesMut::new(), Vec::new());
     loop {
         match Frame::take(&mut buffer).map_err(io::Error::other)? {
@@ -144,9 +144,9 @@ impl Front {
     /// Serves a client until it disconnects.
     pub async fn serve(self: Arc<Self>, mut client: TcpStream) {
         let mut buffer = BytesMut::with_capacity(CLIENT_BUFFER);
-        let begun = timeout(LOGIN_TIMEOUT, self.begin(&mut client, &mut buffer)).await;
-        let (connected, session, _place) = match begun {
-            Ok(Ok(Some(begun))) => begun,
+        let on_startup = timeout(LOGIN_TIMEOUT, self.begin(&mut client, &mut buffer)).await;
+        let (connected, session, _place) = match on_startup {
+            Ok(Ok(Some(on_startup))) => on_startup,
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => {
                 debug!(%error, "a client was not served");
@@ -177,7 +177,7 @@ impl Front {
         if let Some(users) = &self.users {
             startup::log_in(client, buffer, users, &user).await?;
         }
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+        let Ok(place) = Arc::clone(&self.permits).try_acquire_owned() else {
             let message =
                 Message::error("53300", "too many clients already: --max-connections permits no more");
             startup::refuse(client, &message).await?;
@@ -207,9 +207,9 @@ impl Front {
         if let Backend::Postgres(address) = &self.backend
             && let Some(options) = address.options()
         {
-            session.begun(&[("options".to_owned(), options.to_owned())]);
+            session.on_startup(&[("options".to_owned(), options.to_owned())]);
         }
-        session.begun(&settings);
+        session.on_startup(&settings);
         settings.retain(|(name, _)| !matches!(name.as_str(), "user" | "database" | "replication"));
         settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
         match self.backend.open(&settings).await {
@@ -313,7 +313,7 @@ impl Front {
                         let message = Message::error("57P01", "the database has closed the connection");
                         return startup::refuse(&mut client, &message).await;
                     }
-                    if let Err(error) = pass_on(&mut answers, &mut session) {
+                    if let Err(error) = forward(&mut answers, &mut session) {
                         let message = Message::error("54000", format!("the database answers with {error}"));
                         return startup::refuse(&mut client, &message).await;
                     }
@@ -332,7 +332,7 @@ fn rewind(buffer: &mut BytesMut, size: usize) {
 }
 
 /// Passes the database's responses to the session.
-fn pass_on(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireError> {
+fn forward(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireError> {
     while let Some(message) = Frame::take_within(answers, MAX_DATABASE_FRAME)? {
         session.on_database(&message);
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::answers::{held_open, rolled_back};
+use super::answers::{interactive_write, rolled_back};
 use super::handover::Handover;
-use super::statements::{Bound, Prepared, Statements, Taught};
+use super::statements::{Bound, Prepared, Statements, PendingParse};
 use crate::sql::{Dialect, Kind};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
@@ -41,11 +41,11 @@ pub(super) struct Group {
     /// Whether it is a `Query`.
     pub(super) simple: bool,
     /// The statements that the database prepares when it receives the group.
-    pub(super) taught: Vec<Taught>,
+    pub(super) pending_parses: Vec<PendingParse>,
     /// Whether the client requests a statement description, which only the database can provide.
-    asks: bool,
+    needs_description: bool,
     /// Why the log cannot execute its portals.
-    flaw: Option<Message>,
+    portal_error: Option<Message>,
     /// The number of leading statements that are re-executed, and whose results the client already has.
     pub(super) repeated: usize,
     /// The number of the next statement's notices that the client has already.
@@ -78,9 +78,9 @@ impl Group {
             executed: Vec::new(),
             end,
             simple,
-            taught: Vec::new(),
-            asks: false,
-            flaw: None,
+            pending_parses: Vec::new(),
+            needs_description: false,
+            portal_error: None,
             naming: None,
             repeated: 0,
             notices: 0,
@@ -123,20 +123,20 @@ impl Group {
                     statements.parse(message.body())?;
                     group.items.push(Item::Frames(complete(b'1')));
                     // The rewritten statement may have a different text.
-                    group.introduce(body.text()?, statements, false);
+                    group.ensure_prepared(body.text()?, statements, false);
                     continue;
                 }
                 b'B' => {
                     let _portal = body.text()?;
-                    group.introduce(body.text()?, statements, true);
+                    group.ensure_prepared(body.text()?, statements, true);
                     statements.bind(&message)?;
                     group.items.push(Item::Frames(complete(b'2')));
                 }
                 b'D' => match (body.byte()?, body.text()?) {
                     (b'S', name) => {
-                        group.introduce(name, statements, true);
+                        group.ensure_prepared(name, statements, true);
                         group.described.push(statements.named(name));
-                        group.asks = true;
+                        group.needs_description = true;
                     }
                     (_, portal) => described = Some(portal.to_owned()),
                 },
@@ -152,10 +152,10 @@ impl Group {
                                 "0A000",
                                 "a batch that writes cannot fetch rows in parts; nothing was executed",
                             );
-                            group.flaw = Some(error.hint("Execute each portal once."));
+                            group.portal_error = Some(error.hint("Execute each portal once."));
                         }
                     } else {
-                        group.flaw = Some(Message::error(
+                        group.portal_error = Some(Message::error(
                             "34000",
                             format!("portal {portal:?} does not exist, or its statement does not"),
                         ));
@@ -173,10 +173,10 @@ impl Group {
         Ok(group)
     }
 
-    fn introduce(&mut self, statement: &str, statements: &mut Statements, by_us: bool) {
-        if let Some(parse) = statements.introduce(statement) {
+    fn ensure_prepared(&mut self, statement: &str, statements: &mut Statements, is_injected: bool) {
+        if let Some(parse) = statements.ensure_prepared(statement) {
             self.frames.push(parse);
-            self.taught.push(Taught { name: statement.to_owned(), by_us });
+            self.pending_parses.push(PendingParse { name: statement.to_owned(), is_injected });
         }
     }
 
@@ -190,10 +190,10 @@ impl Group {
     }
 
     /// Whether it can be ordered: it writes, and ends each transaction that it begins.
-    pub(super) fn is_for_the_log(&self) -> bool {
+    pub(super) fn is_orderable(&self) -> bool {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
         let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
-        self.open() == 0 && !self.asks && writes && !self.copies()
+        self.open() == 0 && !self.needs_description && writes && !self.copies()
     }
 
     /// Its statements that are classified as reads, and call functions.
@@ -204,8 +204,8 @@ impl Group {
 
     /// The error, if it cannot be one atomic request.
     pub(super) fn not_one_transaction(&self) -> Option<Message> {
-        if self.flaw.is_some() {
-            return self.flaw.clone();
+        if self.portal_error.is_some() {
+            return self.portal_error.clone();
         }
         let (mut has_work, mut has_committed, mut is_open) = (false, false, false);
         for Bound { statement, .. } in &self.executed {
@@ -224,7 +224,7 @@ impl Group {
                 Kind::Setting | Kind::Session | Kind::Copy | Kind::Refused(_) => {}
             }
         }
-        is_open.then(held_open)
+        is_open.then(interactive_write)
     }
 
     /// Whether it rolls back a transaction.
@@ -233,7 +233,7 @@ impl Group {
     }
 
     /// Whether it depends on the database's state. Even a `Parse` needs all its tables to exist.
-    pub(super) fn looks(&self) -> bool {
+    pub(super) fn depends_on_state(&self) -> bool {
         let is_for_session = |bound: &Bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         !self.executed.iter().all(is_for_session) || self.frames.iter().any(|frame| frame.tag() == b'P')
     }
@@ -243,10 +243,10 @@ impl Group {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Begin))
     }
 
-    /// Whether it is read-only, given the session's default `usual`.
-    pub(super) fn only_reads(&self, usual: bool) -> bool {
-        let wishes = self.executed.iter().filter_map(|bound| bound.statement.wish);
-        wishes.last().map_or(usual, |wish| wish.only_reads)
+    /// Whether it is read-only, given the session's default `default`.
+    pub(super) fn read_only(&self, default: bool) -> bool {
+        let wishes = self.executed.iter().filter_map(|bound| bound.statement.access_mode);
+        wishes.last().map_or(default, |access_mode| access_mode.read_only)
     }
 
     /// Whether a statement of it sends rows as `COPY` does.

@@ -5,7 +5,7 @@
 
 use bytes::BytesMut;
 
-use super::settings::{sent_value, travels};
+use super::settings::{sent_value, is_propagated};
 use crate::core::Reply;
 use crate::request::Statement;
 use crate::sql::{COMPUTED, SideEffects};
@@ -41,7 +41,7 @@ impl Handover {
             let message = "a write cannot change settings of its session unless it names each, and its scope, literally";
             return Err(refusal(message.to_owned()));
         }
-        let mut names: Vec<&String> = effects.session_settings.iter().filter(|name| travels(name)).collect();
+        let mut names: Vec<&String> = effects.session_settings.iter().filter(|name| is_propagated(name)).collect();
         // Within the transaction, the value does not show its scope.
         if let Some(name) = names.iter().find(|name| effects.local_settings.contains(**name)) {
             return Err(refusal(format!(

@@ -12,12 +12,12 @@ use super::resets;
 use super::session::{Session, State};
 use super::settings::sent_value;
 use super::statements::Bound;
-use crate::core::ownership::{LOGIN, is_of_another};
+use crate::core::ownership::{LOGIN, belongs_to_other_login};
 use crate::core::{Answer, Reply};
 use crate::request::{MAX_BATCH, Request, Statement, Work};
 use crate::sql::{
     Catalog, Dialect, Kind, SideEffects, Write, boundary_checks, check_boundaries, check_counters,
-    check_escaped_quotes, warning_of_parameters,
+    check_escaped_quotes, parameter_warning,
 };
 use crate::wire::{Message, empty, frame, put_text};
 
@@ -49,15 +49,15 @@ impl Session {
             }
             self.learn_settings(&group, &catalog);
             if !std::mem::replace(&mut group.is_revalidated, true) && self.revalidate(&group, &catalog) {
-                self.state = State::Asking(group, None);
+                self.state = State::Querying(group, None);
                 return;
             }
         }
         let after_reset = !std::mem::replace(&mut group.has_reset_values, true) && self.learn_resets(&group);
-        if (after_reset || self.settings.unusual.is_none()) && self.dialect == Dialect::Postgres {
-            self.settings.question(after_reset, &mut self.to_database);
-            self.statements.withhold_unnamed();
-            self.state = State::Asking(group, None);
+        if (after_reset || self.settings.non_default.is_none()) && self.dialect == Dialect::Postgres {
+            self.settings.settings_query(after_reset, &mut self.to_database);
+            self.statements.mark_unnamed_unprepared();
+            self.state = State::Querying(group, None);
             return;
         }
         self.submit(group.for_log(self.dialect));
@@ -68,7 +68,7 @@ impl Session {
         self.settings.learn_from(catalog);
         for Bound { statement, .. } in &group.executed {
             if ["current_setting", "CURRENT_SETTING"].iter().any(|name| statement.sql.contains(name)) {
-                let read = catalog.side_effects(&statement.words()).read_settings;
+                let read = catalog.side_effects(&statement.tokens()).read_settings;
                 read.iter().for_each(|name| self.settings.learn(name, catalog));
             }
         }
@@ -78,9 +78,9 @@ impl Session {
     fn learn_resets(&mut self, group: &Group) -> bool {
         let settings =
             || group.executed.iter().map(|bound| &bound.statement).filter(|own| own.kind == Kind::Setting);
-        let has_reset = settings().any(|statement| resets::target(&statement.words()).is_some());
+        let has_reset = settings().any(|statement| resets::target(&statement.tokens()).is_some());
         if let Some(catalog) = self.catalog.as_ref().filter(|_| has_reset) {
-            for effects in settings().map(|statement| catalog.side_effects(&statement.words())) {
+            for effects in settings().map(|statement| catalog.side_effects(&statement.tokens())) {
                 let names = effects.session_settings.union(&effects.local_settings);
                 names.for_each(|name| self.settings.learn(name, catalog));
             }
@@ -126,7 +126,7 @@ impl Session {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Classifying(mut group) => {
                 let hides_write = catalog.has_hidden_writes()
-                    && group.calls().any(|statement| catalog.hides_write(&statement.executed_words()));
+                    && group.calls().any(|statement| catalog.hides_write(&statement.executed_tokens()));
                 group.hides_write = Some(hides_write);
                 self.begin(group);
             }
@@ -155,7 +155,7 @@ impl Session {
         catalog: &Arc<Catalog>,
     ) -> Result<(Vec<Statement>, SideEffects), Message> {
         if self.dialect == Dialect::Sqlite {
-            check_counters(group.executed.iter().map(|bound| bound.statement.words()))?;
+            check_counters(group.executed.iter().map(|bound| bound.statement.tokens()))?;
         }
         let mut statements = Vec::with_capacity(group.executed.len());
         let mut effects = SideEffects::default();
@@ -164,7 +164,7 @@ impl Session {
             effects.add(&own);
             let is_refused = warning.is_some() && self.settings.is_strict();
             // A parameter value is never rejected, since it may be arbitrary user input.
-            let of_value = warning_of_parameters(&statement.types, &statement.values)
+            let of_value = parameter_warning(&statement.types, &statement.values)
                 .filter(|_| self.dialect == Dialect::Postgres);
             if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
                 if is_refused {
@@ -180,11 +180,11 @@ impl Session {
     fn request(&mut self, group: &mut Group) -> Result<Request, Message> {
         let catalog = self.catalog.clone().unwrap_or_default();
         let (mut statements, mut effects) = self.checked(group, &catalog)?;
-        let settings = self.settings.unusual.clone().unwrap_or_default();
+        let settings = self.settings.non_default.clone().unwrap_or_default();
         if self.dialect == Dialect::Postgres {
             for (at, bound) in group.executed.iter().enumerate() {
                 if bound.statement.kind == Kind::Setting
-                    && let Some(target) = resets::target(&bound.statement.words())
+                    && let Some(target) = resets::target(&bound.statement.tokens())
                     && let Some(sql) = resets::replacement(&target, &self.settings.reset_values)
                 {
                     statements[at] = Statement { sql, ..Statement::default() };
@@ -222,7 +222,7 @@ impl Session {
         let is_named = std::mem::take(&mut self.is_named);
         let login = self.settings.login.as_ref().filter(|_| is_named);
         let is_taken =
-            matches!((&answer, login), (Answer::Reply(reply), Some(login)) if is_of_another(reply, login));
+            matches!((&answer, login), (Answer::Reply(reply), Some(login)) if belongs_to_other_login(reply, login));
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Ordered(group) if is_taken => {
                 let error = Message::error(
@@ -297,7 +297,7 @@ impl Session {
         } else {
             let texts: Vec<&str> = group.after.iter().map(|bound| bound.statement.sql.as_str()).collect();
             self.to_database.put_slice(query(&texts.join(";")).bytes());
-            self.statements.withhold_unnamed();
+            self.statements.mark_unnamed_unprepared();
             self.state = State::Repeating(group);
         }
     }

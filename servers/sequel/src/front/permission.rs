@@ -2,33 +2,33 @@
 //! requests. A client that asks for a read-only transaction gets one.
 
 use super::settings::unquoted;
-use crate::sql::{Kind, Words, name};
+use crate::sql::{Kind, Tokens, name};
 
 const SETTINGS: &[&str] = &["transaction_read_only", "default_transaction_read_only"];
 
 /// The access mode that a client requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Wish {
+pub(super) struct AccessMode {
     /// Whether it applies to the session, and not only to this transaction.
     pub(super) of_session: bool,
-    pub(super) only_reads: bool,
+    pub(super) read_only: bool,
 }
 
-impl Wish {
+impl AccessMode {
     /// The mode that this statement sets, if any.
-    pub(super) fn of(kind: &Kind, words: &Words<'_>) -> Option<Self> {
+    pub(super) fn of(kind: &Kind, tokens: &Tokens<'_>) -> Option<Self> {
         if !matches!(kind, Kind::Begin | Kind::Setting) {
             return None;
         }
-        if let Some(at) = (1..4).find(|&at| is_setting(words, at)) {
-            let only_reads = words.is(0, "set") && is_on(&unquoted(words.text(at + 2)));
+        if let Some(at) = (1..4).find(|&at| is_setting(tokens, at)) {
+            let read_only = tokens.is(0, "set") && is_on(&unquoted(tokens.text(at + 2)));
             return Some(Self {
-                of_session: name(words.text(at)).eq_ignore_ascii_case(SETTINGS[1]),
-                only_reads,
+                of_session: name(tokens.text(at)).eq_ignore_ascii_case(SETTINGS[1]),
+                read_only,
             });
         }
-        let at = mode(words)?;
-        Some(Self { of_session: words.is(2, "characteristics"), only_reads: words.is(at, "only") })
+        let at = mode(tokens)?;
+        Some(Self { of_session: tokens.is(2, "characteristics"), read_only: tokens.is(at, "only") })
     }
 }
 
@@ -38,35 +38,35 @@ pub(super) fn is_on(value: &str) -> bool {
 }
 
 /// PostgreSQL ignores the case of a setting's name, even in quotes.
-fn is_setting(words: &Words<'_>, at: usize) -> bool {
-    SETTINGS.contains(&name(words.text(at)).to_ascii_lowercase().as_str())
+fn is_setting(tokens: &Tokens<'_>, at: usize) -> bool {
+    SETTINGS.contains(&name(tokens.text(at)).to_ascii_lowercase().as_str())
 }
 
 /// The token after `READ` in the last `READ ONLY` or `READ WRITE`, which is the one that counts.
-fn mode(words: &Words<'_>) -> Option<usize> {
-    (2..words.len()).rfind(|&at| words.is(at - 1, "read") && words.is_one_of(at, &["only", "write"]))
+fn mode(tokens: &Tokens<'_>) -> Option<usize> {
+    (2..tokens.len()).rfind(|&at| tokens.is(at - 1, "read") && tokens.is_one_of(at, &["only", "write"]))
 }
 
 /// Rewrites a statement that would make the local session writable. `None` if it is harmless.
-pub(super) fn without_writing(kind: &Kind, sql: &str, words: &Words<'_>, only_reads: bool) -> Option<String> {
+pub(super) fn without_writing(kind: &Kind, sql: &str, tokens: &Tokens<'_>, read_only: bool) -> Option<String> {
     match kind {
-        Kind::Read if words.is(0, "show") && words.is_one_of(1, SETTINGS) => {
-            let value = if only_reads { "on" } else { "off" };
-            Some(format!("SELECT '{value}' AS {}", words.text(1)))
+        Kind::Read if tokens.is(0, "show") && tokens.is_one_of(1, SETTINGS) => {
+            let value = if read_only { "on" } else { "off" };
+            Some(format!("SELECT '{value}' AS {}", tokens.text(1)))
         }
         Kind::Read => {
-            let at = (0..words.len()).find(|&at| {
-                words.is(at, "set_config")
-                    && SETTINGS.contains(&unquoted(words.text(at + 2)).to_ascii_lowercase().as_str())
+            let at = (0..tokens.len()).find(|&at| {
+                tokens.is(at, "set_config")
+                    && SETTINGS.contains(&unquoted(tokens.text(at + 2)).to_ascii_lowercase().as_str())
             })?;
-            let range = words.range(at + 2);
+            let range = tokens.range(at + 2);
             Some(format!("{}'sequel.ignored'{}", &sql[..range.start], &sql[range.end..]))
         }
-        Kind::Begin | Kind::Setting if (1..4).any(|at| is_setting(words, at)) => {
+        Kind::Begin | Kind::Setting if (1..4).any(|at| is_setting(tokens, at)) => {
             Some("SET sequel.ignored = ''".to_owned())
         }
         Kind::Begin | Kind::Setting => {
-            let range = words.range(mode(words).filter(|&at| words.is(at, "write"))?);
+            let range = tokens.range(mode(tokens).filter(|&at| tokens.is(at, "write"))?);
             Some(format!("{}ONLY{}", &sql[..range.start], &sql[range.end..]))
         }
         _ => None,
@@ -105,8 +105,8 @@ mod tests {
             ("SELECT 'READ WRITE'", None),
             ("SET TimeZone = 'UTC'", None),
         ] {
-            let words = Words::of(sql);
-            let found = without_writing(&kind(Dialect::Postgres, &words), sql, &words, false);
+            let tokens = Tokens::of(sql);
+            let found = without_writing(&kind(Dialect::Postgres, &tokens), sql, &tokens, false);
             assert_eq!(found.as_deref(), expected, "{sql}");
         }
     }
@@ -125,9 +125,9 @@ mod tests {
             ("BEGIN", None),
             ("SELECT 1", None),
         ] {
-            let words = Words::of(sql);
-            let wish = Wish::of(&kind(Dialect::Postgres, &words), &words);
-            assert_eq!(wish.map(|wish| (wish.of_session, wish.only_reads)), expected, "{sql}");
+            let tokens = Tokens::of(sql);
+            let access_mode = AccessMode::of(&kind(Dialect::Postgres, &tokens), &tokens);
+            assert_eq!(access_mode.map(|access_mode| (access_mode.of_session, access_mode.read_only)), expected, "{sql}");
         }
     }
 }

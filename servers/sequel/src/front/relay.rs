@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::answers::{held_open, rolled_back, warning};
+use super::answers::{interactive_write, rolled_back, warning};
 use super::group::{End, Group};
 use super::session::{Session, State};
 use crate::sql::Dialect;
@@ -20,7 +20,7 @@ pub(super) struct Relay {
     /// Whether it can go into the log if the database refuses it.
     orderable: bool,
     /// Whether the client requested read-only mode.
-    only_reads: bool,
+    read_only: bool,
     /// `Parse` messages that are answered.
     parsed: usize,
     /// Statements whose parameters are described, and whether the columns of the last one come next.
@@ -38,13 +38,13 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    /// `outside` means that no transaction is open, and `only_reads` that the client requested read-only
+    /// `outside` means that no transaction is open, and `read_only` that the client requested read-only
     /// mode.
-    pub(super) fn new(group: Group, outside: bool, only_reads: bool) -> Self {
+    pub(super) fn new(group: Group, outside: bool, read_only: bool) -> Self {
         Self {
             awaited: group.answers(),
-            orderable: outside && !only_reads && !group.begins() && !group.copies(),
-            only_reads,
+            orderable: outside && !read_only && !group.begins() && !group.copies(),
+            read_only,
             group,
             parsed: 0,
             descriptions: 0,
@@ -95,7 +95,7 @@ impl Relay {
                     "Another session writes for all clients. Use INSERT … RETURNING, or send both statements in one message.",
                 ))
             }
-            READ_ONLY if self.only_reads => None,
+            READ_ONLY if self.read_only => None,
             READ_ONLY if self.group.copies() => Some(
                 Message::error("0A000", "COPY … TO cannot write, nor stand in one message with what writes")
                     .hint("Write first, or use INSERT, UPDATE or DELETE with RETURNING."),
@@ -106,7 +106,7 @@ impl Relay {
                 ))
             }
             READ_ONLY if self.group.rolls_back() => Some(rolled_back()),
-            READ_ONLY => Some(held_open()),
+            READ_ONLY => Some(interactive_write()),
             _ => None,
         }
     }
@@ -120,7 +120,7 @@ impl Session {
             (self.unsynced, self.skipping) = (false, false);
             if self.transaction == b'I' {
                 self.statements.end_portals();
-                self.only_reads = None;
+                self.read_only = None;
             }
         }
         if message.tag() == b'S' {
@@ -130,7 +130,7 @@ impl Session {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Relaying(relay) => self.on_relayed(relay, message),
             State::Closing(group) if message.tag() == b'Z' => self.prepare(group),
-            State::Asking(group, error) => self.on_settings(group, error, message),
+            State::Querying(group, error) => self.on_settings(group, error, message),
             State::Repeating(group) if message.tag() == b'Z' => self.finish(group.end),
             State::Repeating(group) if message.tag() == b'E' => {
                 let reason = error_field(message.body(), b'M').unwrap_or_default();
@@ -152,7 +152,7 @@ impl Session {
 
     /// The local session is read-only. That is hidden from the client, which can still write through the log.
     fn on_parameter(&mut self, message: &Frame) {
-        self.settings.unusual = None;
+        self.settings.non_default = None;
         if self.dialect == Dialect::Postgres && message.body() == b"default_transaction_read_only\0off\0" {
             let error = Message::error("0A000", "a session that writes to its own database only is ended")
                 .hint("Write without changing default_transaction_read_only: sequeld gives every write its place in the order.");
@@ -187,7 +187,7 @@ impl Session {
             }
             _ => error,
         };
-        self.state = State::Asking(group, error);
+        self.state = State::Querying(group, error);
     }
 
     fn on_relayed(&mut self, mut relay: Relay, message: &Frame) {
@@ -206,8 +206,8 @@ impl Session {
             _ if relay.writes => {}
             b'E' => {
                 // The database does not know the statements that it has not reached.
-                let unknown = relay.group.taught.get(relay.parsed..).unwrap_or_default();
-                self.statements.withhold(unknown);
+                let unknown = relay.group.pending_parses.get(relay.parsed..).unwrap_or_default();
+                self.statements.mark_unprepared(unknown);
                 let code = error_field(message.body(), b'C');
                 if relay.can_be_ordered(code) {
                     relay.writes = true;
@@ -227,7 +227,7 @@ impl Session {
             }
             tag => {
                 let is_own =
-                    tag == b'1' && relay.group.taught.get(relay.parsed).is_some_and(|taught| taught.by_us);
+                    tag == b'1' && relay.group.pending_parses.get(relay.parsed).is_some_and(|pending_parses| pending_parses.is_injected);
                 relay.parsed += usize::from(tag == b'1');
                 if !is_own {
                     self.to_client.put_slice(message.bytes());

@@ -3,20 +3,20 @@
 //! The session that executes writes began with other values, and `RESET ALL` would clear the request's time.
 
 use super::settings::setting;
-use crate::sql::Words;
+use crate::sql::Tokens;
 
 const ALL: &str = "all";
 
 /// The setting that a statement resets, in lower case, or `all`.
-pub(super) fn target(words: &Words<'_>) -> Option<String> {
-    let first = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-    let (name, end) = if words.is(first, "time") && words.is(first + 1, "zone") {
+pub(super) fn target(tokens: &Tokens<'_>) -> Option<String> {
+    let first = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+    let (name, end) = if tokens.is(first, "time") && tokens.is(first + 1, "zone") {
         ("timezone".to_owned(), first + 1)
     } else {
-        setting(words, first)
+        setting(tokens, first)
     };
-    let is_default = words.is(end + 1, "default") || words.is(end, "zone") && words.is(end + 1, "local");
-    (words.is(0, "reset") || words.is(0, "set") && is_default).then(|| name.to_ascii_lowercase())
+    let is_default = tokens.is(end + 1, "default") || tokens.is(end, "zone") && tokens.is(end + 1, "local");
+    (tokens.is(0, "reset") || tokens.is(0, "set") && is_default).then(|| name.to_ascii_lowercase())
 }
 
 /// The query that takes the place of the statement, unless its setting is none of those in `values`.
@@ -52,7 +52,7 @@ mod tests {
             ("SET search_path = 'default'", None),
             ("SET app.mode = local", None),
         ] {
-            assert_eq!(target(&Words::of(sql)).as_deref(), expected, "{sql}");
+            assert_eq!(target(&Tokens::of(sql)).as_deref(), expected, "{sql}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use super::answers::{held_open, hidden_write, misunderstood, warning};
+use super::answers::{interactive_write, hidden_write, malformed_message, warning};
 use super::group::{End, Group, query};
 use super::relay::Relay;
 use super::settings::{Reads, Settings};
@@ -27,7 +27,7 @@ pub(super) struct Session {
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
     /// Whether the open transaction is read-only, if the client has specified it.
-    pub(super) only_reads: Option<bool>,
+    pub(super) read_only: Option<bool>,
     /// Messages of the extended protocol since the last `Sync` or `Flush`.
     messages: Vec<Frame>,
     /// Their total size in bytes.
@@ -65,7 +65,7 @@ pub(super) enum State {
     Closing(Group),
     /// The database is queried for the settings or prepared statements that this group needs. It may return
     /// an error.
-    Asking(Group, Option<Frame>),
+    Querying(Group, Option<Frame>),
     /// Waiting for the catalog, to decide whether this group is a read.
     Classifying(Group),
     /// Waiting for the catalog, to check this write.
@@ -86,7 +86,7 @@ impl Session {
             settings: Settings::default(),
             catalog: None,
             transaction: b'I',
-            only_reads: None,
+            read_only: None,
             messages: Vec::new(),
             waiting: 0,
             held: None,
@@ -134,9 +134,9 @@ impl Session {
     }
 
     /// Applies the client's startup parameters.
-    pub(super) fn begun(&mut self, settings: &[(String, String)]) {
-        self.settings.begun(settings);
-        self.statements.only_reads = self.settings.only_reads;
+    pub(super) fn on_startup(&mut self, settings: &[(String, String)]) {
+        self.settings.on_startup(settings);
+        self.statements.read_only = self.settings.read_only;
     }
 
     /// Handles a message from the client.
@@ -191,7 +191,7 @@ impl Session {
         if self.discarding {
             return;
         }
-        misunderstood(error).put(&mut self.to_client);
+        malformed_message(error).put(&mut self.to_client);
         if tag == b'Q' {
             ready(&mut self.to_client, self.transaction);
         } else {
@@ -220,29 +220,29 @@ impl Session {
     pub(super) fn begin(&mut self, group: Group) {
         let outside = self.transaction == b'I' && !self.skipping;
         let may_hide_write = self.catalog.is_some() && !self.skipping && group.calls().next().is_some();
-        let only_reads = || group.only_reads(self.only_reads.unwrap_or(self.settings.only_reads));
-        if may_hide_write && group.hides_write.is_none() && !only_reads() {
+        let read_only = || group.read_only(self.read_only.unwrap_or(self.settings.read_only));
+        if may_hide_write && group.hides_write.is_none() && !read_only() {
             self.state = State::Classifying(group);
         } else if let Some(message) = group.refusal().filter(|_| outside) {
             let error = message.bytes();
-            self.statements.withhold(&group.taught);
+            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(&group, &error);
         } else if self.has_flushed_write && group.rolls_back() {
-            self.statements.withhold(&group.taught);
+            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(
                 &group,
                 &Message::error("0A000", "ROLLBACK cannot undo a write whose result was fetched").bytes(),
             );
-        } else if outside && group.is_for_the_log() && !group.only_reads(self.settings.only_reads) {
-            self.statements.withhold(&group.taught);
+        } else if outside && group.is_orderable() && !group.read_only(self.settings.read_only) {
+            self.statements.mark_unprepared(&group.pending_parses);
             self.prepare(group);
-        } else if !self.skipping && group.executed.iter().any(|bound| bound.statement.writes_anyway) {
-            self.statements.withhold(&group.taught);
-            self.fail(&group, &held_open().bytes());
+        } else if !self.skipping && group.executed.iter().any(|bound| bound.statement.bypasses_read_only) {
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.fail(&group, &interactive_write().bytes());
         } else if group.hides_write == Some(true) {
-            self.statements.withhold(&group.taught);
+            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(&group, &hidden_write().bytes());
-        } else if outside && self.settings.reads == Reads::Synced && group.looks() {
+        } else if outside && self.settings.reads == Reads::Synced && group.depends_on_state() {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
         } else {
@@ -265,8 +265,8 @@ impl Session {
         if self.unsynced && (self.skipping || group.answers() == 0) {
             return;
         }
-        let only_reads = self.only_reads.unwrap_or(self.settings.only_reads);
-        self.state = State::Relaying(Relay::new(group, outside, only_reads));
+        let read_only = self.read_only.unwrap_or(self.settings.read_only);
+        self.state = State::Relaying(Relay::new(group, outside, read_only));
     }
 
     /// Tracks a statement's changes to the session.
@@ -275,19 +275,19 @@ impl Session {
         if is_setting || bound.statement.may_set {
             let bind = bound.bind.as_ref().and_then(|bind| Bind::read(bind.body()).ok());
             self.settings.changed(
-                &bound.statement.executed_words(),
+                &bound.statement.executed_tokens(),
                 &bind.map(|bind| bind.values).unwrap_or_default(),
             );
         }
-        if let Some(wish) = bound.statement.wish {
-            let place = if wish.of_session {
-                &mut self.settings.only_reads
+        if let Some(access_mode) = bound.statement.access_mode {
+            let place = if access_mode.of_session {
+                &mut self.settings.read_only
             } else {
-                self.only_reads.get_or_insert_default()
+                self.read_only.get_or_insert_default()
             };
-            *place = wish.only_reads;
+            *place = access_mode.read_only;
         }
-        self.statements.only_reads = self.only_reads.unwrap_or(self.settings.only_reads);
+        self.statements.read_only = self.read_only.unwrap_or(self.settings.read_only);
         if is_setting && matches!(bound.statement.tag().as_str(), "DISCARD ALL" | "DEALLOCATE ALL") {
             self.statements.forget();
         }

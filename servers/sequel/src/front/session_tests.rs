@@ -11,7 +11,7 @@ use crate::sql::Dialect;
 use crate::wire::{self, Body, Frame, Message};
 
 /// A session under test, with its unread output.
-pub(super) struct Talk(pub(super) Session);
+pub(super) struct Conversation(pub(super) Session);
 
 pub(super) fn frames(bytes: &mut BytesMut) -> Vec<Frame> {
     std::iter::from_fn(|| Frame::take(bytes).expect("whole frames")).collect()
@@ -21,7 +21,7 @@ fn tags(bytes: &mut BytesMut) -> String {
     frames(bytes).iter().map(|frame| char::from(frame.tag())).collect()
 }
 
-impl Talk {
+impl Conversation {
     pub(super) fn new() -> Self {
         let mut session = Session::new(Dialect::Sqlite);
         session.on_database(&Self::ready(b'I'));
@@ -100,127 +100,127 @@ pub(super) fn bind(portal: &str, statement: &str, out: &mut BytesMut) {
 
 #[test]
 fn reads_go_to_the_database_and_writes_into_the_log() {
-    let mut talk = Talk::new();
-    talk.query("SELECT 1");
-    assert_eq!((talk.database_got().as_str(), talk.ordered().len()), ("Q", 0));
-    talk.database("TDC", Some(b'I'));
-    assert_eq!(talk.client_got(), "TDCZ");
-    talk.query("INSERT INTO t VALUES (1); UPDATE t SET a = 2");
-    let ordered = talk.ordered();
+    let mut conversation = Conversation::new();
+    conversation.query("SELECT 1");
+    assert_eq!((conversation.database_got().as_str(), conversation.ordered().len()), ("Q", 0));
+    conversation.database("TDC", Some(b'I'));
+    assert_eq!(conversation.client_got(), "TDCZ");
+    conversation.query("INSERT INTO t VALUES (1); UPDATE t SET a = 2");
+    let ordered = conversation.ordered();
     assert_eq!(
-        (ordered.len(), ordered[1].sql.as_str(), talk.database_got().as_str()),
+        (ordered.len(), ordered[1].sql.as_str(), conversation.database_got().as_str()),
         (2, "UPDATE t SET a = 2", "")
     );
     // The simple protocol has no `NoData` message.
-    talk.answer(false, &["nC", "nC"]);
-    assert_eq!(talk.client_got(), "CCZ");
+    conversation.answer(false, &["nC", "nC"]);
+    assert_eq!(conversation.client_got(), "CCZ");
 }
 
 #[test]
 fn what_the_database_refuses_as_a_write_is_ordered() {
-    let mut talk = Talk::new();
-    talk.query("SELECT f()");
-    talk.database("T", None);
-    talk.database_refuses("25006", b'I');
-    let ordered = talk.ordered();
+    let mut conversation = Conversation::new();
+    conversation.query("SELECT f()");
+    conversation.database("T", None);
+    conversation.database_refuses("25006", b'I');
+    let ordered = conversation.ordered();
     assert_eq!((ordered[0].sql.as_str(), ordered[0].describe), ("SELECT f()", false));
-    talk.answer(false, &["DC"]);
-    assert_eq!(talk.client_got(), "TDCZ", "the client notices nothing");
+    conversation.answer(false, &["DC"]);
+    assert_eq!(conversation.client_got(), "TDCZ", "the client notices nothing");
     // It is too late once rows have been sent.
-    talk.query("SELECT f(a) FROM t");
-    talk.database("TD", None);
-    talk.database_refuses("25006", b'I');
-    assert_eq!((talk.ordered().len(), talk.client_got().as_str()), (0, "TDEZ"));
+    conversation.query("SELECT f(a) FROM t");
+    conversation.database("TD", None);
+    conversation.database_refuses("25006", b'I');
+    assert_eq!((conversation.ordered().len(), conversation.client_got().as_str()), (0, "TDEZ"));
 }
 
 #[test]
 fn a_transaction_in_one_message_is_one_request() {
-    let mut talk = Talk::new();
-    talk.query("BEGIN; INSERT INTO t VALUES (1); SELECT 2; COMMIT");
-    assert_eq!(talk.ordered().len(), 2);
-    talk.answer(false, &["nC", "TDC"]);
-    assert_eq!(talk.client_got(), "CCTDCCZ");
+    let mut conversation = Conversation::new();
+    conversation.query("BEGIN; INSERT INTO t VALUES (1); SELECT 2; COMMIT");
+    assert_eq!(conversation.ordered().len(), 2);
+    conversation.answer(false, &["nC", "TDC"]);
+    assert_eq!(conversation.client_got(), "CCTDCCZ");
 }
 
 #[test]
 fn a_transaction_that_is_held_open_can_only_read() {
-    let mut talk = Talk::new();
-    talk.query("BEGIN");
-    talk.database("C", Some(b'T'));
-    talk.query("INSERT INTO t VALUES (1)");
-    assert_eq!((talk.database_got().as_str(), talk.ordered().len()), ("QQ", 0));
-    talk.client_got();
-    talk.database_refuses("25006", b'E');
-    let error = frames(&mut talk.0.to_client).remove(0);
+    let mut conversation = Conversation::new();
+    conversation.query("BEGIN");
+    conversation.database("C", Some(b'T'));
+    conversation.query("INSERT INTO t VALUES (1)");
+    assert_eq!((conversation.database_got().as_str(), conversation.ordered().len()), ("QQ", 0));
+    conversation.client_got();
+    conversation.database_refuses("25006", b'E');
+    let error = frames(&mut conversation.0.to_client).remove(0);
     assert_eq!(wire::error_field(error.body(), b'C'), Some("0A000"));
     assert!(wire::error_field(error.body(), b'H').is_some_and(|hint| hint.contains("autocommit")));
 }
 
 #[test]
 fn the_extended_protocol_is_answered_message_by_message() {
-    let mut talk = Talk::new();
-    talk.client(|out| {
+    let mut conversation = Conversation::new();
+    conversation.client(|out| {
         frontend::parse("", "INSERT INTO t VALUES ($1) RETURNING a", [23], out).expect("a parse");
         bind("", "", out);
         frontend::describe(b'P', "", out).expect("a describe");
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
-    let ordered = talk.ordered();
+    let ordered = conversation.ordered();
     assert_eq!(
         (&ordered[0].types, &ordered[0].values, ordered[0].describe),
         (&vec![23], &vec![Some(b"7".to_vec())], true)
     );
-    assert_eq!(talk.database_got(), "", "the database has nothing to do with it");
-    talk.answer(false, &["TDC"]);
-    assert_eq!(talk.client_got(), "12TDCZ");
+    assert_eq!(conversation.database_got(), "", "the database has nothing to do with it");
+    conversation.answer(false, &["TDC"]);
+    assert_eq!(conversation.client_got(), "12TDCZ");
 }
 
 #[test]
 fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
-    let mut talk = Talk::new();
-    talk.client(|out| {
+    let mut conversation = Conversation::new();
+    conversation.client(|out| {
         frontend::parse("s", "INSERT INTO t VALUES ($1)", [], out).expect("a parse");
         frontend::describe(b'S', "s", out).expect("a describe");
         frontend::flush(out);
     });
-    assert_eq!(talk.database_got(), "PDH");
-    talk.database("1tn", None);
-    assert_eq!(talk.client_got(), "1tn");
-    talk.client(|out| {
+    assert_eq!(conversation.database_got(), "PDH");
+    conversation.database("1tn", None);
+    assert_eq!(conversation.client_got(), "1tn");
+    conversation.client(|out| {
         bind("", "s", out);
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
     // The database's pending work is finished first.
-    assert_eq!((talk.database_got().as_str(), talk.ordered().len()), ("S", 0));
-    talk.database("", Some(b'I'));
-    assert_eq!(talk.ordered().len(), 1);
-    talk.answer(false, &["C"]);
-    assert_eq!(talk.client_got(), "2CZ");
+    assert_eq!((conversation.database_got().as_str(), conversation.ordered().len()), ("S", 0));
+    conversation.database("", Some(b'I'));
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    assert_eq!(conversation.client_got(), "2CZ");
     // A statement that only the log has seen is prepared in the database on demand.
-    talk.client(|out| {
+    conversation.client(|out| {
         frontend::parse("u", "DELETE FROM t WHERE a = $1", [], out).expect("a parse");
         bind("", "u", out);
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
-    assert_eq!(talk.ordered().len(), 1);
-    talk.answer(false, &["C"]);
-    assert_eq!(talk.client_got(), "12CZ");
-    talk.client(|out| {
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    assert_eq!(conversation.client_got(), "12CZ");
+    conversation.client(|out| {
         frontend::describe(b'S', "u", out).expect("a describe");
         frontend::sync(out);
     });
-    assert_eq!(talk.database_got(), "PDS");
-    talk.database("1tn", Some(b'I'));
-    assert_eq!(talk.client_got(), "tnZ");
+    assert_eq!(conversation.database_got(), "PDS");
+    conversation.database("1tn", Some(b'I'));
+    assert_eq!(conversation.client_got(), "tnZ");
 }
 
 #[test]
 fn an_error_ends_the_messages_up_to_the_sync() {
-    let mut talk = Talk::new();
-    talk.client(|out| {
+    let mut conversation = Conversation::new();
+    conversation.client(|out| {
         frontend::parse("", "INSERT INTO t VALUES ($1)", [], out).expect("a parse");
         bind("", "", out);
         frontend::execute("", 0, out).expect("an execute");
@@ -228,31 +228,31 @@ fn an_error_ends_the_messages_up_to_the_sync() {
         frontend::execute("", 0, out).expect("an execute");
         frontend::sync(out);
     });
-    assert_eq!(talk.ordered().len(), 2);
-    talk.answer(true, &["E"]);
-    assert_eq!(talk.client_got(), "12EZ");
+    assert_eq!(conversation.ordered().len(), 2);
+    conversation.answer(true, &["E"]);
+    assert_eq!(conversation.client_got(), "12EZ");
 }
 
 #[test]
 fn synced_reads_wait_for_their_place_in_the_order() {
-    let mut talk = Talk::new();
-    talk.query("SET sequel.reads = 'sync'");
-    talk.database("C", Some(b'I'));
-    talk.client_got();
-    talk.database_got();
-    talk.query("SELECT 1");
-    let barrier = talk.0.take_order().expect("a request");
+    let mut conversation = Conversation::new();
+    conversation.query("SET sequel.reads = 'sync'");
+    conversation.database("C", Some(b'I'));
+    conversation.client_got();
+    conversation.database_got();
+    conversation.query("SELECT 1");
+    let barrier = conversation.0.take_order().expect("a request");
     assert!(barrier.is_barrier());
-    assert_eq!(talk.database_got(), "");
-    talk.answer(false, &[]);
-    assert_eq!(talk.database_got(), "Q");
-    talk.database("TDC", Some(b'I'));
+    assert_eq!(conversation.database_got(), "");
+    conversation.answer(false, &[]);
+    assert_eq!(conversation.database_got(), "Q");
+    conversation.database("TDC", Some(b'I'));
     // Tables have to exist when a statement is prepared.
-    talk.client(|out| {
+    conversation.client(|out| {
         frontend::parse("s", "SELECT a FROM t", [], out).expect("a parse");
         frontend::sync(out);
     });
-    assert!(talk.0.take_order().is_some_and(|request| request.is_barrier()));
+    assert!(conversation.0.take_order().is_some_and(|request| request.is_barrier()));
 }
 
 #[test]
@@ -261,8 +261,8 @@ fn writes_bring_the_settings_of_their_session() {
     let mut query = BytesMut::new();
     frontend::query("INSERT INTO t VALUES (1)", &mut query).expect("a query");
     session.on_client(frames(&mut query).remove(0));
-    let question = frames(&mut session.to_database).remove(0);
-    let sql = Body(question.body()).text().expect("a text").to_owned();
+    let settings_query = frames(&mut session.to_database).remove(0);
+    let sql = Body(settings_query.body()).text().expect("a text").to_owned();
     assert!(sql.starts_with("SELECT coalesce(current_setting('TimeZone'"), "{sql}");
     let mut row = BytesMut::new();
     wire::frame(&mut row, b'D', |out| {
@@ -276,7 +276,7 @@ fn writes_bring_the_settings_of_their_session() {
         }
     });
     session.on_database(&frames(&mut row).remove(0));
-    session.on_database(&Talk::ready(b'I'));
+    session.on_database(&Conversation::ready(b'I'));
     let request = session.take_order().expect("a request");
     assert_eq!(request.settings, [("TimeZone".to_owned(), "Asia/Tokyo".to_owned())]);
     assert!(session.to_client.is_empty(), "the client has asked nothing of this");
@@ -284,13 +284,13 @@ fn writes_bring_the_settings_of_their_session() {
 
 #[test]
 fn a_login_does_not_get_the_remembered_result_of_another() {
-    let mut talk = Talk::new();
-    talk.0.settings.login = Some("bob".to_owned());
+    let mut conversation = Conversation::new();
+    conversation.0.settings.login = Some("bob".to_owned());
     for (owner, expected) in [("ann", "EZ"), ("bob", "CDZ")] {
-        talk.query("SET sequel.request = 'a'; DELETE FROM t RETURNING n");
-        assert_eq!(talk.ordered().len(), 1);
+        conversation.query("SET sequel.request = 'a'; DELETE FROM t RETURNING n");
+        assert_eq!(conversation.ordered().len(), 1);
         let remembered = [b"D\0\0\0\x04L\xff\xff\xff\xff", owner.as_bytes()].concat();
-        talk.0.on_answer(Answer::Reply(Reply { failed: false, frames: vec![remembered.into()] }));
-        assert_eq!(talk.client_got(), expected);
+        conversation.0.on_answer(Answer::Reply(Reply { failed: false, frames: vec![remembered.into()] }));
+        assert_eq!(conversation.client_got(), expected);
     }
 }

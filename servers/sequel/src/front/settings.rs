@@ -6,7 +6,7 @@ use bytes::BytesMut;
 
 use super::permission::is_on;
 use crate::postgres::{DEFAULT_SETTINGS, search_path};
-use crate::sql::{Catalog, Words, name};
+use crate::sql::{Catalog, Tokens, name};
 use crate::wire::{Body, Frame, frame, put_text};
 
 /// Settings that affect results, and whose default depends on the installation. A write carries one if its
@@ -25,7 +25,7 @@ const ON_DEMAND: &[&str] = &[
 ];
 
 /// The prefixes of extension settings that affect results, and that every role may set.
-const OF_EXTENSIONS: &[&str] = &["hnsw.", "isn.", "ivfflat.", "pg_trgm.", "plpgsql.check_asserts"];
+const EXTENSION_PREFIXES: &[&str] = &["hnsw.", "isn.", "ivfflat.", "pg_trgm.", "plpgsql.check_asserts"];
 
 /// The maximum number of settings that a session queries because definitions name them. A query has at most
 /// 1,664 columns.
@@ -50,11 +50,11 @@ pub(super) struct Settings {
     /// The user that has logged in, if there are logins.
     pub(super) login: Option<String>,
     /// Whether transactions are read-only by default.
-    pub(super) only_reads: bool,
+    pub(super) read_only: bool,
     /// Whether warnings about writes become errors: the client's choice, and the server's default.
     strict: Option<bool>,
     pub(super) strict_by_default: bool,
-    /// The values of `reads`, `only_reads` and `strict` with which the client connected.
+    /// The values of `reads`, `read_only` and `strict` with which the client connected.
     initial: (Reads, bool, Option<bool>),
     /// Names with a dot, which PostgreSQL lists nowhere, and those of [`ON_DEMAND`].
     custom: Vec<String>,
@@ -64,15 +64,15 @@ pub(super) struct Settings {
     /// The catalog whose names are among them.
     learned: Weak<Catalog>,
     /// Those that a write has to carry, if they were queried since the last change.
-    pub(super) unusual: Option<Vec<(String, String)>>,
+    pub(super) non_default: Option<Vec<(String, String)>>,
     /// The values after a `RESET`, and whether the last query was for those.
     pub(super) reset_values: Vec<(String, String)>,
-    asks_reset_values: bool,
+    queries_reset_values: bool,
 }
 
 impl Settings {
     /// Applies the client's startup parameters, given by name or as `options=-c name=value`.
-    pub(super) fn begun(&mut self, settings: &[(String, String)]) {
+    pub(super) fn on_startup(&mut self, settings: &[(String, String)]) {
         for (name, value) in settings {
             self.set(name, value.clone());
             for option in value.split_whitespace().filter(|_| name == "options") {
@@ -83,31 +83,31 @@ impl Settings {
                 }
             }
         }
-        self.initial = (self.reads, self.only_reads, self.strict);
+        self.initial = (self.reads, self.read_only, self.strict);
     }
 
     /// Tracks a statement that may change settings.
-    pub(super) fn changed(&mut self, words: &Words<'_>, values: &[Option<&[u8]>]) {
-        match words.text(0).to_ascii_lowercase().as_str() {
-            "reset" | "discard" if words.is(1, "all") => {
-                (self.reads, self.only_reads, self.strict) = self.initial;
+    pub(super) fn changed(&mut self, tokens: &Tokens<'_>, values: &[Option<&[u8]>]) {
+        match tokens.text(0).to_ascii_lowercase().as_str() {
+            "reset" | "discard" if tokens.is(1, "all") => {
+                (self.reads, self.read_only, self.strict) = self.initial;
                 self.request = None;
             }
             "set" | "reset" => {
-                let first = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-                let (name, end) = setting(words, first);
-                self.set(&name, text(words, end + 1, values));
+                let first = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+                let (name, end) = setting(tokens, first);
+                self.set(&name, text(tokens, end + 1, values));
             }
             _ => {
-                if words.call(&["set_limit"]).is_some() {
+                if tokens.call(&["set_limit"]).is_some() {
                     self.set("pg_trgm.similarity_threshold", String::new());
                 }
-                for at in (0..words.len()).filter(|&at| words.is(at, "set_config")) {
-                    self.set(&text(words, at + 2, values), text(words, at + 4, values));
+                for at in (0..tokens.len()).filter(|&at| tokens.is(at, "set_config")) {
+                    self.set(&text(tokens, at + 2, values), text(tokens, at + 4, values));
                 }
             }
         }
-        self.unusual = None;
+        self.non_default = None;
     }
 
     fn set(&mut self, name: &str, value: String) {
@@ -120,11 +120,11 @@ impl Settings {
             }
             "sequel.strict" => {
                 // A misspelt value must not switch it off.
-                let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));
+                let is = |tokens: &[&str]| tokens.iter().any(|word| value.eq_ignore_ascii_case(word));
                 self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
             }
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
-            "default_transaction_read_only" => self.only_reads = is_on(&value),
+            "default_transaction_read_only" => self.read_only = is_on(&value),
             _ if name.starts_with("sequel.") => {}
             _ if (name.contains('.') || ON_DEMAND.contains(&name.as_str()))
                 && !self.custom.contains(&name) =>
@@ -145,14 +145,14 @@ impl Settings {
 
     /// Registers a setting that a write may read.
     pub(super) fn learn(&mut self, name: &str, catalog: &Catalog) {
-        let is_reserved = catalog.is_reserved(name) && !is_of_extension(name);
+        let is_reserved = catalog.is_reserved(name) && !is_extension_setting(name);
         if !is_on_demand(name) || is_reserved || self.custom.len() >= MAX_LEARNED {
             return;
         }
         for (names, belongs) in [(&mut self.custom, true), (&mut self.presets, catalog.is_preset(name))] {
             if belongs && !names.iter().any(|known| known == name) {
                 names.push(name.to_owned());
-                self.unusual = None;
+                self.non_default = None;
             }
         }
     }
@@ -162,8 +162,8 @@ impl Settings {
     }
 
     /// Writes the query for the settings that a write has to carry, now or after a `RESET`.
-    pub(super) fn question(&mut self, after_reset: bool, out: &mut BytesMut) {
-        self.asks_reset_values = after_reset;
+    pub(super) fn settings_query(&mut self, after_reset: bool, out: &mut BytesMut) {
+        self.queries_reset_values = after_reset;
         let names =
             DEFAULT_SETTINGS.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
         let asked: Vec<String> = names
@@ -180,33 +180,33 @@ impl Settings {
         let values = body.list(Body::value).unwrap_or_default();
         let values =
             values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()).into_owned());
-        let usual = DEFAULT_SETTINGS.iter().map(|&(name, usual)| (name.to_owned(), usual));
-        let names = usual.chain(self.custom.iter().map(|name| (name.clone(), "")));
-        let is_needed = |((name, usual), value): &((String, &str), String)| {
+        let default = DEFAULT_SETTINGS.iter().map(|&(name, default)| (name.to_owned(), default));
+        let names = default.chain(self.custom.iter().map(|name| (name.clone(), "")));
+        let is_needed = |((name, default), value): &((String, &str), String)| {
             // The setting of an extension has a type, and is empty only until its library is loaded.
             let may_be_empty =
-                (self.asks_reset_values || self.presets.contains(name)) && !is_of_extension(name);
-            usual != value || may_be_empty
+                (self.queries_reset_values || self.presets.contains(name)) && !is_extension_setting(name);
+            default != value || may_be_empty
         };
         let needed = names.zip(values).filter(is_needed).map(|((name, _), value)| {
             let value = if name == "search_path" { search_path(&value) } else { value };
             (name, value)
         });
-        if self.asks_reset_values {
+        if self.queries_reset_values {
             self.reset_values = needed.collect();
         } else {
-            self.unusual = Some(needed.collect());
+            self.non_default = Some(needed.collect());
         }
     }
 }
 
 /// Whether writes carry the setting with this lowercase name.
-pub(super) fn travels(name: &str) -> bool {
-    is_on_demand(name) || DEFAULT_SETTINGS.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(name))
+pub(super) fn is_propagated(name: &str) -> bool {
+    is_on_demand(name) || DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(name))
 }
 
-fn is_of_extension(name: &str) -> bool {
-    OF_EXTENSIONS.iter().any(|start| name.starts_with(start))
+fn is_extension_setting(name: &str) -> bool {
+    EXTENSION_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
 fn is_on_demand(name: &str) -> bool {
@@ -223,24 +223,24 @@ pub(super) fn sent_value(sent: &[(String, String)], name: &str) -> String {
     if let Some((_, value)) = sent.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name)) {
         return value.clone();
     }
-    let usual = DEFAULT_SETTINGS.iter().find(|(usual, _)| usual.eq_ignore_ascii_case(name));
-    let usual = usual.map_or("", |(_, value)| value);
-    if name == "search_path" { search_path(usual) } else { usual.to_owned() }
+    let default = DEFAULT_SETTINGS.iter().find(|(default, _)| default.eq_ignore_ascii_case(name));
+    let default = default.map_or("", |(_, value)| value);
+    if name == "search_path" { search_path(default) } else { default.to_owned() }
 }
 
 /// The name of the setting that begins at this token, and the index of the token after it.
-pub(super) fn setting(words: &Words<'_>, first: usize) -> (String, usize) {
-    let (mut found, mut at) = (name(words.text(first)), first + 1);
-    while words.text(at) == "." {
-        found = format!("{found}.{}", name(words.text(at + 1)));
+pub(super) fn setting(tokens: &Tokens<'_>, first: usize) -> (String, usize) {
+    let (mut found, mut at) = (name(tokens.text(first)), first + 1);
+    while tokens.text(at) == "." {
+        found = format!("{found}.{}", name(tokens.text(at + 1)));
         at += 2;
     }
     (found, at)
 }
 
 /// A string literal of a statement, or the value of one of its parameters.
-fn text(words: &Words<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
-    let word = words.text(at);
+fn text(tokens: &Tokens<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
+    let word = tokens.text(at);
     let parameter = word.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
     match parameter.and_then(|number| values.get(number.wrapping_sub(1))) {
         Some(value) => String::from_utf8_lossy(value.unwrap_or_default()).into_owned(),
@@ -250,13 +250,13 @@ fn text(words: &Words<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
 
 /// `SET search_path`, which must not hide the functions of sequeld from a request.
 pub(super) fn with_own_functions(sql: &str) -> String {
-    let words = Words::of(sql);
-    let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-    let is_path = words.is(0, "set") && words.is(at, "search_path") && words.len() > at + 2;
-    if !is_path || words.is(at + 2, "default") {
+    let tokens = Tokens::of(sql);
+    let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+    let is_path = tokens.is(0, "set") && tokens.is(at, "search_path") && tokens.len() > at + 2;
+    if !is_path || tokens.is(at + 2, "default") {
         return sql.to_owned();
     }
-    let (start, end) = (words.range(at + 2).start, words.range(words.len() - 1).end);
+    let (start, end) = (tokens.range(at + 2).start, tokens.range(tokens.len() - 1).end);
     let path = if &sql[start..end] == "''" { "" } else { &sql[start..end] };
     format!("{}{}", &sql[..start], search_path(path))
 }
@@ -274,33 +274,33 @@ mod tests {
     #[test]
     fn settings_of_this_program_are_understood() {
         let mut settings = Settings::default();
-        settings.changed(&Words::of("SET sequel.reads = 'sync'"), &[]);
+        settings.changed(&Tokens::of("SET sequel.reads = 'sync'"), &[]);
         assert_eq!(settings.reads, Reads::Synced);
-        settings.changed(&Words::of("set session sequel.reads to local"), &[]);
+        settings.changed(&Tokens::of("set session sequel.reads to local"), &[]);
         assert_eq!(settings.reads, Reads::Local);
-        settings.changed(&Words::of("SET sequel.request = 'order ''7'''"), &[]);
+        settings.changed(&Tokens::of("SET sequel.request = 'order ''7'''"), &[]);
         assert_eq!(settings.request.as_deref(), Some("order '7'"));
-        settings.changed(&Words::of("SELECT set_config('sequel.reads', $1, false)"), &[Some(b"sync")]);
+        settings.changed(&Tokens::of("SELECT set_config('sequel.reads', $1, false)"), &[Some(b"sync")]);
         assert_eq!(settings.reads, Reads::Synced);
-        settings.changed(&Words::of("RESET ALL"), &[]);
+        settings.changed(&Tokens::of("RESET ALL"), &[]);
         assert_eq!((settings.reads, settings.request), (Reads::Local, None));
         let mut settings = Settings::default();
-        settings.begun(&[("options".to_owned(), "-c sequel.reads=sync".to_owned())]);
-        settings.changed(&Words::of("DISCARD ALL"), &[]);
+        settings.on_startup(&[("options".to_owned(), "-c sequel.reads=sync".to_owned())]);
+        settings.changed(&Tokens::of("DISCARD ALL"), &[]);
         assert_eq!(settings.reads, Reads::Synced);
     }
 
     #[test]
     fn settings_that_postgresql_lists_nowhere_are_remembered() {
         let mut settings = Settings::default();
-        settings.begun(&[
+        settings.on_startup(&[
             ("application_name".to_owned(), "a.b".to_owned()),
             ("options".to_owned(), "-c app.first=1 --app.second=2".to_owned()),
         ]);
-        settings.changed(&Words::of("SET LOCAL app.\"User\" = 7"), &[]);
+        settings.changed(&Tokens::of("SET LOCAL app.\"User\" = 7"), &[]);
         let sql = "SELECT set_config('app.role', 'x', false), set_config($2, $1, true)";
-        settings.changed(&Words::of(sql), &[None, Some(b"app.b.c")]);
-        settings.changed(&Words::of("SET TIME ZONE 'a.b'"), &[]);
+        settings.changed(&Tokens::of(sql), &[None, Some(b"app.b.c")]);
+        settings.changed(&Tokens::of("SET TIME ZONE 'a.b'"), &[]);
         assert_eq!(settings.custom, ["app.first", "app.second", "app.user", "app.role", "app.b.c"]);
     }
 

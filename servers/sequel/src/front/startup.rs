@@ -60,7 +60,7 @@ pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Resu
                     settings.push((name.to_owned(), body.text()?.to_owned()));
                 }
                 if version & 0xffff != 0 {
-                    older(stream, &mut settings).await?;
+                    negotiate_version(stream, &mut settings).await?;
                 }
                 return Ok(Startup::Session(settings));
             }
@@ -78,7 +78,7 @@ pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Resu
 }
 
 /// Negotiates protocol 3.0, and lists the unrecognized options.
-async fn older(stream: &mut TcpStream, settings: &mut Vec<(String, String)>) -> io::Result<()> {
+async fn negotiate_version(stream: &mut TcpStream, settings: &mut Vec<(String, String)>) -> io::Result<()> {
     let unknown: Vec<String> =
         settings.extract_if(.., |(name, _)| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
     let mut out = BytesMut::new();

@@ -9,12 +9,12 @@ use bytes::{BufMut, BytesMut};
 
 use crate::request::Statement;
 use crate::sql::{
-    COMPUTED, Catalog, Dialect, Kind, Template, Words, Write, kind, name, needs_catalog, pin_types, split,
-    unescaped, with_bound_setting_names, write, writes_anyway,
+    COMPUTED, Catalog, Dialect, Kind, Template, Tokens, Write, kind, name, needs_catalog, pin_types, split,
+    unescaped, with_bound_setting_names, write, bypasses_read_only,
 };
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
 
-use super::permission::{Wish, without_writing};
+use super::permission::{AccessMode, without_writing};
 use super::settings::with_own_functions;
 
 /// A statement that a client has sent.
@@ -29,13 +29,13 @@ pub(super) struct Prepared {
     /// Whether the database has described its columns to the client.
     has_columns: AtomicBool,
     pub(super) kind: Kind,
-    pub(super) wish: Option<Wish>,
+    pub(super) access_mode: Option<AccessMode>,
     /// Whether it calls a function that may change settings of the session.
     pub(super) may_set: bool,
     /// Whether its warnings need the current catalog.
     pub(super) needs_catalog: bool,
     /// Whether a read-only transaction would still perform its write.
-    pub(super) writes_anyway: bool,
+    pub(super) bypasses_read_only: bool,
     /// The name that it has given to a template, if it is a `PREPARE`.
     defines: Option<String>,
     /// Its expansion for the log: an `EXECUTE` names a statement that only this session knows.
@@ -65,10 +65,10 @@ pub(super) struct Bound {
 
 /// A `Parse` in flight to the database.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Taught {
+pub(super) struct PendingParse {
     pub(super) name: String,
     /// Whether it is injected, so that the client expects no response.
-    pub(super) by_us: bool,
+    pub(super) is_injected: bool,
 }
 
 /// The statements and portals of a client, by name.
@@ -82,7 +82,7 @@ pub(super) struct Statements {
     /// Those of `PREPARE`.
     templates: HashMap<String, Template>,
     /// Whether the client's transactions are read-only.
-    pub(super) only_reads: bool,
+    pub(super) read_only: bool,
 }
 
 impl Prepared {
@@ -104,10 +104,10 @@ impl Prepared {
             described: OnceLock::new(),
             has_columns: AtomicBool::new(false),
             kind,
-            wish: None,
+            access_mode: None,
             may_set: false,
             needs_catalog: false,
-            writes_anyway: false,
+            bypasses_read_only: false,
             defines: None,
             filled: None,
             written: Mutex::default(),
@@ -115,13 +115,13 @@ impl Prepared {
         }
     }
 
-    pub(super) fn words(&self) -> Words<'_> {
-        Words::in_dialect(self.dialect, &self.sql)
+    pub(super) fn tokens(&self) -> Tokens<'_> {
+        Tokens::in_dialect(self.dialect, &self.sql)
     }
 
     /// The same, with the statement that an `EXECUTE` names in its place.
-    pub(super) fn executed_words(&self) -> Words<'_> {
-        Words::in_dialect(self.dialect, self.filled.as_ref().unwrap_or(&self.sql))
+    pub(super) fn executed_tokens(&self) -> Tokens<'_> {
+        Tokens::in_dialect(self.dialect, self.filled.as_ref().unwrap_or(&self.sql))
     }
 
     fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
@@ -145,39 +145,39 @@ impl Prepared {
 
     /// Whether it changes a setting for a transaction only.
     pub(super) fn is_local(&self) -> bool {
-        self.words().is(1, "local")
+        self.tokens().is(1, "local")
     }
 
     /// The setting of sequeld that it sets, if any.
     pub(super) fn own_setting(&self) -> Option<String> {
-        let words = self.words();
-        let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-        (words.is(at, "sequel") && words.text(at + 1) == ".").then(|| name(words.text(at + 2)))
+        let tokens = self.tokens();
+        let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        (tokens.is(at, "sequel") && tokens.text(at + 1) == ".").then(|| name(tokens.text(at + 2)))
     }
 
     /// Whether it is a `COMMIT AND CHAIN`, which begins another transaction.
     pub(super) fn chains(&self) -> bool {
-        let words = self.words();
-        words.have(&["chain"]) && !words.have(&["no"])
+        let tokens = self.tokens();
+        tokens.have(&["chain"]) && !tokens.have(&["no"])
     }
 
     /// Whether it sets a timeout or a transaction mode. A request has neither: a timeout would fire only on
     /// the slower servers, and requests run serially in shared transactions.
     pub(super) fn is_limit(&self) -> bool {
-        let words = self.words();
-        let at = if words.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-        words.is_one_of(at, &["exit_on_error", "transaction"])
-            || (name(words.text(at)).ends_with("_timeout") && words.text(at + 1) != ".")
+        let tokens = self.tokens();
+        let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        tokens.is_one_of(at, &["exit_on_error", "transaction"])
+            || (name(tokens.text(at)).ends_with("_timeout") && tokens.text(at + 1) != ".")
     }
 
     /// PostgreSQL's command tag for it, if it returns no rows.
     pub(super) fn tag(&self) -> String {
-        let words = self.words();
-        let first = words.text(0).to_ascii_uppercase();
+        let tokens = self.tokens();
+        let first = tokens.text(0).to_ascii_uppercase();
         match first.as_str() {
             "START" => "START TRANSACTION".to_owned(),
             "END" => "COMMIT".to_owned(),
-            "DISCARD" | "DEALLOCATE" if words.is(1, "all") => format!("{first} ALL"),
+            "DISCARD" | "DEALLOCATE" if tokens.is(1, "all") => format!("{first} ALL"),
             _ => first,
         }
     }
@@ -234,9 +234,9 @@ const HARMLESS_FUNCTIONS: &[&str] = &[
 
 /// Whether any other function may be called. A word before a parenthesis is not always a function, which
 /// costs only an extra query.
-fn calls_unknown(words: &Words<'_>) -> bool {
-    (0..words.len())
-        .any(|at| words.text(at + 1) == "(" && words.is_name(at) && !words.is_one_of(at, HARMLESS_FUNCTIONS))
+fn calls_unknown(tokens: &Tokens<'_>) -> bool {
+    (0..tokens.len())
+        .any(|at| tokens.text(at + 1) == "(" && tokens.is_name(at) && !tokens.is_one_of(at, HARMLESS_FUNCTIONS))
 }
 
 impl Bound {
@@ -263,7 +263,7 @@ impl Bound {
         if write.effects.session_settings.contains(COMPUTED)
             && let Some(sql) = with_bound_setting_names(&statement.sql, &statement.values)
         {
-            let bound = catalog.side_effects(&Words::of(&sql));
+            let bound = catalog.side_effects(&Tokens::of(&sql));
             write.effects.session_settings = bound.session_settings;
             write.effects.local_settings = bound.local_settings;
         }
@@ -280,7 +280,7 @@ impl Statements {
             prepared: HashMap::new(),
             portals: HashMap::new(),
             templates: HashMap::new(),
-            only_reads: false,
+            read_only: false,
         }
     }
 
@@ -302,34 +302,34 @@ impl Statements {
 
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
         let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
-        let words = Words::in_dialect(self.dialect, sql);
-        let its_kind = kind(self.dialect, &words);
-        let wish = Wish::of(&its_kind, &words);
-        let changed = without_writing(&its_kind, sql, &words, self.only_reads);
+        let tokens = Tokens::in_dialect(self.dialect, sql);
+        let its_kind = kind(self.dialect, &tokens);
+        let access_mode = AccessMode::of(&its_kind, &tokens);
+        let changed = without_writing(&its_kind, sql, &tokens, self.read_only);
         let text = changed.unwrap_or_else(|| sql.to_owned());
         let mut prepared = Prepared {
-            wish,
-            may_set: calls_unknown(&words),
-            needs_catalog: needs_catalog(&words),
-            writes_anyway: its_kind == Kind::Write && writes_anyway(&words),
+            access_mode,
+            may_set: calls_unknown(&tokens),
+            needs_catalog: needs_catalog(&tokens),
+            bypasses_read_only: its_kind == Kind::Write && bypasses_read_only(&tokens),
             ..Prepared::new(self.dialect, its_kind, called, text, types)
         };
-        if let Some((name, template)) = Template::of(sql, &words) {
+        if let Some((name, template)) = Template::of(sql, &tokens) {
             // The database rejects a duplicate name.
             if let Entry::Vacant(free) = self.templates.entry(name) {
                 prepared.defines = Some(free.key().clone());
                 free.insert(template);
             }
-        } else if words.is(0, "execute")
-            && let Some(template) = self.templates.get(&name(words.text(1)))
+        } else if tokens.is(0, "execute")
+            && let Some(template) = self.templates.get(&name(tokens.text(1)))
         {
-            let own = Words::of(template.sql());
+            let own = Tokens::of(template.sql());
             prepared.kind = kind(self.dialect, &own);
-            prepared.writes_anyway = prepared.kind == Kind::Write && writes_anyway(&own);
+            prepared.bypasses_read_only = prepared.kind == Kind::Write && bypasses_read_only(&own);
             prepared.may_set |= calls_unknown(&own);
-            prepared.filled = Some(template.fill(sql, &words));
-        } else if words.is(0, "deallocate") {
-            let name = name(words.text(if words.is(1, "prepare") { 2 } else { 1 }));
+            prepared.filled = Some(template.fill(sql, &tokens));
+        } else if tokens.is(0, "deallocate") {
+            let name = name(tokens.text(if tokens.is(1, "prepare") { 2 } else { 1 }));
             self.templates.remove(&name);
             // The database would report an unknown statement.
             if matches!(self.prepared.remove(&name), Some((_, false))) {
@@ -390,14 +390,14 @@ impl Statements {
 
     /// The `Parse` to inject before the database can use a statement, if it is not prepared there yet. Marks
     /// it as prepared.
-    pub(super) fn introduce(&mut self, name: &str) -> Option<Frame> {
+    pub(super) fn ensure_prepared(&mut self, name: &str) -> Option<Frame> {
         let (prepared, known) = self.prepared.get_mut(name)?;
         (!std::mem::replace(known, true)).then(|| prepared.parse.clone())
     }
 
     /// Marks these statements as not prepared in the database after all.
-    pub(super) fn withhold(&mut self, taught: &[Taught]) {
-        for Taught { name, .. } in taught {
+    pub(super) fn mark_unprepared(&mut self, pending_parses: &[PendingParse]) {
+        for PendingParse { name, .. } in pending_parses {
             if let Some((_, known)) = self.prepared.get_mut(name) {
                 *known = false;
             }
@@ -412,7 +412,7 @@ impl Statements {
     }
 
     /// Marks the unnamed statement as lost in the database.
-    pub(super) fn withhold_unnamed(&mut self) {
+    pub(super) fn mark_unnamed_unprepared(&mut self) {
         if let Some((_, known)) = self.prepared.get_mut("") {
             *known = false;
         }

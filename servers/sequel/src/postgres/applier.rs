@@ -9,14 +9,14 @@ use super::catalog::Redefinitions;
 use super::connect::{Address, cancel};
 use super::history::History;
 use super::lock;
-use super::pipeline::{Answers, Kept, Link, Pipeline, PipelineError};
+use super::pipeline::{Answers, Capture, Link, Pipeline, PipelineError};
 use super::plans::plan_cache_mode;
 use super::prepared::Prepared;
 use super::schema::{EDITION, SCHEMA, edition, functions};
 use super::session::{open, prepare_own};
 use super::values::{array, explain, hex, time_text};
-use crate::core::{Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity, Instance, Interrupter, Summing, remember};
+use crate::core::{Failure, Moment, DEDUPLICATION_WINDOW, Named, Outcome, Reply, Standing, Step};
+use crate::database::{Database, DatabaseError, Identity, Instance, Interrupter, ChecksumFuture, remember};
 use crate::request::{Request, Work};
 use crate::sql::begins_with;
 
@@ -82,8 +82,8 @@ impl Applier {
     }
 
     /// Executes internal statements, and returns the first column of each one's rows.
-    async fn ask(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
-        Ok(self.link()?.ask(statements).await?)
+    async fn query_values(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
+        Ok(self.link()?.query_values(statements).await?)
     }
 
     fn link(&mut self) -> Result<&mut Link, DatabaseError> {
@@ -108,7 +108,7 @@ impl Applier {
         prepare_own(&mut new).await?;
         lock::transfer(self.link()?, &mut new).await?;
         self.begin_session(new);
-        self.deferred = self.ask(&[HAS_DEFERRED]).await?[0] == [Some("t".to_owned())];
+        self.deferred = self.query_values(&[HAS_DEFERRED]).await?[0] == [Some("t".to_owned())];
         Ok(())
     }
 
@@ -123,33 +123,33 @@ impl Applier {
             Step::Begin { durable, restore, savepoints } => {
                 (self.durable, self.savepoints) = (*durable, *savepoints);
                 self.history.begin();
-                pipeline.execute("begin", &[], Kept::Nothing);
+                pipeline.execute("begin", &[], Capture::Nothing);
                 if *restore {
-                    pipeline.execute("restore", &[], Kept::Nothing);
+                    pipeline.execute("restore", &[], Capture::Nothing);
                 }
             }
             Step::Recall { name, since } => {
-                pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Kept::Rows);
+                pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Capture::Rows);
             }
             Step::Execute { request, moment, wanted } => self.execute(pipeline, request, *moment, *wanted),
             Step::Undo => {
-                pipeline.execute("undo", &[], Kept::Nothing);
-                pipeline.execute("release", &[], Kept::Nothing);
+                pipeline.execute("undo", &[], Capture::Nothing);
+                pipeline.execute("release", &[], Capture::Nothing);
                 self.replan(pipeline);
             }
             Step::Finish { previous, standing, named } => {
                 // The last request may have changed the role.
-                pipeline.execute("owner", &[], Kept::Nothing);
+                pipeline.execute("owner", &[], Capture::Nothing);
                 let may_redefine = if self.history.may_redefine() { "t" } else { "f" };
-                pipeline.execute("redefined", &[Some(may_redefine)], Kept::Rows);
+                pipeline.execute("redefined", &[Some(may_redefine)], Capture::Rows);
                 if self.prepared.redefined || self.history.began_fresh() || self.durable {
-                    pipeline.execute("forget", &[], Kept::Nothing);
+                    pipeline.execute("forget", &[], Capture::Nothing);
                 }
                 for Named { name, position, reply } in named {
-                    let since = position.saturating_sub(NAMES_LAST).to_string();
+                    let since = position.saturating_sub(DEDUPLICATION_WINDOW).to_string();
                     let (position, reply) = (position.to_string(), hex(&remember(reply)));
                     let values = [name, &position, &reply, &since].map(|value| Some(value.as_str()));
-                    pipeline.execute("name", &values, Kept::Nothing);
+                    pipeline.execute("name", &values, Capture::Nothing);
                 }
                 let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
                 let senders =
@@ -158,17 +158,17 @@ impl Applier {
                 let (previous, next) = (previous.to_string(), standing.position.to_string());
                 let time = standing.time.to_string();
                 let values = [&previous, &next, &time, &senders, &numbers].map(|value| Some(value.as_str()));
-                pipeline.execute("finish", &values, Kept::Nothing);
+                pipeline.execute("finish", &values, Capture::Nothing);
             }
             Step::Commit => {
                 if self.durable {
-                    pipeline.execute("synced", &[], Kept::Nothing);
+                    pipeline.execute("synced", &[], Capture::Nothing);
                 }
-                pipeline.execute("commit", &[], Kept::Nothing);
+                pipeline.execute("commit", &[], Capture::Nothing);
             }
             Step::Rollback => {
-                pipeline.execute("rollback", &[], Kept::Nothing);
-                pipeline.execute("redefined", &[Some("t")], Kept::Rows);
+                pipeline.execute("rollback", &[], Capture::Nothing);
+                pipeline.execute("redefined", &[Some("t")], Capture::Rows);
                 self.replan(pipeline);
             }
         }
@@ -177,13 +177,13 @@ impl Applier {
     /// Discards plans that depend on rolled-back definitions.
     fn replan(&self, pipeline: &mut Pipeline) {
         if self.prepared.redefined {
-            pipeline.execute("replan", &[], Kept::Nothing);
+            pipeline.execute("replan", &[], Capture::Nothing);
         }
     }
 
     fn execute(&mut self, pipeline: &mut Pipeline, request: &Request, moment: Moment, wanted: bool) {
         if self.savepoints {
-            pipeline.execute("savepoint", &[], Kept::Nothing);
+            pipeline.execute("savepoint", &[], Capture::Nothing);
         }
         let time = time_text(moment.time);
         // A number from 0 to 1, taken from the upper bits.
@@ -195,43 +195,43 @@ impl Applier {
         self.history.execute(request, moment.position);
         // Only such a transaction can make deferrable constraints that are not known yet.
         let has_deferred = self.deferred || self.history.began_fresh();
-        pipeline.execute("request", &[Some(&time), Some(&seed), Some(&names), Some(&values)], Kept::Nothing);
+        pipeline.execute("request", &[Some(&time), Some(&seed), Some(&names), Some(&values)], Capture::Nothing);
         if has_deferred {
-            pipeline.execute("defer", &[], Kept::Nothing);
+            pipeline.execute("defer", &[], Capture::Nothing);
         }
-        let kept = if wanted || request.name.is_some() { Kept::Rows } else { Kept::Tag };
+        let capture = if wanted || request.name.is_some() { Capture::Rows } else { Capture::Tag };
         match &request.work {
             Work::Nothing | Work::Compare | Work::Audit => {}
             Work::Statements(statements) => {
                 let redefines = request.redefines();
                 if redefines {
-                    pipeline.execute("note", &[], Kept::Nothing);
+                    pipeline.execute("note", &[], Capture::Nothing);
                 }
                 for statement in statements {
-                    self.prepared.execute(pipeline, statement, &request.settings, kept);
+                    self.prepared.execute(pipeline, statement, &request.settings, capture);
                     if statement.redefines() {
                         // PL/pgSQL keeps the types of NEW's fields in its plans, on servers that have run it.
-                        pipeline.execute("replan", &[], Kept::Nothing);
+                        pipeline.execute("replan", &[], Capture::Nothing);
                     }
                     if begins_with(&statement.sql, &["reset"]) {
-                        pipeline.execute("clock", &[Some(&time)], Kept::Nothing);
+                        pipeline.execute("clock", &[Some(&time)], Capture::Nothing);
                     }
                     if self.was_cancelled {
-                        pipeline.execute("unlimited", &[], Kept::Nothing);
+                        pipeline.execute("unlimited", &[], Capture::Nothing);
                     }
                 }
                 if redefines {
-                    pipeline.execute("warn", &[], Kept::Notices);
+                    pipeline.execute("warn", &[], Capture::Notices);
                 }
             }
         }
         if has_deferred || self.has_failed_late {
-            pipeline.execute("immediate", &[], Kept::Nothing);
+            pipeline.execute("immediate", &[], Capture::Nothing);
         }
         if self.savepoints {
             // If the next request fails, the session waits with the settings of this one.
-            pipeline.execute("no idle limit", &[], Kept::Nothing);
-            pipeline.execute("release", &[], Kept::Nothing);
+            pipeline.execute("no idle limit", &[], Capture::Nothing);
+            pipeline.execute("release", &[], Capture::Nothing);
         }
     }
 }
@@ -252,12 +252,12 @@ impl Database for Applier {
             "SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
              WHERE c.relkind IN ('r', 'p', 'S', 'v', 'm') AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel'))",
         ];
-        let answers = self.ask(&asked).await?;
+        let answers = self.query_values(&asked).await?;
         let installation = super::hazards::installation(self.link()?).await?;
         let empty = answers[1] == [Some("t".to_owned())];
         self.has_schema = answers[0] == [Some("t".to_owned())];
         let log = if self.has_schema {
-            let mut log = self.ask(&["SELECT log FROM sequel.applied"]).await?;
+            let mut log = self.query_values(&["SELECT log FROM sequel.applied"]).await?;
             log.swap_remove(0).into_iter().next().flatten()
         } else {
             None
@@ -288,7 +288,7 @@ impl Database for Applier {
 
     async fn leave(&mut self) -> Result<(), DatabaseError> {
         if self.has_schema {
-            self.ask(&["DELETE FROM sequel.applied"]).await?;
+            self.query_values(&["DELETE FROM sequel.applied"]).await?;
         }
         Ok(())
     }
@@ -296,7 +296,7 @@ impl Database for Applier {
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
         let link = self.link()?;
         // DDL fires this database's event triggers, so the functions are replaced only if they have changed.
-        let is_current = link.ask(&[EDITION]).await?.concat() == [Some(edition())];
+        let is_current = link.query_values(&[EDITION]).await?.concat() == [Some(edition())];
         if !is_current && let Some(failure) = link.query(&functions()).await {
             return Err(failure.into());
         }
@@ -308,7 +308,7 @@ impl Database for Applier {
             "SELECT number FROM sequel.senders ORDER BY sender",
             HAS_DEFERRED,
         ];
-        let answers = self.ask(&asked).await?;
+        let answers = self.query_values(&asked).await?;
         let numbers = |at: usize| -> Vec<i64> {
             answers[at].iter().flatten().filter_map(|text| text.parse().ok()).collect()
         };
@@ -334,7 +334,7 @@ impl Database for Applier {
         reason
     }
 
-    async fn snapshot(&mut self) -> Result<Summing, DatabaseError> {
+    async fn snapshot(&mut self) -> Result<ChecksumFuture, DatabaseError> {
         super::compare::snapshot(&self.address, &self.name).await
     }
 
@@ -362,7 +362,7 @@ impl Database for Applier {
         self.prepared.clean(&mut pipeline);
         if self.prepared.redefined
             && matches!(steps.first(), Some(Step::Begin { .. }))
-            && let Ok(answer) = self.ask(&[HAS_DEFERRED]).await
+            && let Ok(answer) = self.query_values(&[HAS_DEFERRED]).await
         {
             self.deferred = answer[0] == [Some("t".to_owned())];
             self.prepared.redefined = false;
@@ -371,7 +371,7 @@ impl Database for Applier {
         for (index, step) in steps.iter().enumerate() {
             self.add(&mut pipeline, step);
             if index + 1 == steps.len() && matches!(step, Step::Execute { .. }) && !self.savepoints {
-                pipeline.execute("no idle limit", &[], Kept::Nothing);
+                pipeline.execute("no idle limit", &[], Capture::Nothing);
             }
             owners.resize(pipeline.len(), index);
         }

@@ -4,7 +4,7 @@
 use tokio::sync::Mutex;
 
 use super::connect::Address;
-use super::pipeline::{Kept, Link, Pipeline, PipelineError, Source};
+use super::pipeline::{Capture, Link, Pipeline, PipelineError, Source};
 use super::session::open;
 use super::values::first_value;
 use crate::request::{Request, Statement, Work};
@@ -15,15 +15,15 @@ use crate::wire::Message;
 #[derive(Debug)]
 pub struct Budget {
     address: Address,
-    most: u64,
+    limit: u64,
     link: Mutex<Option<Link>>,
 }
 
 impl Budget {
-    /// `most` is in the units of `EXPLAIN`. This does not connect.
+    /// `limit` is in the units of `EXPLAIN`. This does not connect.
     #[must_use]
-    pub fn new(address: Address, most: u64) -> Self {
-        Self { address, most, link: Mutex::default() }
+    pub fn new(address: Address, limit: u64) -> Self {
+        Self { address, limit, link: Mutex::default() }
     }
 
     /// Estimates each statement. One without a plan passes, such as DDL, or an insert into a table that its
@@ -43,9 +43,9 @@ impl Budget {
             }
             let cost =
                 cost.map_err(|reason| Message::error("57P03", format!("nothing was executed: {reason}")))?;
-            if let Some(cost) = cost.filter(|cost| *cost > self.most as f64) {
+            if let Some(cost) = cost.filter(|cost| *cost > self.limit as f64) {
                 let message =
-                    format!("this write has an estimated cost of {cost:.0}, and --max-cost is {}", self.most);
+                    format!("this write has an estimated cost of {cost:.0}, and --max-cost is {}", self.limit);
                 return Err(Message::error("54001", message)
                     .hint("All other writes would wait for it. Send it in parts, or add an index."));
             }
@@ -57,17 +57,17 @@ impl Budget {
         // A pipeline is one transaction, so these settings end with it.
         let mut pipeline = Pipeline::default();
         pipeline.prepare("", "SELECT 1 FROM sequel.named WHERE name = $1");
-        pipeline.execute("", &[request.name.as_deref()], Kept::Rows);
+        pipeline.execute("", &[request.name.as_deref()], Capture::Rows);
         pipeline.prepare("", "SELECT pg_catalog.set_config($1, $2, true)");
         let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         for (name, value) in settings.chain([("transaction_read_only", "on")]) {
-            pipeline.execute("", &[Some(name), Some(value)], Kept::Nothing);
+            pipeline.execute("", &[Some(name), Some(value)], Capture::Nothing);
         }
         let sql = format!("EXPLAIN (FORMAT JSON) {}", statement.sql);
         let explain = Statement { sql, results: Vec::new(), describe: false, ..statement.clone() };
-        pipeline.execute_for_client(Source::New(""), &explain, Kept::Rows);
-        let mut kept = self.link.lock().await;
-        let mut link = match kept.take() {
+        pipeline.execute_for_client(Source::New(""), &explain, Capture::Rows);
+        let mut capture = self.link.lock().await;
+        let mut link = match capture.take() {
             Some(link) => link,
             None => open(&self.address, "sequeld estimates").await.map_err(|error| error.to_string())?,
         };
@@ -75,7 +75,7 @@ impl Budget {
         if let Some(PipelineError::Lost(reason)) = answers.failure {
             return Err(reason);
         }
-        *kept = Some(link);
+        *capture = Some(link);
         if answers.done.first().and_then(first_value).is_some() {
             // The request was executed before, and only its result is looked up.
             return Ok(None);

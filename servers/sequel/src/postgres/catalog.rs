@@ -116,8 +116,8 @@ impl CatalogCache {
     }
 
     /// A connection is reused only if it has responded.
-    async fn read(&self, kept: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
-        let mut old = kept.take();
+    async fn read(&self, capture: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
+        let mut old = capture.take();
         // The connection may predate a restart of the database.
         if let Some(link) = &mut old
             && link.query("").await.is_some()
@@ -129,15 +129,15 @@ impl CatalogCache {
             None => open(&self.address, "sequeld definitions").await?,
         };
         // The text of a default needs a lock on its table, and all writes of this server wait meanwhile.
-        link.ask(&["SET lock_timeout = '500ms'"]).await?;
+        link.query_values(&["SET lock_timeout = '500ms'"]).await?;
         let catalog = read(&mut link).await?;
-        *kept = Some(link);
+        *capture = Some(link);
         Ok(catalog)
     }
 }
 
 pub(super) async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
-    let mut answers = link.ask(&["SET search_path = pg_catalog", QUERY]).await?;
+    let mut answers = link.query_values(&["SET search_path = pg_catalog", QUERY]).await?;
     let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
     serde_json::from_str(&json).map(Catalog::new).map_err(|error| DatabaseError::Refused(error.to_string()))
 }

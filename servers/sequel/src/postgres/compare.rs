@@ -2,7 +2,7 @@
 
 use super::connect::Address;
 use super::session::open;
-use crate::database::{DatabaseError, Summing};
+use crate::database::{DatabaseError, ChecksumFuture};
 
 /// The applier waits for these, so they do not wait long for a lock. `TRUNCATE` would empty a table for older
 /// snapshots too, so all tables are locked against it at once.
@@ -14,12 +14,12 @@ const BEGIN: &[&str] = &[
     "SELECT sequel.lock_tables()",
 ];
 
-pub(super) async fn snapshot(address: &Address, name: &str) -> Result<Summing, DatabaseError> {
+pub(super) async fn snapshot(address: &Address, name: &str) -> Result<ChecksumFuture, DatabaseError> {
     let mut link = open(address, &format!("{name} compares")).await?;
-    link.ask(BEGIN).await?;
+    link.query_values(BEGIN).await?;
     Ok(Box::pin(async move {
         let sums = "SELECT coalesce(json_object_agg(name, holds), '{}') FROM sequel.sums()";
-        let text = link.ask(&[sums, "COMMIT"]).await?.into_iter().flatten().flatten().next();
+        let text = link.query_values(&[sums, "COMMIT"]).await?.into_iter().flatten().flatten().next();
         serde_json::from_str(&text.unwrap_or_default())
             .map_err(|error| DatabaseError::Refused(error.to_string()))
     }))

@@ -10,7 +10,7 @@ const FUNCTIONS: &str =
     "(now|clock_timestamp|statement_timestamp|transaction_timestamp|timeofday|gen_random_uuid)\\(\\)";
 
 /// A heading, and a query for lines below it.
-const QUESTIONS: &[(&str, &str)] = &[
+const CHECKS: &[(&str, &str)] = &[
     (
         "Defaults that take the time or chance of each server. These statements mend them, sent through sequeld once it runs:",
         "SELECT format('ALTER TABLE %s ALTER %I SET DEFAULT %s;', d.adrelid::regclass, a.attname, \
@@ -52,7 +52,7 @@ const QUESTIONS: &[(&str, &str)] = &[
     ),
 ];
 
-const DIFFERING_FUNCTIONS: &str = "Functions that ask their own server, which no write, default or trigger may call. One that asks only for the time or for \
+const NON_DETERMINISTIC_FUNCTIONS: &str = "Functions that ask their own server, which no write, default or trigger may call. One that asks only for the time or for \
      identifiers is mended by creating it again through sequeld:";
 
 const CATCHING_FUNCTIONS: &str = "Functions that catch all errors around a write, and their callers. They also catch a lock timeout or a full disk of \
@@ -80,28 +80,28 @@ pub(crate) struct Report {
 pub(crate) async fn report(address: &Address) -> Result<Report, DatabaseError> {
     let mut link = open(address, "sequeld check").await?;
     // With this path, PostgreSQL writes its own functions without their schema, and all others with it.
-    link.ask(&["SET search_path = pg_catalog"]).await?;
+    link.query_values(&["SET search_path = pg_catalog"]).await?;
     let lines = |answers: Vec<Vec<Option<String>>>| -> Vec<String> {
         answers.into_iter().flatten().flatten().collect()
     };
     let mut hazards = Vec::new();
-    for (heading, query) in QUESTIONS {
-        hazards.push((*heading, lines(link.ask(&[&query.replace("$1", &format!("'{FUNCTIONS}'"))]).await?)));
+    for (heading, query) in CHECKS {
+        hazards.push((*heading, lines(link.query_values(&[&query.replace("$1", &format!("'{FUNCTIONS}'"))]).await?)));
     }
     let catalog = super::catalog::read(&mut link).await?;
-    hazards.push((DIFFERING_FUNCTIONS, catalog.differing_functions()));
+    hazards.push((NON_DETERMINISTIC_FUNCTIONS, catalog.non_deterministic_functions()));
     hazards.push((CATCHING_FUNCTIONS, catalog.hiding_functions()));
     hazards.retain(|(_, lines)| !lines.is_empty());
-    Ok(Report { hazards, versions: lines(link.ask(&[VERSIONS]).await?) })
+    Ok(Report { hazards, versions: lines(link.query_values(&[VERSIONS]).await?) })
 }
 
 pub(super) async fn installation(link: &mut Link) -> Result<Installation, DatabaseError> {
-    let json = link.ask(&[INSTALLATION]).await?.into_iter().flatten().flatten().next().unwrap_or_default();
+    let json = link.query_values(&[INSTALLATION]).await?.into_iter().flatten().flatten().next().unwrap_or_default();
     serde_json::from_str(&json).map_err(|error| DatabaseError::Refused(error.to_string()))
 }
 
 /// Logs the findings of `sequeld check`, since pre-existing definitions cause no other warning.
-pub(crate) async fn warn_of(address: &Address) {
+pub(crate) async fn log_findings(address: &Address) {
     match report(address).await {
         Ok(Report { hazards, .. }) => {
             for (heading, lines) in hazards {

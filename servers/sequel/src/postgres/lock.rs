@@ -26,7 +26,7 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     let mut told = false;
     loop {
-        let answers = link.ask(&[LOCK, HOLDER, NEIGHBOURS]).await?;
+        let answers = link.query_values(&[LOCK, HOLDER, NEIGHBOURS]).await?;
         if answers[0] == [Some("t".to_owned())] {
             if let Some(Some(database)) = answers[2].first() {
                 tracing::warn!(
@@ -53,9 +53,9 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
 /// Moves the lock to another session of this server. A response on the old one proves that the database has
 /// not restarted.
 pub(super) async fn transfer(old: &mut Link, new: &mut Link) -> Result<(), DatabaseError> {
-    old.ask(&["SELECT pg_advisory_unlock_all()"]).await?;
+    old.query_values(&["SELECT pg_advisory_unlock_all()"]).await?;
     old.close().await;
-    if new.ask(&[LOCK]).await?[0] == [Some("t".to_owned())] {
+    if new.query_values(&[LOCK]).await?[0] == [Some("t".to_owned())] {
         Ok(())
     } else {
         Err(DatabaseError::Unavailable("another sequeld has locked the database".to_owned()))
@@ -69,7 +69,7 @@ pub(super) async fn instance(link: &mut Link) -> Result<Option<Instance>, Databa
         "SELECT pg_catalog.current_database()",
         "SELECT pg_catalog.pg_postmaster_start_time()",
     ];
-    let mut answers = match link.ask(&asked).await.map_err(DatabaseError::from) {
+    let mut answers = match link.query_values(&asked).await.map_err(DatabaseError::from) {
         // An administrator may have revoked the function.
         Err(DatabaseError::Refused(_)) => return Ok(None),
         answers => answers?.into_iter().flatten().flatten(),

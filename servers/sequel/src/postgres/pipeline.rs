@@ -24,14 +24,14 @@ const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
 pub(super) struct Pipeline {
     out: BytesMut,
     /// For each statement, whether the frames that it returns are kept.
-    kept: Vec<Kept>,
+    capture: Vec<Capture>,
     /// Whether every statement is sent with its text, because a request deallocates the prepared ones.
     pub(super) unprepared: bool,
 }
 
 /// The part of an answer that is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kept {
+pub(super) enum Capture {
     /// Nothing.
     Nothing,
     /// Warnings and other notices.
@@ -88,7 +88,7 @@ pub(super) enum Source<'a> {
 impl Pipeline {
     /// The number of statements.
     pub(super) const fn len(&self) -> usize {
-        self.kept.len()
+        self.capture.len()
     }
 
     /// Prepares an internal statement under a name.
@@ -114,23 +114,23 @@ impl Pipeline {
     }
 
     /// Executes an internal statement with values in text form. Rows come back in binary form.
-    pub(super) fn execute(&mut self, name: &str, values: &[Option<&str>], kept: Kept) {
+    pub(super) fn execute(&mut self, name: &str, values: &[Option<&str>], capture: Capture) {
         let text = self.unprepared.then(|| own_text(name)).flatten();
         if let Some(sql) = text {
             self.prepare("", sql);
         }
-        self.execute_in(if text.is_some() { "" } else { name }, values, &[1], kept);
+        self.execute_in(if text.is_some() { "" } else { name }, values, &[1], capture);
     }
 
     /// The same with a choice of formats for the rows.
-    pub(super) fn execute_in(&mut self, name: &str, values: &[Option<&str>], results: &[i16], kept: Kept) {
+    pub(super) fn execute_in(&mut self, name: &str, values: &[Option<&str>], results: &[i16], capture: Capture) {
         let values = values.iter().map(|value| value.map(str::as_bytes));
         self.bind(name, &[], values, results);
-        self.finish(false, kept);
+        self.finish(false, capture);
     }
 
     /// Executes a client's statement.
-    pub(super) fn execute_for_client(&mut self, source: Source<'_>, statement: &Statement, kept: Kept) {
+    pub(super) fn execute_for_client(&mut self, source: Source<'_>, statement: &Statement, capture: Capture) {
         let name = match source {
             Source::Prepared(name) => name,
             Source::New(name) => {
@@ -144,7 +144,7 @@ impl Pipeline {
             statement.values.iter().map(Option::as_deref),
             &statement.results,
         );
-        self.finish(statement.describe, kept);
+        self.finish(statement.describe, capture);
     }
 
     fn bind<'a>(
@@ -175,7 +175,7 @@ impl Pipeline {
         });
     }
 
-    fn finish(&mut self, describe: bool, kept: Kept) {
+    fn finish(&mut self, describe: bool, capture: Capture) {
         if describe {
             frame(&mut self.out, b'D', |out| {
                 out.put_u8(b'P');
@@ -186,7 +186,7 @@ impl Pipeline {
             put_text(out, "");
             out.put_i32(0);
         });
-        self.kept.push(kept);
+        self.capture.push(capture);
     }
 }
 
@@ -212,20 +212,20 @@ impl Link {
 
     /// Sends a pipeline, and waits until PostgreSQL is ready again.
     pub(super) async fn exchange(&mut self, pipeline: Pipeline) -> Answers {
-        let Pipeline { mut out, kept, .. } = pipeline;
+        let Pipeline { mut out, capture, .. } = pipeline;
         empty(&mut out, b'S');
-        self.send(out, kept).await
+        self.send(out, capture).await
     }
 
     /// Executes internal statements, and returns the first column of each one's rows.
-    pub(super) async fn ask(
+    pub(super) async fn query_values(
         &mut self,
         statements: &[&str],
     ) -> Result<Vec<Vec<Option<String>>>, PipelineError> {
         let mut pipeline = Pipeline::default();
         for sql in statements {
             pipeline.prepare("", sql);
-            pipeline.execute_in("", &[], &[], Kept::Rows);
+            pipeline.execute_in("", &[], &[], Capture::Rows);
         }
         let Answers { done, failure, .. } = self.exchange(pipeline).await;
         failure.map_or_else(|| Ok(done.iter().map(first_column).collect()), Err)
@@ -255,9 +255,9 @@ impl Link {
         }
     }
 
-    async fn send(&mut self, mut out: BytesMut, kept: Vec<Kept>) -> Answers {
+    async fn send(&mut self, mut out: BytesMut, capture: Vec<Capture>) -> Answers {
         let mut reading =
-            Reading { kept, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
+            Reading { capture, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
         // The remaining bytes of an oversized message. Every server receives it, so it must not break the
         // connection.
         let mut unwanted = 0_usize;
@@ -297,7 +297,7 @@ impl Link {
 
 /// The answers so far.
 struct Reading {
-    kept: Vec<Kept>,
+    capture: Vec<Capture>,
     done: Vec<Bytes>,
     current: BytesMut,
     too_many: bool,
@@ -306,14 +306,14 @@ struct Reading {
 
 impl Reading {
     fn take(&mut self, frame: Frame) {
-        let kept = self.kept.get(self.done.len()).copied().unwrap_or(Kept::Nothing);
+        let capture = self.capture.get(self.done.len()).copied().unwrap_or(Capture::Nothing);
         match frame.tag() {
             b'E' => self.refused = Some(frame),
-            b'D' if kept == Kept::Rows && self.current.len() + frame.bytes().len() > MAX_ROWS => {
+            b'D' if capture == Capture::Rows && self.current.len() + frame.bytes().len() > MAX_ROWS => {
                 self.too_many = true;
                 self.current.clear();
             }
-            b'D' if kept != Kept::Rows || self.too_many => {}
+            b'D' if capture != Capture::Rows || self.too_many => {}
             b'C' | b'I' => {
                 if std::mem::take(&mut self.too_many) {
                     self.current.clear();
@@ -321,13 +321,13 @@ impl Reading {
                     Message::error("54000", message).hint("SELECT them.").put(&mut self.current);
                 }
                 // It also follows that error, which ends the client's answer: servers compare it.
-                if matches!(kept, Kept::Tag | Kept::Rows) {
+                if matches!(capture, Capture::Tag | Capture::Rows) {
                     self.current.put_slice(frame.bytes());
                 }
                 self.done.push(self.current.split().freeze());
             }
             b'N' if self.current.len() > MAX_ROWS => {}
-            b'T' | b'n' | b'D' | b'N' if matches!(kept, Kept::Notices | Kept::Rows) => {
+            b'T' | b'n' | b'D' | b'N' if matches!(capture, Capture::Notices | Capture::Rows) => {
                 self.current.put_slice(frame.bytes());
             }
             _ => {}

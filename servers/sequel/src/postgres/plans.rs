@@ -7,7 +7,7 @@
 use squawk_lexer::TokenKind;
 
 use crate::request::{Request, Statement, Work};
-use crate::sql::{Words, begins_with};
+use crate::sql::{Tokens, begins_with};
 
 /// The setting for a request, unless it takes generic plans, which are the session's default.
 ///
@@ -22,21 +22,21 @@ fn takes_generic_plan(statement: &Statement) -> bool {
     if statement.values.is_empty() {
         return begins_with(&statement.sql, &["delete", "insert", "merge", "update"]);
     }
-    begins_with(&statement.sql, &["delete", "update"]) && is_keyed(&Words::of(&statement.sql))
+    begins_with(&statement.sql, &["delete", "update"]) && is_keyed(&Tokens::of(&statement.sql))
 }
 
 /// Whether a statement has one table, and only conditions such as `id = $1`, whose values hardly change the plan.
-fn is_keyed(words: &Words<'_>) -> bool {
-    let Some(filter) = (0..words.len()).find(|&at| words.is(at, "where")) else { return false };
-    let end = (filter..words.len()).find(|&at| words.is(at, "returning")).unwrap_or(words.len());
+fn is_keyed(tokens: &Tokens<'_>) -> bool {
+    let Some(filter) = (0..tokens.len()).find(|&at| tokens.is(at, "where")) else { return false };
+    let end = (filter..tokens.len()).find(|&at| tokens.is(at, "returning")).unwrap_or(tokens.len());
     let is_condition = |at: usize| {
-        words.is_one_of(at, &["where", "and"])
-            && words.is_name(at + 1)
-            && words.text(at + 2) == "="
-            && matches!(words.kind(at + 3), TokenKind::PositionalParam { .. } | TokenKind::Literal { .. })
+        tokens.is_one_of(at, &["where", "and"])
+            && tokens.is_name(at + 1)
+            && tokens.text(at + 2) == "="
+            && matches!(tokens.kind(at + 3), TokenKind::PositionalParam { .. } | TokenKind::Literal { .. })
     };
     (filter..end).step_by(4).all(is_condition)
-        && !(2..words.len()).any(|at| words.is_one_of(at, &["from", "select", "using"]))
+        && !(2..tokens.len()).any(|at| tokens.is_one_of(at, &["from", "select", "using"]))
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use super::pipeline::{Kept, Pipeline, Source};
+use super::pipeline::{Capture, Pipeline, Source};
 use crate::request::Statement;
-use crate::sql::{Words, begins_with};
+use crate::sql::{Tokens, begins_with};
 
 /// The capacity of the statement cache. It is cleared when full.
 const MAX_PREPARED: usize = 500;
@@ -35,14 +35,14 @@ impl Prepared {
         pipeline: &mut Pipeline,
         statement: &Statement,
         settings: &[(String, String)],
-        kept: Kept,
+        capture: Capture,
     ) {
         if ends_transaction(&statement.sql) {
             // No session of this version orders such a statement. It would roll back the preceding requests,
             // and this error is the same everywhere.
             let sql = "DO $$BEGIN RAISE invalid_transaction_termination USING MESSAGE = 'a write cannot end its transaction'; END$$";
             let refusal = Statement { sql: sql.to_owned(), ..Statement::default() };
-            return pipeline.execute_for_client(Source::New(""), &refusal, kept);
+            return pipeline.execute_for_client(Source::New(""), &refusal, capture);
         }
         if !is_plain(&statement.sql) {
             self.redefined = true;
@@ -51,9 +51,9 @@ impl Prepared {
         // PostgreSQL 17 lets a transaction use a value that it adds to a new enum, unless it has a savepoint.
         // Whether a request has one differs between servers, so this statement always does.
         if self.redefined && may_add_enum_value(&statement.sql) {
-            pipeline.execute("nest", &[], Kept::Nothing);
-            pipeline.execute_for_client(Source::New(""), statement, kept);
-            return pipeline.execute("unnest", &[], Kept::Nothing);
+            pipeline.execute("nest", &[], Capture::Nothing);
+            pipeline.execute_for_client(Source::New(""), statement, capture);
+            return pipeline.execute("unnest", &[], Capture::Nothing);
         }
         // A statement without parameters has its values inline, and rarely recurs.
         if self.redefined
@@ -61,7 +61,7 @@ impl Prepared {
             || statement.values.is_empty()
             || statement.sql.len() > MAX_PREPARED_BYTES
         {
-            pipeline.execute_for_client(Source::New(""), statement, kept);
+            pipeline.execute_for_client(Source::New(""), statement, capture);
             return;
         }
         if self.known.len() >= MAX_PREPARED {
@@ -71,13 +71,13 @@ impl Prepared {
         match self.known.get_mut(&key) {
             None => {
                 self.known.insert(key, None);
-                pipeline.execute_for_client(Source::New(""), statement, kept);
+                pipeline.execute_for_client(Source::New(""), statement, capture);
             }
-            Some(Some(name)) => pipeline.execute_for_client(Source::Prepared(name), statement, kept),
+            Some(Some(name)) => pipeline.execute_for_client(Source::Prepared(name), statement, capture),
             Some(unnamed) => {
                 self.names += 1;
                 let name = unnamed.insert(format!("client {}", self.names));
-                pipeline.execute_for_client(Source::New(name), statement, kept);
+                pipeline.execute_for_client(Source::New(name), statement, capture);
             }
         }
     }
@@ -95,7 +95,7 @@ impl Prepared {
 }
 
 fn ends_transaction(sql: &str) -> bool {
-    begins_with(sql, &["abort", "commit", "end", "rollback"]) && !Words::of(sql).have(&["to"])
+    begins_with(sql, &["abort", "commit", "end", "rollback"]) && !Tokens::of(sql).have(&["to"])
 }
 
 fn may_add_enum_value(sql: &str) -> bool {

@@ -146,5 +146,5 @@ fn major_version(connected: &Connected) -> Option<u32> {
 /// The first column of a query, from a session of its own that has no settings.
 pub(crate) async fn column(address: &Address, sql: &str) -> Result<Vec<String>, DatabaseError> {
     let connected = connect(address, &[]).await.map_err(|error| DatabaseError::Refused(error.to_string()))?;
-    Ok(Link::new(connected).ask(&[sql]).await?.into_iter().flatten().flatten().collect())
+    Ok(Link::new(connected).query_values(&[sql]).await?.into_iter().flatten().flatten().collect())
 }

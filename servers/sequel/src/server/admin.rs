@@ -20,7 +20,7 @@ use super::Status;
 pub(super) struct Admin {
     pub(super) status: watch::Receiver<Status>,
     /// The connection permits, and their total number.
-    pub(super) places: Arc<Semaphore>,
+    pub(super) permits: Arc<Semaphore>,
     pub(super) most: usize,
 }
 
@@ -31,7 +31,7 @@ impl Monitored for Admin {
             return Readiness::Ready;
         }
         Readiness::NotReady(
-            status.hindrance().unwrap_or_else(|| format!("catching up, at position {}", status.position)),
+            status.unavailable_reason().unwrap_or_else(|| format!("catching up, at position {}", status.position)),
         )
     }
 
@@ -45,7 +45,7 @@ impl Monitored for Admin {
 impl Collector for Admin {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let status = self.status.borrow().clone();
-        let clients = self.most - self.places.available_permits().min(self.most);
+        let clients = self.most - self.permits.available_permits().min(self.most);
         let gauges = [
             ("serving", "1 while clients are served", u64::from(status.serving)),
             ("position", "The position of the next batch that the database lacks", status.position),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::servers::list;
-use super::sums::{self, Summed, Sums};
+use super::sums::{self, ChecksumState, Checksums};
 use super::{Event, Orderer};
 use crate::core::verdict::{differences, is_outvoted};
 use crate::request::{Request, Work};
@@ -30,7 +30,7 @@ const MAX_SHOWN_TABLES: usize = 3;
 
 /// The findings of the comparisons.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Finding {
+pub struct AuditResult {
     /// The difference between the databases.
     pub difference: Option<String>,
     /// Whether a majority has different contents from this server.
@@ -41,7 +41,7 @@ pub struct Finding {
 
 pub(super) struct Auditor {
     pub(super) sessions: watch::Receiver<Option<Session>>,
-    pub(super) own: watch::Receiver<Option<Sums>>,
+    pub(super) own: watch::Receiver<Option<Checksums>>,
     pub(super) orderer: Orderer,
     pub(super) root: String,
     pub(super) name: String,
@@ -51,24 +51,24 @@ pub(super) struct Auditor {
 
 /// The progress of the last comparison.
 struct Round {
-    own: Option<Sums>,
+    own: Option<Checksums>,
     since: Instant,
     is_published: bool,
     /// Whether all running servers have answered.
     is_complete: bool,
     /// Whether one of them is still computing checksums.
-    is_under_way: bool,
+    is_in_progress: bool,
     longest: Duration,
 }
 
 impl Round {
-    fn new(own: Option<Sums>) -> Self {
+    fn new(own: Option<Checksums>) -> Self {
         Self {
             own,
             since: Instant::now(),
             is_published: false,
             is_complete: false,
-            is_under_way: false,
+            is_in_progress: false,
             longest: Duration::ZERO,
         }
     }
@@ -94,7 +94,7 @@ impl Auditor {
                     self.withdraw(&session).await?;
                     round.is_published = true;
                 }
-                self.judge(&session, &mut round).await?;
+                self.evaluate(&session, &mut round).await?;
                 self.order_next(&session, &mut round).await
             };
             if let Err(error) = done.await {
@@ -107,39 +107,39 @@ impl Auditor {
     /// wait.
     async fn withdraw(&self, session: &Session) -> Result<(), OperationError> {
         match sums::read(session, &self.root, &self.name).await? {
-            Some(left) if left.summed == Summed::Working => {
-                self.publish(session, &Sums { summed: Summed::Abandoned, ..left }).await
+            Some(left) if left.summed == ChecksumState::Working => {
+                self.publish(session, &Checksums { summed: ChecksumState::Abandoned, ..left }).await
             }
             _ => Ok(()),
         }
     }
 
-    async fn publish(&self, session: &Session, own: &Sums) -> Result<(), OperationError> {
+    async fn publish(&self, session: &Session, own: &Checksums) -> Result<(), OperationError> {
         session.write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default()).await
     }
 
     /// Publishes this server's checksums, and compares them with those that the others have published.
-    async fn judge(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
+    async fn evaluate(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         let Some(own) = round.own.as_ref().filter(|_| !round.is_complete) else { return Ok(()) };
         if !round.is_published {
             self.publish(session, own).await?;
             round.is_published = true;
         }
         let servers = list(session, &self.root).await?;
-        let (mut found, mut is_complete, mut is_under_way) = (BTreeMap::new(), true, false);
+        let (mut found, mut is_complete, mut is_in_progress) = (BTreeMap::new(), true, false);
         for (name, (_, runs)) in &servers {
             match sums::read(session, &self.root, name).await?.filter(|sums| sums.position == own.position) {
-                Some(Sums { summed: Summed::Working, .. }) => is_under_way |= runs,
-                Some(Sums { summed, took, .. }) => {
+                Some(Checksums { summed: ChecksumState::Working, .. }) => is_in_progress |= runs,
+                Some(Checksums { summed, took, .. }) => {
                     round.longest = round.longest.max(took);
-                    if let Summed::Done(tables) = summed {
+                    if let ChecksumState::Done(tables) = summed {
                         found.insert(name.clone(), tables);
                     }
                 }
                 None => is_complete &= !runs,
             }
         }
-        (round.is_complete, round.is_under_way) = (is_complete && !is_under_way, is_under_way);
+        (round.is_complete, round.is_in_progress) = (is_complete && !is_in_progress, is_in_progress);
         let Some(tables) = found.get(&self.name) else { return Ok(()) };
         let mut finding = self.orderer.status.borrow().finding.clone();
         // A server of an older version may have committed a write with a different outcome from the recorded
@@ -160,14 +160,14 @@ impl Auditor {
             finding.difference = None;
         }
         // The owner may have stopped.
-        let _ = self.orderer.events.send(Event::Finding(finding)).await;
+        let _ = self.orderer.events.send(Event::AuditResult(finding)).await;
         Ok(())
     }
 
     /// Orders a comparison if one is due, and this is the first serving server.
     async fn order_next(&self, session: &Session, round: &mut Round) -> Result<(), OperationError> {
         if self.every.is_zero()
-            || round.is_under_way
+            || round.is_in_progress
             || round.since.elapsed() < self.every.max(round.longest * IDLE_RATIO)
         {
             return Ok(());

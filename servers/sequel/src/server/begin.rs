@@ -21,7 +21,7 @@ const SESSION_WAIT: Duration = Duration::from_secs(10);
 
 /// The content of the znode `log`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct About {
+pub(super) struct LogMetadata {
     format: u32,
     /// The log's unique id.
     pub(super) id: String,
@@ -74,7 +74,7 @@ pub(super) async fn admit(
                      If ZooKeeper has lost its data, docs/sequeld/recovery.md#a-lost-log says what to do"
                 ));
             }
-            let about = About {
+            let about = LogMetadata {
                 format: FORMAT,
                 id: format!("{:016x}", rand::random::<u64>()),
                 empty: identity.empty,
@@ -91,7 +91,7 @@ pub(super) async fn admit(
             // Another server may have won the race.
             continue;
         };
-        let about: About = serde_json::from_slice(&data).map_err(|error| {
+        let about: LogMetadata = serde_json::from_slice(&data).map_err(|error| {
             DatabaseError::Refused(format!("{path} in ZooKeeper is not of sequeld: {error}"))
         })?;
         if about.format != FORMAT {
@@ -154,7 +154,7 @@ pub(super) async fn trimmed_with_version(
 }
 
 fn compare(
-    about: &About,
+    about: &LogMetadata,
     name: &str,
     identity: &Identity,
     founded: bool,
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn only_a_database_that_can_become_equal_takes_part() {
-        let about = |empty| About {
+        let about = |empty| LogMetadata {
             format: FORMAT,
             id: "a".to_owned(),
             empty,

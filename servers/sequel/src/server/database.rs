@@ -13,7 +13,7 @@ use super::begin::{Admission, admit, connected, continues, found, trimmed};
 use super::log::hold;
 use super::owner::Run;
 use super::servers::{differing_installations, list};
-use super::sums::Summer;
+use super::sums::Checksummer;
 use super::{Event, Finding, Status};
 use crate::core::ballot::Question;
 use crate::core::{Failure, Input, Outcome, Standing, Step};
@@ -22,14 +22,14 @@ use crate::postgres::Redefinitions;
 use crate::request::Work;
 
 /// Steps that take this long may be blocked, within a function, on a table that is being checksummed.
-const GIVE_WAY_AFTER: Duration = Duration::from_secs(2);
+const PREEMPT_AFTER: Duration = Duration::from_secs(2);
 
 /// The parts of the server that a database task needs.
-pub(super) struct Surroundings {
+pub(super) struct TaskContext {
     pub(super) runs: mpsc::Receiver<Run>,
     pub(super) interrupts: Arc<Notify>,
     pub(super) status: watch::Receiver<Status>,
-    pub(super) summer: Summer,
+    pub(super) checksummer: Checksummer,
     pub(super) redefinitions: Redefinitions,
     /// The database's installation, once it is open.
     pub(super) installation: watch::Sender<(Installation, Option<Instance>)>,
@@ -45,7 +45,7 @@ pub(super) struct Surroundings {
 
 pub(super) struct DatabaseTask<D> {
     database: D,
-    around: Surroundings,
+    context: TaskContext,
     /// The log to which the database was admitted.
     admitted: Option<String>,
     interrupter: Option<Interrupter>,
@@ -54,17 +54,17 @@ pub(super) struct DatabaseTask<D> {
 }
 
 impl<D: Database> DatabaseTask<D> {
-    pub(super) const fn new(database: D, around: Surroundings) -> Self {
-        Self { database, around, admitted: None, interrupter: None, redefines: false }
+    pub(super) const fn new(database: D, context: TaskContext) -> Self {
+        Self { database, context, admitted: None, interrupter: None, redefines: false }
     }
 
     pub(super) async fn run(mut self) -> Option<String> {
         loop {
             let run = tokio::select! {
                 biased;
-                run = self.around.runs.recv() => run,
+                run = self.context.runs.recv() => run,
                 reason = self.database.lost() => {
-                    if self.around.events.send(Event::Input(lost(reason))).await.is_err() {
+                    if self.context.events.send(Event::Input(lost(reason))).await.is_err() {
                         return None;
                     }
                     continue;
@@ -82,7 +82,7 @@ impl<D: Database> DatabaseTask<D> {
                 Run::Consult(question) => Event::Input(self.consult(question).await),
                 Run::Steps(steps) => Event::Input(Input::Ran(self.execute_and_compare(steps).await)),
             };
-            if self.around.events.send(event).await.is_err() {
+            if self.context.events.send(event).await.is_err() {
                 return None;
             }
         }
@@ -93,7 +93,7 @@ impl<D: Database> DatabaseTask<D> {
         let mut comparison = None;
         for step in &steps {
             let Step::Execute { request, moment, .. } = step else { continue };
-            let replays = || !self.around.status.borrow().caught_up;
+            let replays = || !self.context.status.borrow().caught_up;
             match request.work {
                 Work::Audit if replays() => comparison = Some((moment.position, None)),
                 Work::Audit | Work::Compare => {
@@ -101,8 +101,8 @@ impl<D: Database> DatabaseTask<D> {
                 }
                 _ if request.redefines() => {
                     self.redefines = true;
-                    if self.around.summer.is_working() {
-                        self.around.summer.give_way().await;
+                    if self.context.checksummer.is_working() {
+                        self.context.checksummer.preempt().await;
                     }
                 }
                 _ => {}
@@ -111,11 +111,11 @@ impl<D: Database> DatabaseTask<D> {
         let commits = steps.last() == Some(&Step::Commit);
         let outcome = self.execute(steps).await;
         if commits && outcome.failure.is_none() && std::mem::take(&mut self.redefines) {
-            self.around.redefinitions.add();
+            self.context.redefinitions.add();
         }
         // Only the commit shows that the database was at that position.
         if let (None, Some((position, snapshot))) = (&outcome.failure, comparison) {
-            self.around.summer.begin(position, snapshot);
+            self.context.checksummer.begin(position, snapshot);
         }
         outcome
     }
@@ -125,8 +125,8 @@ impl<D: Database> DatabaseTask<D> {
         loop {
             tokio::select! {
                 outcome = &mut running => return outcome,
-                () = sleep(GIVE_WAY_AFTER), if self.around.summer.is_working() => self.around.summer.give_way().await,
-                () = self.around.interrupts.notified() => {
+                () = sleep(PREEMPT_AFTER), if self.context.checksummer.is_working() => self.context.checksummer.preempt().await,
+                () = self.context.interrupts.notified() => {
                     if let Some(interrupt) = &self.interrupter {
                         interrupt().await;
                     }
@@ -136,7 +136,7 @@ impl<D: Database> DatabaseTask<D> {
     }
 
     async fn consult(&mut self, question: Question) -> Input {
-        let Surroundings { session, root, name, .. } = &mut self.around;
+        let TaskContext { session, root, name, .. } = &mut self.context;
         let shared = async {
             let session = connected(session).await.map_err(|error| error.to_string())?;
             consult(&session, root, name, question).await.map_err(|error| error.to_string())?
@@ -151,16 +151,16 @@ impl<D: Database> DatabaseTask<D> {
         let identity = self.database.connect().await?;
         self.interrupter = self.database.interrupter();
         // The database may have lost commits, or have one whose response was lost.
-        self.around.redefinitions.add();
-        let session = connected(&mut self.around.session).await?;
+        self.context.redefinitions.add();
+        let session = connected(&mut self.context.session).await?;
         // A restarted database is the same one if its log is. A different database may now have the address.
         if self.admitted.is_none() || self.admitted != identity.log {
-            match admit(&session, &self.around.root, &self.around.name, &identity, &self.around.about).await?
+            match admit(&session, &self.context.root, &self.context.name, &identity, &self.context.about).await?
             {
                 Admission::Member => self.admitted = identity.log,
                 Admission::New(log) => {
                     self.database.adopt(&log).await?;
-                    found(&session, &self.around.root).await?;
+                    found(&session, &self.context.root).await?;
                     info!(log, "this database takes part from the first request on");
                     self.admitted = Some(log);
                 }
@@ -168,8 +168,8 @@ impl<D: Database> DatabaseTask<D> {
         }
         let standing = self.database.standing().await?;
         let unavailable = |error: OperationError| DatabaseError::Unavailable(error.to_string());
-        let trimmed = trimmed(&session, &self.around.root).await.map_err(unavailable)?;
-        if !continues(&session, &self.around.root, &standing).await.map_err(unavailable)? {
+        let trimmed = trimmed(&session, &self.context.root).await.map_err(unavailable)?;
+        if !continues(&session, &self.context.root, &standing).await.map_err(unavailable)? {
             return Err(DatabaseError::Refused(format!(
                 "this database is at position {}, and the log in ZooKeeper has not what it has executed last: ZooKeeper was restored from \
                      an older state; docs/sequeld/recovery.md#a-lost-log says what to do",
@@ -183,27 +183,27 @@ impl<D: Database> DatabaseTask<D> {
                 standing.position
             )));
         }
-        let mut others = list(&session, &self.around.root).await.map_err(unavailable)?;
-        let own = others.remove(&self.around.name);
+        let mut others = list(&session, &self.context.root).await.map_err(unavailable)?;
+        let own = others.remove(&self.context.name);
         let installations = others.iter().map(|(name, (about, _))| (name, &about.installation));
         for line in
-            differing_installations(installations.chain([(&self.around.name, &identity.installation)]))
+            differing_installations(installations.chain([(&self.context.name, &identity.installation)]))
         {
             warn!("{line}");
         }
         let instance = self.database.instance().await?;
-        self.around.installation.send_replace((identity.installation, instance));
+        self.context.installation.send_replace((identity.installation, instance));
         // A restart does not clear a divergence.
-        if !self.around.status.borrow().admitted
+        if !self.context.status.borrow().admitted
             && let Some((about, _)) = own
         {
             let finding = Finding { difference: about.difference, outvoted: about.outvoted, compared: 0 };
-            let _ = self.around.events.send(Event::Finding(finding)).await;
+            let _ = self.context.events.send(Event::Finding(finding)).await;
         }
         // An earlier process of this server may have promised to stop there.
-        let hold = hold(&session, &self.around.root).await.map_err(unavailable)?;
+        let hold = hold(&session, &self.context.root).await.map_err(unavailable)?;
         // The owner may have stopped.
-        let _ = self.around.events.send(Event::Input(Input::Hold(hold))).await;
+        let _ = self.context.events.send(Event::Input(Input::Hold(hold))).await;
         info!(position = standing.position, "the database is open");
         Ok(standing)
     }

@@ -108,7 +108,7 @@ impl Log {
                 // The earlier session has expired.
                 continue;
             };
-            match self.is_the_same(&session).await {
+            match self.is_same_log(&session).await {
                 Ok(true) => {}
                 Ok(false) => {
                     let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sequeld/recovery.md#a-lost-log says what to do";
@@ -140,7 +140,7 @@ impl Log {
     }
 
     /// Whether this is the log that the database belongs to.
-    async fn is_the_same(&self, session: &Session) -> Result<bool, OperationError> {
+    async fn is_same_log(&self, session: &Session) -> Result<bool, OperationError> {
         let Some(about) = self.about.get() else { return Ok(true) };
         let root = self.config.connect.root();
         // A new session may be connected to a lagging ZooKeeper server.
@@ -165,7 +165,7 @@ impl Log {
             tokio::select! {
                 () = session.broken() => return,
                 command = self.commands.recv() => match command {
-                    Some(command) => under_way.push(carry_out(session, &root, &appender, &reads, command)),
+                    Some(command) => under_way.push(dispatch(session, &root, &appender, &reads, command)),
                     None => return,
                 },
                 Some(done) = under_way.next() => match done {
@@ -187,7 +187,7 @@ impl Log {
     }
 }
 
-async fn carry_out(
+async fn dispatch(
     session: &Session,
     root: &str,
     appender: &Appender,

@@ -13,7 +13,7 @@ pub(crate) mod records;
 mod roles;
 pub mod servers;
 pub(crate) mod sums;
-mod upkeep;
+mod maintenance;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,13 +37,13 @@ use crate::sqlite::{self, Sessions};
 
 use admin::Admin;
 use audit::Auditor;
-pub use audit::Finding;
-use database::{DatabaseTask, Surroundings};
+pub use audit::AuditResult;
+use database::{DatabaseTask, TaskContext};
 use listener::{accept, fit_clients};
 use log::Log;
 use owner::Owner;
-use sums::Summer;
-use upkeep::Upkeep;
+use sums::Checksummer;
+use maintenance::Maintenance;
 
 /// The capacity of the owner's event queue.
 const EVENTS: usize = 4_096;
@@ -52,7 +52,7 @@ const EVENTS: usize = 4_096;
 const COMMANDS: usize = 1_024;
 
 /// How long a client waits for a faulty server before it is told to try another.
-const TROUBLE_WAIT: Duration = Duration::from_secs(3);
+const FAULT_WAIT: Duration = Duration::from_secs(3);
 
 /// The timeout for closing the ZooKeeper session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +65,7 @@ pub struct Config {
     /// The address for clients.
     pub listen: SocketAddr,
     /// The database.
-    pub database: Place,
+    pub database: DatabaseLocation,
     /// ZooKeeper, and the znode of this log.
     pub zookeeper: ConnectString,
     /// The name of this server among those of the log.
@@ -88,7 +88,7 @@ pub struct Config {
 
 /// The location of a database.
 #[derive(Clone, Debug)]
-pub enum Place {
+pub enum DatabaseLocation {
     /// A PostgreSQL server.
     Postgres(Address),
     /// A SQLite file.
@@ -114,7 +114,7 @@ pub struct Status {
     /// Whether the database has applied everything that was ordered before it was opened.
     pub caught_up: bool,
     /// The findings of the comparisons.
-    pub finding: Finding,
+    pub finding: AuditResult,
     /// Whether clients are served.
     pub serving: bool,
     /// The next position to apply.
@@ -124,7 +124,7 @@ pub struct Status {
     /// The number of executed requests of this server's clients.
     pub answered: u64,
     /// Requests before this position have to be trimmed, because the log is too large.
-    pub heavy: u64,
+    pub trim_before: u64,
     /// Why the server makes no progress.
     pub trouble: Option<String>,
     /// Its sender id.
@@ -137,13 +137,13 @@ pub struct Status {
 
 impl Status {
     /// Why clients should not wait for this server.
-    fn hindrance(&self) -> Option<String> {
+    fn unavailable_reason(&self) -> Option<String> {
         self.finding.outvoted.then(|| OUTVOTED.to_owned()).or_else(|| self.trouble.clone())
     }
 }
 
 enum Event {
-    Finding(Finding),
+    AuditResult(AuditResult),
     Input(Input),
     Order(Request, oneshot::Sender<Answer>),
     Stop(String),
@@ -208,17 +208,17 @@ impl Orderer {
     /// The reason why it does not.
     pub async fn served_within(&self, limit: Duration) -> Result<(), String> {
         let mut status = self.status.clone();
-        for limit in [TROUBLE_WAIT.min(limit), limit.saturating_sub(TROUBLE_WAIT)] {
+        for limit in [FAULT_WAIT.min(limit), limit.saturating_sub(FAULT_WAIT)] {
             let waited = timeout(limit, status.wait_for(|status| status.serving)).await;
             if matches!(waited, Ok(Ok(_))) {
                 return Ok(());
             }
-            if self.status.borrow().hindrance().is_some() {
+            if self.status.borrow().unavailable_reason().is_some() {
                 break;
             }
         }
         let status = self.status.borrow();
-        Err(status.hindrance().unwrap_or_else(|| {
+        Err(status.unavailable_reason().unwrap_or_else(|| {
             format!("this server executes what its database lacks; it is at position {}", status.position)
         }))
     }
@@ -288,11 +288,11 @@ impl Server {
         tasks.spawn(auditor.run());
         let redefinitions = Redefinitions::default();
         let (installation_sender, installation) = watch::channel((Installation::new(), None));
-        let around = Surroundings {
+        let context = TaskContext {
             installation: installation_sender,
             redefinitions: redefinitions.clone(),
             status: orderer.status.clone(),
-            summer: Summer::new(sums),
+            checksummer: Checksummer::new(sums),
             runs,
             interrupts: Arc::clone(&interrupts),
             events,
@@ -302,21 +302,21 @@ impl Server {
             about,
         };
         let backend = match &config.database {
-            Place::Postgres(address) => {
+            DatabaseLocation::Postgres(address) => {
                 let applier = postgres::Applier::new(address.clone(), format!("sequeld {}", config.name))
-                    .with_redefinitions(around.redefinitions.clone());
-                tasks.spawn(DatabaseTask::new(applier, around).run());
+                    .with_redefinitions(context.redefinitions.clone());
+                tasks.spawn(DatabaseTask::new(applier, context).run());
                 Backend::Postgres(address.clone())
             }
-            Place::Sqlite(path) => {
-                tasks.spawn(DatabaseTask::new(sqlite::Applier::new(path.clone()), around).run());
+            DatabaseLocation::Sqlite(path) => {
+                tasks.spawn(DatabaseTask::new(sqlite::Applier::new(path.clone()), context).run());
                 Backend::Sqlite(Sessions::new(path.clone()))
             }
         };
         let owner = Owner::new(received, log_commands, steps, interrupts, status_sender);
         tasks.spawn(async move { Some(owner.run().await) });
         let host = config.advertised.strip_suffix(":0");
-        let upkeep = Upkeep {
+        let maintenance = Maintenance {
             sessions: session.clone(),
             orderer: orderer.clone(),
             root,
@@ -325,7 +325,7 @@ impl Server {
                 .map_or_else(|| config.advertised.clone(), |host| format!("{host}:{}", address.port())),
             installation,
         };
-        tasks.spawn(upkeep.run());
+        tasks.spawn(maintenance.run());
         serve(config, backend, redefinitions, &orderer, listener, admin, &mut tasks);
         Ok(Self { address, admin_address, orderer, session, tasks })
     }
@@ -392,23 +392,23 @@ fn serve(
     tasks: &mut JoinSet<Option<String>>,
 ) {
     let (mut budget, mut catalog) = (None, None);
-    if let Place::Postgres(address) = config.database.clone() {
+    if let DatabaseLocation::Postgres(address) = config.database.clone() {
         budget = config.max_cost.map(|most| Budget::new(address.clone(), most));
         catalog = Some(CatalogCache::new(address.clone(), redefinitions));
         let mut status = orderer.status.clone();
         tasks.spawn(async move {
             status.wait_for(|status| status.caught_up).await.ok()?;
-            hazards::warn_of(&address).await;
+            hazards::log_findings(&address).await;
             None
         });
     }
     let max_clients = fit_clients(config.max_connections);
-    let places = Arc::new(Semaphore::new(max_clients));
+    let permits = Arc::new(Semaphore::new(max_clients));
     let front = Arc::new(Front {
-        places: Arc::clone(&places),
+        permits: Arc::clone(&permits),
         database: match &config.database {
-            Place::Postgres(address) => address.database.clone(),
-            Place::Sqlite(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            DatabaseLocation::Postgres(address) => address.database.clone(),
+            DatabaseLocation::Sqlite(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         },
         backend,
         orderer: orderer.clone(),
@@ -419,8 +419,8 @@ fn serve(
     });
 
     if let Some(listener) = admin {
-        let (status, places) = (orderer.status.clone(), Arc::clone(&places));
-        let routes = quorumkv_server::admin::routes("sequeld", Admin { status, places, most: max_clients });
+        let (status, permits) = (orderer.status.clone(), Arc::clone(&permits));
+        let routes = quorumkv_server::admin::routes("sequeld", Admin { status, permits, most: max_clients });
         tasks.spawn(async move {
             quorumkv_server::admin::serve(listener, routes, CancellationToken::new()).await;
             Some("health and metrics are no longer served".to_owned())

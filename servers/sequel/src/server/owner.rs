@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
 use super::log::Command;
-use super::{Event, Finding, Status};
+use super::{Event, AuditResult, Status};
 use crate::core::ballot::Question;
 use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 
@@ -37,8 +37,8 @@ pub(super) struct Owner {
     clients: HashMap<Ticket, oneshot::Sender<Answer>>,
     tickets: Ticket,
     admitted: bool,
-    finding: Finding,
-    weights: Weights,
+    finding: AuditResult,
+    request_sizes: RequestSizes,
     /// The number of executed requests of clients.
     answered: u64,
     trouble: Option<String>,
@@ -60,10 +60,10 @@ impl Owner {
             interrupts,
             status,
             admitted: false,
-            finding: Finding::default(),
+            finding: AuditResult::default(),
             clients: HashMap::new(),
             tickets: 0,
-            weights: Weights::default(),
+            request_sizes: RequestSizes::default(),
             answered: 0,
             trouble: None,
         }
@@ -82,7 +82,7 @@ impl Owner {
                         self.clients.insert(self.tickets, reply);
                         Input::Order(self.tickets, request)
                     }
-                    Some(Event::Finding(finding)) => {
+                    Some(Event::AuditResult(finding)) => {
                         self.on_finding(finding);
                         Input::Outvoted(self.finding.outvoted)
                     }
@@ -92,12 +92,12 @@ impl Owner {
                 _ = ticks.tick() => Input::Tick,
             };
             if let Input::Found { data, .. } = &input {
-                self.weights.add(data.len());
+                self.request_sizes.add(data.len());
             }
             self.admitted |= matches!(input, Input::Opened(_));
             let outputs = self.core.handle(now(), input);
             for output in outputs {
-                if let Some(reason) = self.carry_out(output).await {
+                if let Some(reason) = self.dispatch(output).await {
                     return reason;
                 }
             }
@@ -106,10 +106,10 @@ impl Owner {
     }
 
     /// Dispatches an output of the core. Returns the error if it is fatal.
-    async fn carry_out(&mut self, output: Output) -> Option<String> {
+    async fn dispatch(&mut self, output: Output) -> Option<String> {
         let command = match output {
             Output::Append { batch, end, data } => {
-                self.weights.add(data.len());
+                self.request_sizes.add(data.len());
                 Command::Append { batch, end, data }
             }
             Output::Read(number) => Command::Read(number),
@@ -117,9 +117,9 @@ impl Owner {
             Output::ReadRecord(position) => Command::ReadRecord(position),
             Output::CancelRecordReads(position) => Command::CancelRecordReads(position),
             Output::Propose(records) => Command::Propose(records),
-            Output::Open => return self.tell_database(Run::Open).await,
-            Output::Run(steps) => return self.tell_database(Run::Steps(steps)).await,
-            Output::Consult(question) => return self.tell_database(Run::Consult(question)).await,
+            Output::Open => return self.send_to_database(Run::Open).await,
+            Output::Run(steps) => return self.send_to_database(Run::Steps(steps)).await,
+            Output::Consult(question) => return self.send_to_database(Run::Consult(question)).await,
             Output::Interrupt => {
                 self.interrupts.notify_waiters();
                 return None;
@@ -145,11 +145,11 @@ impl Owner {
         self.log.send(command).await.is_err().then(|| "the server has ended".to_owned())
     }
 
-    async fn tell_database(&self, run: Run) -> Option<String> {
+    async fn send_to_database(&self, run: Run) -> Option<String> {
         self.database.send(run).await.is_err().then(|| "the server has ended".to_owned())
     }
 
-    fn on_finding(&mut self, finding: Finding) {
+    fn on_finding(&mut self, finding: AuditResult) {
         if (&finding.difference, finding.outvoted) != (&self.finding.difference, self.finding.outvoted) {
             match (&finding.difference, finding.outvoted) {
                 (Some(difference), true) => error!(difference, "{}", super::OUTVOTED),
@@ -186,7 +186,7 @@ impl Owner {
             position,
             durable: self.core.durable(),
             answered: self.answered,
-            heavy: position.saturating_sub(self.weights.light()),
+            trim_before: position.saturating_sub(self.request_sizes.retainable()),
             trouble,
         };
         self.status.send_if_modified(|known| {
@@ -205,12 +205,12 @@ fn now() -> i64 {
 
 /// The sizes of the newest requests, for size-based retention.
 #[derive(Debug, Default)]
-struct Weights {
+struct RequestSizes {
     sizes: VecDeque<usize>,
     total: usize,
 }
 
-impl Weights {
+impl RequestSizes {
     fn add(&mut self, size: usize) {
         self.sizes.push_back(size);
         self.total += size;
@@ -219,13 +219,13 @@ impl Weights {
         {
             self.total -= oldest;
         }
-        if self.sizes.len() > 2 * usize::try_from(crate::core::trim::MAX_KEPT).unwrap_or(usize::MAX) {
+        if self.sizes.len() > 2 * usize::try_from(crate::core::trim::MAX_RETAINED).unwrap_or(usize::MAX) {
             self.total -= self.sizes.pop_front().unwrap_or(0);
         }
     }
 
     /// The number of newest requests that fit within the size limit.
-    fn light(&self) -> u64 {
+    fn retainable(&self) -> u64 {
         if self.total < MAX_BYTES / 2 { u64::MAX } else { self.sizes.len() as u64 }
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use squawk_lexer::TokenKind;
 
-use super::servers::About;
+use super::servers::ServerInfo;
 use crate::request::{Request, Work};
-use crate::sql::{Words, begins_with, block_body};
+use crate::sql::{Tokens, begins_with, block_body};
 use crate::wire::Message;
 
 /// Whether a request creates, alters or drops a role, or changes a membership.
@@ -17,41 +17,41 @@ pub(super) fn changes_roles(request: &Request) -> bool {
         if begins_with(&statement.sql, &["do"]) {
             return executable_text(&statement.sql)
                 .split(';')
-                .map(Words::of)
-                .any(|words| (0..words.len()).any(|at| is_of_roles(&words, at)));
+                .map(Tokens::of)
+                .any(|tokens| (0..tokens.len()).any(|at| is_role_statement(&tokens, at)));
         }
         begins_with(&statement.sql, &["create", "alter", "drop", "grant", "revoke"])
-            && is_of_roles(&Words::of(&statement.sql), 0)
+            && is_role_statement(&Tokens::of(&statement.sql), 0)
     })
 }
 
 /// The text of a `DO` without quotes. Its literals are kept only if it may execute them.
 fn executable_text(sql: &str) -> String {
-    let body = block_body(&Words::of(sql));
-    let executes = |words: &Words<'_>| {
-        (0..words.len()).any(|at| words.is(at, "execute") || words.is(at, "do") && words.begins_statement(at))
+    let body = block_body(&Tokens::of(sql));
+    let executes = |tokens: &Tokens<'_>| {
+        (0..tokens.len()).any(|at| tokens.is(at, "execute") || tokens.is(at, "do") && tokens.begins_statement(at))
     };
-    match body.as_deref().map(Words::of).filter(|words| !executes(words)) {
-        Some(words) => {
-            let code = (0..words.len()).filter(|&at| !matches!(words.kind(at), TokenKind::Literal { .. }));
-            code.map(|at| words.text(at)).collect::<Vec<_>>().join(" ")
+    match body.as_deref().map(Tokens::of).filter(|tokens| !executes(tokens)) {
+        Some(tokens) => {
+            let code = (0..tokens.len()).filter(|&at| !matches!(tokens.kind(at), TokenKind::Literal { .. }));
+            code.map(|at| tokens.text(at)).collect::<Vec<_>>().join(" ")
         }
         None => sql.replace(['$', '\''], " "),
     }
 }
 
-fn is_of_roles(words: &Words<'_>, at: usize) -> bool {
-    if words.is_one_of(at, &["grant", "revoke"]) {
-        return !words.have(&["on", "privileges"]);
+fn is_role_statement(tokens: &Tokens<'_>, at: usize) -> bool {
+    if tokens.is_one_of(at, &["grant", "revoke"]) {
+        return !tokens.have(&["on", "privileges"]);
     }
-    words.is_one_of(at, &["create", "alter", "drop"])
-        && words.is_one_of(at + 1, &["role", "user", "group"])
-        && !words.is(at + 2, "mapping")
-        && (at == 0 || !words.have(&["table"]))
+    tokens.is_one_of(at, &["create", "alter", "drop"])
+        && tokens.is_one_of(at + 1, &["role", "user", "group"])
+        && !tokens.is(at + 2, "mapping")
+        && (at == 0 || !tokens.have(&["table"]))
 }
 
 /// The error for such a request, if two of these servers share a PostgreSQL.
-pub(super) fn refusal(servers: &BTreeMap<String, (About, bool)>) -> Option<Message> {
+pub(super) fn refusal(servers: &BTreeMap<String, (ServerInfo, bool)>) -> Option<Message> {
     servers.iter().find_map(|(name, server)| {
         let (other, _) = servers.iter().find(|(_, other)| share_postgres(server, other))?;
         let message =
@@ -63,7 +63,7 @@ pub(super) fn refusal(servers: &BTreeMap<String, (About, bool)>) -> Option<Messa
 
 /// Clones of one data directory have the same system identifier too, but another start time. That time is
 /// current only for servers that serve.
-fn share_postgres((a, a_runs): &(About, bool), (b, b_runs): &(About, bool)) -> bool {
+fn share_postgres((a, a_runs): &(ServerInfo, bool), (b, b_runs): &(ServerInfo, bool)) -> bool {
     let both_serve = *a_runs && *b_runs && a.serving && b.serving;
     a.instance.as_ref().zip(b.instance.as_ref()).is_some_and(|(a, b)| {
         a.system == b.system && a.database != b.database && (a.started == b.started || !both_serve)
@@ -86,7 +86,7 @@ mod tests {
             };
             (
                 database.to_owned(),
-                (About { instance: Some(instance), serving: true, ..About::default() }, runs),
+                (ServerInfo { instance: Some(instance), serving: true, ..ServerInfo::default() }, runs),
             )
         };
         let is_refused = |other| refusal(&BTreeMap::from([server("a", "noon", true), other])).is_some();

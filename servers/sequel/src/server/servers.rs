@@ -11,7 +11,7 @@ use crate::database::{Installation, Instance};
 /// The state that a server publishes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
-pub struct About {
+pub struct ServerInfo {
     /// Its advertised address.
     pub address: String,
     /// The next position to apply.
@@ -72,7 +72,7 @@ pub fn differing_installations<'a>(
 /// # Errors
 ///
 /// ZooKeeper does not respond.
-pub async fn list(session: &Session, root: &str) -> Result<BTreeMap<String, (About, bool)>, OperationError> {
+pub async fn list(session: &Session, root: &str) -> Result<BTreeMap<String, (ServerInfo, bool)>, OperationError> {
     let up = session.children(&format!("{root}/up")).await?.unwrap_or_default();
     let mut servers = BTreeMap::new();
     for name in session.children(&format!("{root}/servers")).await?.unwrap_or_default() {

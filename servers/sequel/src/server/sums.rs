@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::core::verdict::Tables;
-use crate::database::{DatabaseError, Summing};
+use crate::database::{DatabaseError, ChecksumFuture};
 
 /// The maximum number of tables that are published by name. The others are published as one, since a znode
 /// has 1 MiB.
@@ -21,14 +21,14 @@ const GRACE: Duration = Duration::from_millis(500);
 
 /// A server's part of the last comparison.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Sums {
+pub(crate) struct Checksums {
     pub(crate) position: u64,
     pub(crate) took: Duration,
-    pub(crate) summed: Summed,
+    pub(crate) summed: ChecksumState,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Summed {
+pub(crate) enum ChecksumState {
     Working,
     Done(Tables),
     /// The work was preempted. The next comparison may succeed.
@@ -41,37 +41,37 @@ pub(crate) fn path(root: &str, name: &str) -> String {
 }
 
 /// Reads the checksums that a server has published.
-pub(crate) async fn read(session: &Session, root: &str, name: &str) -> Result<Option<Sums>, OperationError> {
+pub(crate) async fn read(session: &Session, root: &str, name: &str) -> Result<Option<Checksums>, OperationError> {
     Ok(session.read(&path(root, name)).await?.and_then(|(data, _)| serde_json::from_slice(&data).ok()))
 }
 
 /// Checksums one snapshot at a time.
-pub(super) struct Summer {
-    latest: watch::Sender<Option<Sums>>,
+pub(super) struct Checksummer {
+    latest: watch::Sender<Option<Checksums>>,
     working: Option<AbortOnDropHandle<()>>,
 }
 
-impl Summer {
-    pub(super) const fn new(latest: watch::Sender<Option<Sums>>) -> Self {
+impl Checksummer {
+    pub(super) const fn new(latest: watch::Sender<Option<Checksums>>) -> Self {
         Self { latest, working: None }
     }
 
     /// Starts on the snapshot at this position. `None` skips this comparison.
-    pub(super) fn begin(&mut self, position: u64, snapshot: Option<Result<Summing, DatabaseError>>) {
-        self.latest.send_replace(Some(Sums { position, took: Duration::ZERO, summed: Summed::Working }));
+    pub(super) fn begin(&mut self, position: u64, snapshot: Option<Result<ChecksumFuture, DatabaseError>>) {
+        self.latest.send_replace(Some(Checksums { position, took: Duration::ZERO, summed: ChecksumState::Working }));
         let (latest, begun) = (self.latest.clone(), Instant::now());
         self.working = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let summed = match snapshot {
-                None => Summed::Abandoned,
+                None => ChecksumState::Abandoned,
                 Some(snapshot) => match async { snapshot?.await }.await {
-                    Ok(tables) => Summed::Done(shortened(tables)),
+                    Ok(tables) => ChecksumState::Done(shortened(tables)),
                     Err(error) => {
                         tracing::warn!(%error, "the tables cannot be summed up, so this database is not compared");
-                        Summed::Failed(error.to_string())
+                        ChecksumState::Failed(error.to_string())
                     }
                 },
             };
-            end(&latest, Sums { position, took: begun.elapsed(), summed });
+            end(&latest, Checksums { position, took: begun.elapsed(), summed });
         })));
     }
 
@@ -81,22 +81,22 @@ impl Summer {
 
     /// Aborts the work, unless it is nearly done. It holds table locks, and would read values with the new
     /// names of their types.
-    pub(super) async fn give_way(&mut self) {
+    pub(super) async fn preempt(&mut self) {
         if let Some(working) = self.working.take()
             && timeout(GRACE, working).await.is_err()
         {
             let position = self.latest.borrow().as_ref().map_or(0, |sums| sums.position);
-            end(&self.latest, Sums { position, took: GRACE, summed: Summed::Abandoned });
+            end(&self.latest, Checksums { position, took: GRACE, summed: ChecksumState::Abandoned });
         }
     }
 }
 
 /// Records the result of a comparison, unless it already has one or a later comparison has begun.
-fn end(latest: &watch::Sender<Option<Sums>>, ended: Sums) {
+fn end(latest: &watch::Sender<Option<Checksums>>, ended: Checksums) {
     latest.send_modify(|latest| {
         if latest
             .as_ref()
-            .is_some_and(|sums| sums.position == ended.position && sums.summed == Summed::Working)
+            .is_some_and(|sums| sums.position == ended.position && sums.summed == ChecksumState::Working)
         {
             *latest = Some(ended);
         }

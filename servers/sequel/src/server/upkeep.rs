@@ -9,7 +9,7 @@ use tracing::debug;
 
 use super::begin::{trimmed, trimmed_with_version};
 use super::log::{hold, number, request_path};
-use super::servers::{About, list};
+use super::servers::{ServerInfo, list};
 use super::{Event, Orderer, Status, ballots, records};
 use crate::core::Input;
 use crate::core::trim::deletable;
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of requests deleted in one operation.
 const DELETES_PER_MULTI: u64 = 500;
 
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     pub(super) sessions: watch::Receiver<Option<Session>>,
     pub(super) orderer: Orderer,
     pub(super) root: String,
@@ -31,7 +31,7 @@ pub(super) struct Upkeep {
     pub(super) installation: watch::Receiver<(Installation, Option<Instance>)>,
 }
 
-impl Upkeep {
+impl Maintenance {
     pub(super) async fn run(self) -> Option<String> {
         let Self {
             mut sessions,
@@ -43,7 +43,7 @@ impl Upkeep {
         } = self;
         // A rejected server must not be registered, or others would wait for it.
         status.wait_for(|status| status.admitted).await.ok()?;
-        let mut told = About::default();
+        let mut told = ServerInfo::default();
         let mut registered = None;
         let mut trimmed_folders = 0;
         loop {
@@ -53,7 +53,7 @@ impl Upkeep {
             let Some(session) = session else { continue };
             let now = status.borrow().clone();
             let (installation, instance) = installation.borrow().clone();
-            let about = About {
+            let about = ServerInfo {
                 address: address.clone(),
                 position: now.position,
                 durable: now.durable,
@@ -131,11 +131,11 @@ async fn register(session: &Session, root: &str, name: &str) -> Result<(), Opera
 async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), OperationError> {
     let path = format!("{root}/trimmed");
     let Some((trimmed, version)) = trimmed_with_version(session, root).await? else { return Ok(()) };
-    if status.position.saturating_sub(trimmed) < DELETES_PER_MULTI && status.heavy <= trimmed {
+    if status.position.saturating_sub(trimmed) < DELETES_PER_MULTI && status.trim_before <= trimmed {
         return Ok(());
     }
     let durable: Vec<u64> = list(session, root).await?.values().map(|(about, _)| about.durable).collect();
-    let end = deletable(trimmed, status.position, &durable).max(status.heavy).min(status.position);
+    let end = deletable(trimmed, status.position, &durable).max(status.trim_before).min(status.position);
     let mut from = trimmed;
     let mut version = version;
     while from < end {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use squawk_lexer::{LiteralKind, TokenKind};
 
-use super::{Words, name};
+use super::{Tokens, name};
 
 /// The maximum nesting of bodies, which bounds the recursion.
 pub(super) const MAX_BODY_DEPTH: usize = 8;
@@ -25,52 +25,52 @@ impl Body<'_> {
 
 /// The bodies of a statement, each with the index of its token. One that has escapes, or is made of several
 /// literals, is `None`.
-pub(super) fn bodies<'a>(words: &Words<'a>) -> Vec<(usize, Option<Body<'a>>)> {
+pub(super) fn bodies<'a>(tokens: &Tokens<'a>) -> Vec<(usize, Option<Body<'a>>)> {
     let is_function =
-        words.is(0, "create") && (1..4).any(|at| words.is_one_of(at, &["function", "procedure"]));
-    if !is_function && !words.is(0, "do") {
+        tokens.is(0, "create") && (1..4).any(|at| tokens.is_one_of(at, &["function", "procedure"]));
+    if !is_function && !tokens.is(0, "do") {
         return Vec::new();
     }
     // A parameter may be called `language`, and precedes the clause.
-    let clause = (0..words.len()).rev().find(|&at| words.is(at, "language"));
-    let language = clause.map(|at| name(words.text(at + 1).trim_matches('\'')));
+    let clause = (0..tokens.len()).rev().find(|&at| tokens.is(at, "language"));
+    let language = clause.map(|at| name(tokens.text(at + 1).trim_matches('\'')));
     if language.is_some_and(|language| language != "sql" && language != "plpgsql") {
         return Vec::new();
     }
-    let is_literal = |at| matches!(words.kind(at), TokenKind::Literal { .. });
+    let is_literal = |at| matches!(tokens.kind(at), TokenKind::Literal { .. });
     let is_body = |&at: &usize| {
         is_literal(at)
             && if is_function {
-                words.follows(at, &["as"])
+                tokens.follows(at, &["as"])
             } else {
-                !words.follows(at, &["language", "uescape"]) && !is_literal(at - 1)
-                    || words.follows(at - 1, &["language"])
+                !tokens.follows(at, &["language", "uescape"]) && !is_literal(at - 1)
+                    || tokens.follows(at - 1, &["language"])
             }
     };
-    (0..words.len()).filter(is_body).map(|at| (at, body(words, at).filter(|_| !is_literal(at + 1)))).collect()
+    (0..tokens.len()).filter(is_body).map(|at| (at, body(tokens, at).filter(|_| !is_literal(at + 1)))).collect()
 }
 
 /// The body of a `DO`, unless it has escapes or a different language.
 #[must_use]
-pub fn block_body<'a>(words: &Words<'a>) -> Option<Cow<'a, str>> {
-    bodies(words).into_iter().find_map(|(_, body)| Some(body?.text))
+pub fn block_body<'a>(tokens: &Tokens<'a>) -> Option<Cow<'a, str>> {
+    bodies(tokens).into_iter().find_map(|(_, body)| Some(body?.text))
 }
 
 /// Whether a statement defines a function of SQL that returns one row of its query.
-pub(super) fn is_scalar(words: &Words<'_>) -> bool {
+pub(super) fn is_scalar(tokens: &Tokens<'_>) -> bool {
     let has = |first, second| {
-        (0..words.len())
-            .any(|at| words.is(at, first) && name(words.text(at + 1).trim_matches('\'')) == second)
+        (0..tokens.len())
+            .any(|at| tokens.is(at, first) && name(tokens.text(at + 1).trim_matches('\'')) == second)
     };
     has("language", "sql")
-        && words.have(&["returns"])
+        && tokens.have(&["returns"])
         && !["setof", "table", "void"].into_iter().any(|set| has("returns", set))
 }
 
 /// The text of the literal at this token, unless it has escapes.
-pub(super) fn body<'a>(words: &Words<'a>, at: usize) -> Option<Body<'a>> {
-    let whole = words.text(at);
-    let quote = match words.kind(at) {
+pub(super) fn body<'a>(tokens: &Tokens<'a>, at: usize) -> Option<Body<'a>> {
+    let whole = tokens.text(at);
+    let quote = match tokens.kind(at) {
         TokenKind::Literal { kind: LiteralKind::DollarQuotedString { terminated: true } } => {
             &whole[..whole[1..].find('$')? + 2]
         }

@@ -1,7 +1,7 @@
 //! Rejects writes that reach beyond the application's tables: into a remote database, which would receive
 //! them from every server, or into the schema `sequel`, which is in the search path of every write.
 
-use super::{Catalog, SideEffects, Words, begins_with};
+use super::{Catalog, SideEffects, Tokens, begins_with};
 use crate::request::Statement;
 use crate::wire::Message;
 
@@ -98,16 +98,16 @@ pub fn boundary_checks(
     // A check gives the write a transaction of its own, so it is added only where it can fail.
     let mut may_write_foreign = has_foreign && redefines || catalog.may_reach_foreign(effects);
     for statement in statements.iter().filter(|_| redefines) {
-        let (text, words) = (statement.sql.to_ascii_lowercase(), Words::of(&statement.sql));
+        let (text, tokens) = (statement.sql.to_ascii_lowercase(), Tokens::of(&statement.sql));
         // If no schema of the path exists, a table is created in `sequel`.
         may_name_own |= has_own_path || ["search_path", "sequel"].iter().any(|word| text.contains(word));
         may_name_own |= OWN_TABLES.iter().any(|table| text.contains(table))
-            || words.is_one_of(0, &["alter", "do", "drop"])
-                && !words.is_one_of(1, &["index", "table", "trigger", "view"]);
+            || tokens.is_one_of(0, &["alter", "do", "drop"])
+                && !tokens.is_one_of(1, &["index", "table", "trigger", "view"]);
         may_write_foreign |= has_foreign
-            && words.is_one_of(0, &["call", "delete", "do", "insert", "select", "update", "with"]);
-        may_create |= words.is_one_of(0, &["create", "do"]) && text.contains("create");
-        has_foreign |= words.is(1, "foreign");
+            && tokens.is_one_of(0, &["call", "delete", "do", "insert", "select", "update", "with"]);
+        may_create |= tokens.is_one_of(0, &["create", "do"]) && text.contains("create");
+        has_foreign |= tokens.is(1, "foreign");
         may_lose_sequence |= ["extension", "owne", "revoke", "schema"].iter().any(|word| text.contains(word));
     }
     // PostgreSQL locks the tables that such a definition would write to.
@@ -128,8 +128,8 @@ pub fn boundary_checks(
 
 fn is_stored_code(sql: &str) -> bool {
     begins_with(sql, &["create"]) && {
-        let words = Words::of(sql);
-        words.is_one_of(if words.is(1, "or") { 3 } else { 1 }, &["function", "procedure", "rule", "view"])
+        let tokens = Tokens::of(sql);
+        tokens.is_one_of(if tokens.is(1, "or") { 3 } else { 1 }, &["function", "procedure", "rule", "view"])
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
             let catalog = Catalog::new(serde_json::from_value(definitions).expect("definitions"));
             let statements = [Statement { sql: sql.to_owned(), ..Statement::default() }];
             let checks =
-                boundary_checks(&catalog.side_effects(&Words::of(sql)), &statements, &catalog, false);
+                boundary_checks(&catalog.side_effects(&Tokens::of(sql)), &statements, &catalog, false);
             assert_eq!(checks.iter().any(|check| check.sql == CHECK_FOREIGN), expected, "{sql}");
         }
     }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::bodies::bodies;
 use super::boundaries::OWN_TABLES;
 use super::effects::{Code, Effects, Verb};
-use super::{SideEffects, Words, begins_with, name};
+use super::{SideEffects, Tokens, begins_with, name};
 use crate::request::Statement;
 
 /// The definitions of one database. An empty catalog knows no table, so warnings rely on column names.
@@ -154,26 +154,26 @@ impl Catalog {
 
     /// Whether a statement calls such a function, so that it cannot be tried as a read.
     #[must_use]
-    pub fn hides_write(&self, words: &Words<'_>) -> bool {
-        (0..words.len()).any(|at| words.text(at + 1) == "(" && self.hiding.contains(&name(words.text(at))))
+    pub fn hides_write(&self, tokens: &Tokens<'_>) -> bool {
+        (0..tokens.len()).any(|at| tokens.text(at + 1) == "(" && self.hiding.contains(&name(tokens.text(at))))
     }
 
     /// The side effects of executing a statement, with those of its functions, defaults and triggers.
     #[must_use]
-    pub fn side_effects(&self, words: &Words<'_>) -> SideEffects {
-        let of = |own: &Words<'_>| {
+    pub fn side_effects(&self, tokens: &Tokens<'_>) -> SideEffects {
+        let of = |own: &Tokens<'_>| {
             let mut effects = self.effects(&Code::of(own, false)).side;
             // The text that a function executes is likely to be its argument.
-            if effects.is_dynamic && words.is_one_of(0, &["call", "do", "select"]) {
+            if effects.is_dynamic && tokens.is_one_of(0, &["call", "do", "select"]) {
                 effects.scan_literals(own);
             }
             effects
         };
-        if words.is(0, "do") {
-            let body = bodies(words).into_iter().find_map(|(_, body)| body);
-            return body.map(|body| of(&Words::of(&body.text))).unwrap_or_default();
+        if tokens.is(0, "do") {
+            let body = bodies(tokens).into_iter().find_map(|(_, body)| body);
+            return body.map(|body| of(&Tokens::of(&body.text))).unwrap_or_default();
         }
-        if is_definition(words) { SideEffects::default() } else { of(words) }
+        if is_definition(tokens) { SideEffects::default() } else { of(tokens) }
     }
 
     /// The side effects of the functions that these statements both create and call, which no catalog has yet.
@@ -184,16 +184,16 @@ impl Catalog {
             if created.is_empty() && !begins_with(sql, &["create"]) {
                 continue;
             }
-            let words = Words::of(sql);
-            let body = bodies(&words).into_iter().find_map(|(_, body)| body);
-            let code = Code::of(&Words::of(body.as_ref().map_or(sql, |body| &body.text)), false);
-            let target = match (1..4).find(|&at| words.is_one_of(at, &["function", "procedure"])) {
-                Some(at) if words.is(0, "create") => {
-                    let function = name(words.text(words.last_part(at + 1)));
+            let tokens = Tokens::of(sql);
+            let body = bodies(&tokens).into_iter().find_map(|(_, body)| body);
+            let code = Code::of(&Tokens::of(body.as_ref().map_or(sql, |body| &body.text)), false);
+            let target = match (1..4).find(|&at| tokens.is_one_of(at, &["function", "procedure"])) {
+                Some(at) if tokens.is(0, "create") => {
+                    let function = name(tokens.text(tokens.last_part(at + 1)));
                     created.insert(function.clone(), self.effects(&code).side);
                     Some(function)
                 }
-                _ if is_definition(&words) => continue,
+                _ if is_definition(&tokens) => continue,
                 _ => None,
             };
             let called: Vec<SideEffects> =
@@ -254,7 +254,7 @@ impl Catalog {
 
     /// Descriptions of the functions that use non-deterministic features.
     #[must_use]
-    pub fn differing_functions(&self) -> Vec<String> {
+    pub fn non_deterministic_functions(&self) -> Vec<String> {
         let line = |(name, effects): (&String, &Effects)| {
             Some(format!("{name}() uses {}", effects.differs.as_ref()?))
         };
@@ -357,9 +357,9 @@ impl Catalog {
 }
 
 /// Whether a statement names functions and tables without using them.
-fn is_definition(words: &Words<'_>) -> bool {
-    let is_query = words.is(0, "create") && words.is(1, "table") && words.have(&["select"]);
-    words.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"]) && !is_query
+fn is_definition(tokens: &Tokens<'_>) -> bool {
+    let is_query = tokens.is(0, "create") && tokens.is(1, "table") && tokens.have(&["select"]);
+    tokens.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"]) && !is_query
 }
 
 impl Table {

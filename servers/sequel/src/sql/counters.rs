@@ -1,7 +1,7 @@
 //! SQLite's functions that report on earlier writes of a connection. Another connection executes the writes,
 //! so these functions know only those of their own message.
 
-use super::Words;
+use super::Tokens;
 use crate::wire::Message;
 
 /// The names of these functions.
@@ -20,25 +20,25 @@ pub fn unknown_counter(function: &str) -> Message {
 ///
 /// # Errors
 /// A call would return 0 whatever the session has written before.
-pub fn check_counters<'a>(statements: impl Iterator<Item = Words<'a>>) -> Result<(), Message> {
+pub fn check_counters<'a>(statements: impl Iterator<Item = Tokens<'a>>) -> Result<(), Message> {
     let (mut has_inserted, mut has_changed) = (false, false);
     // A trigger or a view calls its functions later. A default does so before its own row is inserted.
-    for words in statements.filter(|words| !words.is(0, "create") || words.is(1, "table")) {
-        let inserts = (0..words.len()).any(|at| words.is(at, "into"));
-        for at in 0..words.len() {
-            has_inserted |= inserts && words.is(at, "returning");
+    for tokens in statements.filter(|tokens| !tokens.is(0, "create") || tokens.is(1, "table")) {
+        let inserts = (0..tokens.len()).any(|at| tokens.is(at, "into"));
+        for at in 0..tokens.len() {
+            has_inserted |= inserts && tokens.is(at, "returning");
             // SQLite ignores the case of a name in quotes, too.
             let is_called =
-                |name: &&&str| words.text(at + 1) == "(" && words.unquoted(at).eq_ignore_ascii_case(name);
+                |name: &&&str| tokens.text(at + 1) == "(" && tokens.unquoted(at).eq_ignore_ascii_case(name);
             if let Some(name) = COUNTERS.iter().find(is_called)
-                && words.text(at + 2) == ")"
+                && tokens.text(at + 2) == ")"
                 && !(if *name == COUNTERS[0] { has_inserted } else { has_changed })
             {
                 return Err(unknown_counter(name));
             }
         }
         has_inserted |= inserts;
-        has_changed |= inserts || words.have(&["update", "delete"]);
+        has_changed |= inserts || tokens.have(&["update", "delete"]);
     }
     Ok(())
 }
@@ -63,7 +63,7 @@ mod tests {
             ("INSERT INTO changes (n) VALUES (1)", true),
             ("CREATE TRIGGER a AFTER INSERT ON t BEGIN SELECT last_insert_rowid(); END", true),
         ] {
-            let statements = split(Dialect::Sqlite, sql).into_iter().map(Words::of);
+            let statements = split(Dialect::Sqlite, sql).into_iter().map(Tokens::of);
             assert_eq!(check_counters(statements).is_ok(), is_accepted, "{sql}");
         }
     }

@@ -6,8 +6,8 @@ use serde::Deserialize;
 use squawk_lexer::TokenKind;
 
 use super::times::is_time_keyword;
-use super::writes::{OF_REQUEST, differing};
-use super::{SideEffects, Words, name};
+use super::writes::{REQUEST_FUNCTIONS, non_deterministic};
+use super::{SideEffects, Tokens, name};
 
 /// Functions that return the next value of a series, so that the order of rows matters.
 pub(super) const DRAWS: &[&str] = &["gen_random_uuid", "nextval", "random", "random_normal"];
@@ -57,32 +57,32 @@ struct Source {
 
 impl Verb {
     /// The write that begins at this token, and the index of its table's name.
-    pub(super) fn at(words: &Words<'_>, at: usize) -> Option<(Self, usize)> {
+    pub(super) fn at(tokens: &Tokens<'_>, at: usize) -> Option<(Self, usize)> {
         let verbs = [
             (Self::Insert, "insert", Some("into")),
             (Self::Update, "update", None),
             (Self::Delete, "delete", Some("from")),
             (Self::Merge, "merge", Some("into")),
         ];
-        let (verb, _, next) = verbs.into_iter().find(|(_, word, _)| words.is(at, word))?;
+        let (verb, _, next) = verbs.into_iter().find(|(_, word, _)| tokens.is(at, word))?;
         // Triggers, rules, policies, grants, foreign keys and locks name a verb without executing it.
         let named = ["after", "before", "do", "for", "grant", "key", "of", "on", "or", "revoke"];
         let is_named = next.is_none()
-            && (words.follows(at, &named)
-                || words.is_one_of(at + 1, &["on", "set"])
-                || !words.is_name(at + 1));
-        if is_named || next.is_some_and(|next| !words.is(at + 1, next)) {
+            && (tokens.follows(at, &named)
+                || tokens.is_one_of(at + 1, &["on", "set"])
+                || !tokens.is_name(at + 1));
+        if is_named || next.is_some_and(|next| !tokens.is(at + 1, next)) {
             return None;
         }
-        Some((verb, words.last_part(at + 1 + usize::from(next.is_some()))))
+        Some((verb, tokens.last_part(at + 1 + usize::from(next.is_some()))))
     }
 }
 
 /// Whether a statement whose tag is `SELECT` stores its rows, or has a `WITH` that writes. Recorded outcomes
 /// depend on this, so the answer must be the same in all versions.
 #[must_use]
-pub fn stores_rows(words: &Words<'_>) -> bool {
-    words.is(0, "create") || (0..words.len()).any(|at| words.is(at, "into") || Verb::at(words, at).is_some())
+pub fn stores_rows(tokens: &Tokens<'_>) -> bool {
+    tokens.is(0, "create") || (0..tokens.len()).any(|at| tokens.is(at, "into") || Verb::at(tokens, at).is_some())
 }
 
 impl Effects {
@@ -99,54 +99,54 @@ impl Effects {
 
 impl From<Source> for Code {
     fn from(Source { text, has_own_path }: Source) -> Self {
-        Self::of(&Words::of(&text), has_own_path)
+        Self::of(&Tokens::of(&text), has_own_path)
     }
 }
 
 impl Code {
-    pub(super) fn of(words: &Words<'_>, has_own_path: bool) -> Self {
+    pub(super) fn of(tokens: &Tokens<'_>, has_own_path: bool) -> Self {
         let effects =
-            Effects { differs: differing(words), side: SideEffects::of(words), ..Effects::default() };
+            Effects { differs: non_deterministic(tokens), side: SideEffects::of(tokens), ..Effects::default() };
         let mut code = Self { effects, ..Self::default() };
         let (mut assigns, mut depth) = (false, 0_usize);
-        for at in 0..words.len() {
-            let is_call = words.is_name(at) && words.kind(at + 1) == TokenKind::OpenParen;
-            let schema = if words.qualified(at) < at { words.unquoted(words.qualified(at)) } else { "" };
+        for at in 0..tokens.len() {
+            let is_call = tokens.is_name(at) && tokens.kind(at + 1) == TokenKind::OpenParen;
+            let schema = if tokens.qualified(at) < at { tokens.unquoted(tokens.qualified(at)) } else { "" };
             let is_own = schema.eq_ignore_ascii_case("pg_catalog") || schema.is_empty() && has_own_path;
-            if is_call && is_own && words.is_named(at, OF_REQUEST) {
-                code.effects.differs = Some(format!("pg_catalog.{}()", words.unquoted(at)));
-            } else if words.is_call(at, &["gen_random_uuid"]) && !matches!(schema, "" | "sequel") {
+            if is_call && is_own && tokens.is_named(at, REQUEST_FUNCTIONS) {
+                code.effects.differs = Some(format!("pg_catalog.{}()", tokens.unquoted(at)));
+            } else if tokens.is_call(at, &["gen_random_uuid"]) && !matches!(schema, "" | "sequel") {
                 code.effects.differs = Some(format!("{schema}.gen_random_uuid()"));
-            } else if is_time_keyword(words, at) {
-                code.effects.differs = Some(words.text(at).to_owned());
+            } else if is_time_keyword(tokens, at) {
+                code.effects.differs = Some(tokens.text(at).to_owned());
             }
             if is_call {
-                code.effects.has_order |= words.is_named(at, DRAWS);
-                code.calls.push(name(words.text(at)));
+                code.effects.has_order |= tokens.is_named(at, DRAWS);
+                code.calls.push(name(tokens.text(at)));
             }
-            code.writes.extend(Verb::at(words, at).map(|(verb, table)| (verb, name(words.text(table)))));
-            if words.is(at, "update")
-                && words.follows(at, &["do"])
+            code.writes.extend(Verb::at(tokens, at).map(|(verb, table)| (verb, name(tokens.text(table)))));
+            if tokens.is(at, "update")
+                && tokens.follows(at, &["do"])
                 && let Some((_, table)) = code.writes.last()
             {
                 code.writes.push((Verb::Update, table.clone()));
             }
-            code.sees_history |= is_own && words.is_call(at, &["current_setting"]);
-            if words.follows(at, &["from", "join"]) && !words.follows(at - 1, &["delete", "distinct"]) {
-                code.effects.reads.insert(name(words.text(words.last_part(at))));
+            code.sees_history |= is_own && tokens.is_call(at, &["current_setting"]);
+            if tokens.follows(at, &["from", "join"]) && !tokens.follows(at - 1, &["delete", "distinct"]) {
+                code.effects.reads.insert(name(tokens.text(tokens.last_part(at))));
             }
             // The first row wins, or a counter returns its current value.
-            code.effects.has_order |= words.is(at, "nothing") && words.follows(at, &["do"])
-                || words.is(at, "returning") && !code.adds.is_empty();
-            match words.kind(at) {
+            code.effects.has_order |= tokens.is(at, "nothing") && tokens.follows(at, &["do"])
+                || tokens.is(at, "returning") && !code.adds.is_empty();
+            match tokens.kind(at) {
                 TokenKind::OpenParen => depth += usize::from(assigns),
                 TokenKind::CloseParen if depth > 0 => depth -= 1,
                 TokenKind::CloseParen | TokenKind::Semi => (assigns, depth) = (false, 0),
                 _ if depth > 0 => {}
-                _ if words.is(at, "set") => assigns = !code.writes.is_empty(),
-                _ if words.is_one_of(at, &["from", "returning", "where"]) => assigns = false,
-                TokenKind::Eq if assigns && adds(words, at) => code.adds.push(name(words.text(at - 1))),
-                TokenKind::Eq if assigns => code.effects.has_order |= !words.is_constant(at + 1),
+                _ if tokens.is(at, "set") => assigns = !code.writes.is_empty(),
+                _ if tokens.is_one_of(at, &["from", "returning", "where"]) => assigns = false,
+                TokenKind::Eq if assigns && adds(tokens, at) => code.adds.push(name(tokens.text(at - 1))),
+                TokenKind::Eq if assigns => code.effects.has_order |= !tokens.is_constant(at + 1),
                 _ => {}
             }
         }
@@ -155,7 +155,7 @@ impl Code {
 }
 
 /// Whether the assignment at this `=` increments or decrements its column.
-fn adds(words: &Words<'_>, at: usize) -> bool {
-    let value = words.last_part(at + 1);
-    name(words.text(value)) == name(words.text(at - 1)) && matches!(words.text(value + 1), "+" | "-")
+fn adds(tokens: &Tokens<'_>, at: usize) -> bool {
+    let value = tokens.last_part(at + 1);
+    name(tokens.text(value)) == name(tokens.text(at - 1)) && matches!(tokens.text(value + 1), "+" | "-")
 }

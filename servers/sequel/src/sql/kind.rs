@@ -2,7 +2,7 @@
 
 use squawk_lexer::TokenKind;
 
-use super::{Dialect, Words};
+use super::{Dialect, Tokens};
 use crate::wire::Message;
 
 /// The class of a statement, which determines its route.
@@ -36,21 +36,21 @@ fn refused(message: &str, hint: &str) -> Kind {
 
 /// Classifies one statement.
 #[must_use]
-pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
-    let first = words.text(0).to_ascii_lowercase();
+pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
+    let first = tokens.text(0).to_ascii_lowercase();
     match first.as_str() {
-        "select" | "values" | "table" | "(" => select(words),
-        "alter" if (1..words.len()).any(|at| words.is(at, "unlogged") && words.follows(at, &["set"])) => {
+        "select" | "values" | "table" | "(" => select(tokens),
+        "alter" if (1..tokens.len()).any(|at| tokens.is(at, "unlogged") && tokens.follows(at, &["set"])) => {
             unlogged()
         }
-        "with" if words.have(&["insert", "update", "delete", "merge"]) => Kind::Write,
-        "create" | "drop" => definition(dialect, words),
-        "alter" if words.is(1, "system") => by_hand("ALTER SYSTEM"),
-        "copy" => copy(words),
-        "explain" | "with" if writes_anyway(words) => Kind::Write,
+        "with" if tokens.have(&["insert", "update", "delete", "merge"]) => Kind::Write,
+        "create" | "drop" => definition(dialect, tokens),
+        "alter" if tokens.is(1, "system") => not_replicated("ALTER SYSTEM"),
+        "copy" => copy(tokens),
+        "explain" | "with" if bypasses_read_only(tokens) => Kind::Write,
         "set"
-            if (1..3).any(|at| words.is(at, "session") && words.is(at + 1, "authorization"))
-                && !words.have(&["default"]) =>
+            if (1..3).any(|at| tokens.is(at, "session") && tokens.is(at + 1, "authorization"))
+                && !tokens.have(&["default"]) =>
         {
             refused(
                 "SET SESSION AUTHORIZATION would not hold for writes, which another session executes",
@@ -67,11 +67,11 @@ pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
             "Stop sequeld on this server, and VACUUM with the sqlite3 program if every table has an INTEGER PRIMARY KEY.",
         ),
         "begin" | "start" => Kind::Begin,
-        "commit" | "end" if words.is(1, "prepared") => two_phases(),
-        "rollback" if words.is(1, "prepared") => two_phases(),
-        "prepare" if words.is(1, "transaction") => two_phases(),
+        "commit" | "end" if tokens.is(1, "prepared") => two_phase_commit(),
+        "rollback" if tokens.is(1, "prepared") => two_phase_commit(),
+        "prepare" if tokens.is(1, "transaction") => two_phase_commit(),
         "commit" | "end" => Kind::Commit,
-        "rollback" | "abort" if !words.have(&["to"]) => Kind::Rollback,
+        "rollback" | "abort" if !tokens.have(&["to"]) => Kind::Rollback,
         "set" | "reset" => Kind::Setting,
         "listen" | "unlisten" | "prepare" | "deallocate" | "discard" => Kind::Session,
         _ => Kind::Read,
@@ -79,14 +79,14 @@ pub fn kind(dialect: Dialect, words: &Words<'_>) -> Kind {
 }
 
 /// A query, unless it is known to write. The database finds the writes that are missed here.
-fn select(words: &Words<'_>) -> Kind {
+fn select(tokens: &Tokens<'_>) -> Kind {
     // Before `FROM` or a dot, the token is the name of a table or of a schema.
     let is_modifier =
-        |at| words.is_one_of(at, TEMPORARY) && words.is_name(at + 1) && !words.is(at + 1, "from");
-    if (0..words.len()).any(|at| words.follows(at, &["into", "global", "local"]) && is_modifier(at)) {
+        |at| tokens.is_one_of(at, TEMPORARY) && tokens.is_name(at + 1) && !tokens.is(at + 1, "from");
+    if (0..tokens.len()).any(|at| tokens.follows(at, &["into", "global", "local"]) && is_modifier(at)) {
         return temporary();
     }
-    if words.have(&["into"]) || words.call(&["nextval", "setval"]).is_some() || writes_anyway(words) {
+    if tokens.have(&["into"]) || tokens.call(&["nextval", "setval"]).is_some() || bypasses_read_only(tokens) {
         Kind::Write
     } else {
         Kind::Read
@@ -100,22 +100,22 @@ pub(super) const LARGE_OBJECTS: &[&str] =
 /// Whether PostgreSQL would perform this write in a read-only transaction, so that it must never reach the
 /// local session. A notification would reach only this server's listeners.
 #[must_use]
-pub fn writes_anyway(words: &Words<'_>) -> bool {
-    words.is(0, "notify")
-        || words.call(&["pg_notify"]).or_else(|| words.call(LARGE_OBJECTS)).is_some()
-        || explains_definition(words)
-        || words.is(0, "do")
-            && (1..words.len())
-                .any(|at| words.text(at).to_ascii_lowercase().contains("transaction_read_only"))
+pub fn bypasses_read_only(tokens: &Tokens<'_>) -> bool {
+    tokens.is(0, "notify")
+        || tokens.call(&["pg_notify"]).or_else(|| tokens.call(LARGE_OBJECTS)).is_some()
+        || explains_definition(tokens)
+        || tokens.is(0, "do")
+            && (1..tokens.len())
+                .any(|at| tokens.text(at).to_ascii_lowercase().contains("transaction_read_only"))
 }
 
 /// Whether it is an `EXPLAIN ANALYZE` that makes a table.
-fn explains_definition(words: &Words<'_>) -> bool {
-    words.is(0, "explain")
-        && words.have(&["analyse", "analyze"])
-        && (0..words.len()).any(|at| {
-            words.is_one_of(at, &["create", "refresh"])
-                || words.is(at, "into") && !words.follows(at, &["insert", "merge"])
+fn explains_definition(tokens: &Tokens<'_>) -> bool {
+    tokens.is(0, "explain")
+        && tokens.have(&["analyse", "analyze"])
+        && (0..tokens.len()).any(|at| {
+            tokens.is_one_of(at, &["create", "refresh"])
+                || tokens.is(at, "into") && !tokens.follows(at, &["insert", "merge"])
         })
 }
 
@@ -132,31 +132,31 @@ fn unlogged() -> Kind {
     refused("an unlogged table is emptied by a crash, on one server only", "Leave out UNLOGGED.")
 }
 
-fn definition(dialect: Dialect, words: &Words<'_>) -> Kind {
-    let modifier = (1..5).find(|&at| !words.is_one_of(at, &["or", "replace", "global", "local"]));
+fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
+    let modifier = (1..5).find(|&at| !tokens.is_one_of(at, &["or", "replace", "global", "local"]));
     // A temporary function lasts for its write, and migrations use that.
     let is_temp = |at| match dialect {
-        Dialect::Sqlite => words.is(at, "temp"),
+        Dialect::Sqlite => tokens.is(at, "temp"),
         Dialect::Postgres => {
-            words.is_named(at, &["pg_temp"]) && words.is(0, "create") && words.is(1, "table")
+            tokens.is_named(at, &["pg_temp"]) && tokens.is(0, "create") && tokens.is(1, "table")
         }
     };
-    let is_in_temp = |at| is_temp(at) && words.text(at + 1) == ".";
-    if modifier.is_some_and(|at| words.is_one_of(at, TEMPORARY)) || (2..7).any(is_in_temp) {
+    let is_in_temp = |at| is_temp(at) && tokens.text(at + 1) == ".";
+    if modifier.is_some_and(|at| tokens.is_one_of(at, TEMPORARY)) || (2..7).any(is_in_temp) {
         return temporary();
     }
     if dialect == Dialect::Sqlite {
         return Kind::Write;
     }
-    if words.is(1, "unlogged") {
+    if tokens.is(1, "unlogged") {
         return unlogged();
     }
     for name in ["database", "tablespace", "subscription"] {
-        if words.is(1, name) {
-            return by_hand(&format!("{} {name}", words.text(0)).to_uppercase());
+        if tokens.is(1, name) {
+            return not_replicated(&format!("{} {name}", tokens.text(0)).to_uppercase());
         }
     }
-    if words.have(&["index"]) && (1..5).any(|at| words.is(at, "concurrently")) {
+    if tokens.have(&["index"]) && (1..5).any(|at| tokens.is(at, "concurrently")) {
         return refused(
             "CONCURRENTLY is not possible here, because all servers do this in one transaction",
             "Leave it out, or run the statement on each database directly: an index changes no results.",
@@ -165,27 +165,27 @@ fn definition(dialect: Dialect, words: &Words<'_>) -> Kind {
     Kind::Write
 }
 
-fn by_hand(what: &str) -> Kind {
+fn not_replicated(what: &str) -> Kind {
     refused(
         &format!("{what} concerns one server, and is not ordered"),
         "Run it on each database server directly.",
     )
 }
 
-fn two_phases() -> Kind {
+fn two_phase_commit() -> Kind {
     refused("transactions in two phases are not possible here", "Commit in one phase.")
 }
 
 /// `COPY … TO` is a read. The direction follows the table or the query.
-fn copy(words: &Words<'_>) -> Kind {
+fn copy(tokens: &Tokens<'_>) -> Kind {
     let mut parentheses = 0_usize;
-    for at in 1..words.len() {
-        match words.kind(at) {
+    for at in 1..tokens.len() {
+        match tokens.kind(at) {
             TokenKind::OpenParen => parentheses += 1,
             TokenKind::CloseParen => parentheses = parentheses.saturating_sub(1),
             _ if parentheses > 0 => {}
-            _ if words.is(at, "to") => return Kind::Copy,
-            _ if words.is(at, "from") => {
+            _ if tokens.is(at, "to") => return Kind::Copy,
+            _ if tokens.is(at, "from") => {
                 return refused(
                     "COPY … FROM is not possible here yet",
                     "Use INSERT with many rows; pg_dump writes such with --rows-per-insert=1000.",
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     fn name(dialect: Dialect, sql: &str) -> &'static str {
-        match kind(dialect, &Words::of(sql)) {
+        match kind(dialect, &Tokens::of(sql)) {
             Kind::Read => "read",
             Kind::Write => "write",
             Kind::Begin => "begin",

@@ -8,10 +8,10 @@ use std::ops::Range;
 
 use squawk_lexer::{TokenKind, tokenize};
 
-use super::{Dialect, Words};
+use super::{Dialect, Tokens};
 
 /// The tokens of a text with their ranges, including whitespace and comments.
-pub(super) fn tokens(dialect: Dialect, sql: &str) -> impl Iterator<Item = (TokenKind, Range<usize>)> {
+pub(super) fn lex(dialect: Dialect, sql: &str) -> impl Iterator<Item = (TokenKind, Range<usize>)> {
     let mut postgres = tokenize(sql);
     let mut end = 0;
     std::iter::from_fn(move || {
@@ -67,7 +67,7 @@ pub(super) fn unambiguous(sql: &str) -> String {
         let text = &sql[range];
         match kind {
             TokenKind::LineComment | TokenKind::BlockComment { .. }
-                if Words::of(&format!("{text}x")).text(0) != "x" =>
+                if Tokens::of(&format!("{text}x")).text(0) != "x" =>
             {
                 " ".to_owned()
             }
@@ -79,7 +79,7 @@ pub(super) fn unambiguous(sql: &str) -> String {
             _ => text.to_owned(),
         }
     };
-    tokens(Dialect::Sqlite, sql).map(token).collect()
+    lex(Dialect::Sqlite, sql).map(token).collect()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ mod spelling;
 mod template;
 mod times;
 mod warnings;
-mod words;
+mod tokens;
 mod writes;
 
 use std::ops::Range;
@@ -31,13 +31,13 @@ pub use boundaries::{boundary_checks, check_boundaries, check_escaped_quotes};
 pub use catalog::{Catalog, Definitions};
 pub use counters::{COUNTERS, check_counters, unknown_counter};
 pub use effects::stores_rows;
-pub use kind::{Kind, kind, writes_anyway};
+pub use kind::{Kind, kind, bypasses_read_only};
 pub use parameters::pin_types;
 pub use side_effects::{COMPUTED, SideEffects, with_bound_setting_names};
 pub use spelling::unescaped;
 pub use template::{Template, name};
-pub use warnings::warning_of_parameters;
-pub use words::{Words, begins_with};
+pub use warnings::parameter_warning;
+pub use tokens::{Tokens, begins_with};
 pub use writes::{Write, needs_catalog, write};
 
 /// A SQL dialect.
@@ -52,14 +52,14 @@ pub enum Dialect {
 /// Splits a text into its non-empty statements.
 #[must_use]
 pub fn split(dialect: Dialect, sql: &str) -> Vec<&str> {
-    let words = Words::in_dialect(dialect, sql);
+    let tokens = Tokens::in_dialect(dialect, sql);
     let mut statements = Vec::new();
     let mut first = 0;
-    while first < words.len() {
-        let end = end_of_statement(dialect, &words, first);
+    while first < tokens.len() {
+        let end = end_of_statement(dialect, &tokens, first);
         if end > first {
-            let Range { start, .. } = words.range(first);
-            statements.push(&sql[start..words.range(end - 1).end]);
+            let Range { start, .. } = tokens.range(first);
+            statements.push(&sql[start..tokens.range(end - 1).end]);
         }
         first = end + 1;
     }
@@ -72,17 +72,17 @@ pub fn transactions(dialect: Dialect, sql: &str) -> Vec<&str> {
     if !sql.trim_end().trim_end_matches(';').contains(';') {
         return Vec::new();
     }
-    let words = Words::in_dialect(dialect, sql);
+    let tokens = Tokens::in_dialect(dialect, sql);
     let (mut parts, mut start, mut first, mut has_ended) = (Vec::new(), 0, 0, false);
-    while first < words.len() {
-        let end = end_of_statement(dialect, &words, first);
+    while first < tokens.len() {
+        let end = end_of_statement(dialect, &tokens, first);
         if end > first {
             if has_ended {
-                parts.push(&sql[start..words.range(first).start]);
-                start = words.range(first).start;
+                parts.push(&sql[start..tokens.range(first).start]);
+                start = tokens.range(first).start;
             }
-            has_ended = words.is_one_of(first, &["abort", "commit", "end", "rollback"])
-                && !(first..end).any(|at| words.is(at, "to"));
+            has_ended = tokens.is_one_of(first, &["abort", "commit", "end", "rollback"])
+                && !(first..end).any(|at| tokens.is(at, "to"));
         }
         first = end + 1;
     }
@@ -94,44 +94,44 @@ pub fn transactions(dialect: Dialect, sql: &str) -> Vec<&str> {
 ///
 /// Functions and triggers may have statements in them, from `BEGIN` to `END`, and rules have theirs in
 /// parentheses.
-fn end_of_statement(dialect: Dialect, words: &Words<'_>, first: usize) -> usize {
+fn end_of_statement(dialect: Dialect, tokens: &Tokens<'_>, first: usize) -> usize {
     if dialect == Dialect::Sqlite {
-        return end_in_sqlite(words, first);
+        return end_in_sqlite(tokens, first);
     }
-    let has_body = words.is(first, "create")
+    let has_body = tokens.is(first, "create")
         && (first + 1..first + 6)
-            .any(|at| ["function", "procedure", "trigger"].iter().any(|word| words.is(at, word)));
+            .any(|at| ["function", "procedure", "trigger"].iter().any(|word| tokens.is(at, word)));
     let (mut parentheses, mut blocks) = (0_usize, 0_usize);
-    for at in first..words.len() {
-        match words.kind(at) {
+    for at in first..tokens.len() {
+        match tokens.kind(at) {
             TokenKind::OpenParen => parentheses += 1,
             TokenKind::CloseParen => parentheses = parentheses.saturating_sub(1),
             TokenKind::Semi if parentheses == 0 && blocks == 0 => return at,
             TokenKind::Ident if has_body => {
-                if words.is(at, "begin") || blocks > 0 && words.is(at, "case") {
+                if tokens.is(at, "begin") || blocks > 0 && tokens.is(at, "case") {
                     blocks += 1;
-                } else if words.is(at, "end") {
+                } else if tokens.is(at, "end") {
                     blocks = blocks.saturating_sub(1);
                 }
             }
             _ => {}
         }
     }
-    words.len()
+    tokens.len()
 }
 
 /// `BEGIN` and `END` may be names in SQLite, so only `; END` ends the body of a trigger.
-fn end_in_sqlite(words: &Words<'_>, first: usize) -> usize {
-    let create = (first..first + 4).find(|&at| !words.is_one_of(at, &["explain", "query", "plan"]));
+fn end_in_sqlite(tokens: &Tokens<'_>, first: usize) -> usize {
+    let create = (first..first + 4).find(|&at| !tokens.is_one_of(at, &["explain", "query", "plan"]));
     let is_trigger = create.is_some_and(|at| {
-        let object = at + 1 + usize::from(words.is_one_of(at + 1, &["temp", "temporary"]));
-        words.is(at, "create") && words.is(object, "trigger")
+        let object = at + 1 + usize::from(tokens.is_one_of(at + 1, &["temp", "temporary"]));
+        tokens.is(at, "create") && tokens.is(object, "trigger")
     });
     let is_end = |&at: &usize| {
-        words.kind(at) == TokenKind::Semi
-            && (!is_trigger || words.follows(at, &["end"]) && words.kind(at - 2) == TokenKind::Semi)
+        tokens.kind(at) == TokenKind::Semi
+            && (!is_trigger || tokens.follows(at, &["end"]) && tokens.kind(at - 2) == TokenKind::Semi)
     };
-    (first..words.len()).find(is_end).unwrap_or(words.len())
+    (first..tokens.len()).find(is_end).unwrap_or(tokens.len())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use squawk_lexer::TokenKind;
 
 use super::writes::edited;
-use super::{Catalog, Dialect, Words};
+use super::{Catalog, Dialect, Tokens};
 use crate::request::Statement;
 
 /// The first OID of user-defined types, whose OIDs differ between databases.
@@ -33,14 +33,14 @@ pub fn pin_types(dialect: Dialect, statement: &mut Statement, described: &[u32],
 
 /// Replaces the OIDs of user-defined types by casts to their names.
 fn name_user_types(statement: &mut Statement, catalog: &Catalog) {
-    let (words, oids) = (Words::of(&statement.sql), statement.types.clone());
+    let (tokens, oids) = (Tokens::of(&statement.sql), statement.types.clone());
     let mut edits = Vec::new();
-    for at in (0..words.len()).filter(|&at| matches!(words.kind(at), TokenKind::PositionalParam { .. })) {
-        let index = words.text(at)[1..].parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+    for at in (0..tokens.len()).filter(|&at| matches!(tokens.kind(at), TokenKind::PositionalParam { .. })) {
+        let index = tokens.text(at)[1..].parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         if let Some(index) = index
             && let Some(name) = oids.get(index).and_then(|&oid| catalog.type_name(oid))
         {
-            edits.push((words.range(at), format!("({}::{name})", words.text(at))));
+            edits.push((tokens.range(at), format!("({}::{name})", tokens.text(at))));
             statement.types[index] = 0;
         }
     }

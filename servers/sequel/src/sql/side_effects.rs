@@ -7,7 +7,7 @@ use squawk_lexer::TokenKind;
 use super::bodies::body;
 use super::effects::Verb;
 use super::writes::edited;
-use super::{Words, handlers, loops, name};
+use super::{Tokens, handlers, loops, name};
 
 /// The placeholder for a setting whose name or scope is computed.
 pub const COMPUTED: &str = "";
@@ -49,22 +49,22 @@ pub struct SideEffects {
 
 impl SideEffects {
     /// The direct side effects of the tokens, without the functions and triggers that they invoke.
-    pub(super) fn of(words: &Words<'_>) -> Self {
-        let awaited = loops::awaited_functions(words);
+    pub(super) fn of(tokens: &Tokens<'_>) -> Self {
+        let awaited = loops::awaited_functions(tokens);
         let mut effects = Self {
-            catches: !handlers::unguarded(words).is_empty(),
+            catches: !handlers::unguarded(tokens).is_empty(),
             waits_for_clock: loops::CLOCKS.iter().any(|clock| awaited.contains(*clock)),
-            reads_clock: words.call(loops::CLOCKS).is_some(),
+            reads_clock: tokens.call(loops::CLOCKS).is_some(),
             awaited,
             ..Self::default()
         };
-        effects.scan(words);
-        for at in (1..words.len()).filter(|&at| words.is(at, "execute")) {
+        effects.scan(tokens);
+        for at in (1..tokens.len()).filter(|&at| tokens.is(at, "execute")) {
             // Dynamic SQL is known as far as it begins with a literal, which may be that of format().
-            let first = if words.is_call(at + 1, &["format"]) { at + 3 } else { at + 1 };
-            match body(words, first) {
+            let first = if tokens.is_call(at + 1, &["format"]) { at + 3 } else { at + 1 };
+            match body(tokens, first) {
                 Some(literal) => {
-                    let dynamic = Words::of(&literal.text);
+                    let dynamic = Tokens::of(&literal.text);
                     effects.is_dynamic |=
                         dynamic.is_one_of(0, &["alter", "delete", "drop", "revoke", "truncate"]);
                     effects.scan(&dynamic);
@@ -72,18 +72,18 @@ impl SideEffects {
                 None => (effects.writes, effects.is_dynamic) = (true, true),
             }
         }
-        if words.call(&["dblink", "dblink_open"]).is_some() {
+        if tokens.call(&["dblink", "dblink_open"]).is_some() {
             let mut sent = Self::default();
-            sent.scan_literals(words);
+            sent.scan_literals(tokens);
             effects.has_remote_command |= sent.writes;
         }
         effects
     }
 
     /// Adds the side effects of the literals, as if each were executed.
-    pub(super) fn scan_literals(&mut self, words: &Words<'_>) {
-        for literal in (0..words.len()).filter_map(|at| body(words, at)) {
-            self.scan(&Words::of(&literal.text));
+    pub(super) fn scan_literals(&mut self, tokens: &Tokens<'_>) {
+        for literal in (0..tokens.len()).filter_map(|at| body(tokens, at)) {
+            self.scan(&Tokens::of(&literal.text));
         }
     }
 
@@ -116,59 +116,59 @@ impl SideEffects {
         settings + self.targets.len() + flags.into_iter().filter(|flag| *flag).count()
     }
 
-    fn scan(&mut self, words: &Words<'_>) {
+    fn scan(&mut self, tokens: &Tokens<'_>) {
         // For each open parenthesis, the name of the setting if it is that of set_config().
         let mut open: Vec<Option<String>> = Vec::new();
-        for at in 0..words.len() {
-            match words.kind(at) {
+        for at in 0..tokens.len() {
+            match tokens.kind(at) {
                 TokenKind::OpenParen => {
-                    let sets = at > 0 && words.is_named(at - 1, &["set_config"]);
-                    open.push(sets.then(|| literal_name(words, at + 1)));
+                    let sets = at > 0 && tokens.is_named(at - 1, &["set_config"]);
+                    open.push(sets.then(|| literal_name(tokens, at + 1)));
                 }
                 TokenKind::CloseParen => {
                     if let Some(setting) = open.pop().flatten() {
-                        self.set_config(setting, words, at - 1);
+                        self.set_config(setting, tokens, at - 1);
                     }
                 }
-                _ if words.is_name(at) => self.scan_name(words, at),
+                _ if tokens.is_name(at) => self.scan_name(tokens, at),
                 _ => {}
             }
         }
     }
 
-    fn scan_name(&mut self, words: &Words<'_>, at: usize) {
-        let is_first = words.begins_statement(at);
-        if is_first && words.is_one_of(at, &["set", "reset"]) {
-            self.set(words, at + 1);
-        } else if words.is_call(at, &["current_setting"]) {
-            self.read_settings.insert(literal_name(words, at + 2));
-        } else if let Some((_, table)) = Verb::at(words, at) {
-            self.write_to(words, table);
-        } else if is_first && words.is(at, "truncate") {
-            let mut table = words.last_part(at + 1 + usize::from(words.is(at + 1, "table")));
-            self.write_to(words, table);
-            while words.text(table + 1) == "," {
-                table = words.last_part(table + 2);
-                self.write_to(words, table);
+    fn scan_name(&mut self, tokens: &Tokens<'_>, at: usize) {
+        let is_first = tokens.begins_statement(at);
+        if is_first && tokens.is_one_of(at, &["set", "reset"]) {
+            self.set(tokens, at + 1);
+        } else if tokens.is_call(at, &["current_setting"]) {
+            self.read_settings.insert(literal_name(tokens, at + 2));
+        } else if let Some((_, table)) = Verb::at(tokens, at) {
+            self.write_to(tokens, table);
+        } else if is_first && tokens.is(at, "truncate") {
+            let mut table = tokens.last_part(at + 1 + usize::from(tokens.is(at + 1, "table")));
+            self.write_to(tokens, table);
+            while tokens.text(table + 1) == "," {
+                table = tokens.last_part(table + 2);
+                self.write_to(tokens, table);
             }
         }
-        self.has_remote_command |= words.is_call(at, &["dblink_exec", "dblink_send_query"]);
-        self.writes |= is_first && words.is_one_of(at, WRITES)
-            || words.is_call(at, &["nextval", "setval"])
-            || words.follows(at, &["for", "key"]) && words.is_one_of(at, &["share", "update"]);
+        self.has_remote_command |= tokens.is_call(at, &["dblink_exec", "dblink_send_query"]);
+        self.writes |= is_first && tokens.is_one_of(at, WRITES)
+            || tokens.is_call(at, &["nextval", "setval"])
+            || tokens.follows(at, &["for", "key"]) && tokens.is_one_of(at, &["share", "update"]);
     }
 
-    fn write_to(&mut self, words: &Words<'_>, table: usize) {
-        let first = words.qualified(table);
-        let schema = if first < table { name(words.text(first)) } else { String::new() };
-        self.targets.insert((schema, name(words.text(table))));
+    fn write_to(&mut self, tokens: &Tokens<'_>, table: usize) {
+        let first = tokens.qualified(table);
+        let schema = if first < table { name(tokens.text(first)) } else { String::new() };
+        self.targets.insert((schema, name(tokens.text(table))));
         self.writes = true;
     }
 
     /// A call whose last argument is at this token.
-    fn set_config(&mut self, setting: String, words: &Words<'_>, last: usize) {
-        let scope = words.text(last).trim_matches('\'').to_ascii_lowercase();
-        match (words.text(last - 1), scope.as_str()) {
+    fn set_config(&mut self, setting: String, tokens: &Tokens<'_>, last: usize) {
+        let scope = tokens.text(last).trim_matches('\'').to_ascii_lowercase();
+        match (tokens.text(last - 1), scope.as_str()) {
             (",", "true" | "t") => self.local_settings.insert(setting),
             (",", "false" | "f") => self.session_settings.insert(setting),
             _ => self.session_settings.insert(COMPUTED.to_owned()),
@@ -176,24 +176,24 @@ impl SideEffects {
     }
 
     /// A `SET` or `RESET` whose next token is this one.
-    fn set(&mut self, words: &Words<'_>, next: usize) {
-        let has_scope = words.is_one_of(next, &["local", "session"]);
+    fn set(&mut self, tokens: &Tokens<'_>, next: usize) {
+        let has_scope = tokens.is_one_of(next, &["local", "session"]);
         let mut at = next + usize::from(has_scope);
-        let mut setting = words.unquoted(at).to_ascii_lowercase();
-        while words.is_name(at) && words.text(at + 1) == "." {
+        let mut setting = tokens.unquoted(at).to_ascii_lowercase();
+        while tokens.is_name(at) && tokens.text(at + 1) == "." {
             at += 2;
-            setting = format!("{setting}.{}", words.unquoted(at).to_ascii_lowercase());
+            setting = format!("{setting}.{}", tokens.unquoted(at).to_ascii_lowercase());
         }
         let setting = match setting.as_str() {
             "characteristics" | "constraints" | "transaction" => return,
             "time" => "timezone".to_owned(),
             "schema" => "search_path".to_owned(),
             "all" | "authorization" | "session" => COMPUTED.to_owned(),
-            _ if words.is_name(at) && words.text(at + 1) != "%" || setting == "role" => setting,
+            _ if tokens.is_name(at) && tokens.text(at + 1) != "%" || setting == "role" => setting,
             _ => COMPUTED.to_owned(),
         };
         let scope =
-            if words.is(next, "local") { &mut self.local_settings } else { &mut self.session_settings };
+            if tokens.is(next, "local") { &mut self.local_settings } else { &mut self.session_settings };
         scope.insert(setting);
     }
 }
@@ -201,23 +201,23 @@ impl SideEffects {
 /// The statement with literals for the parameters that name a setting in `set_config()`, if it has any.
 #[must_use]
 pub fn with_bound_setting_names(sql: &str, values: &[Option<Vec<u8>>]) -> Option<String> {
-    let words = Words::of(sql);
+    let tokens = Tokens::of(sql);
     let literal = |at: usize| {
-        let number: usize = words.text(at).strip_prefix('$')?.parse().ok()?;
+        let number: usize = tokens.text(at).strip_prefix('$')?.parse().ok()?;
         let name = std::str::from_utf8(values.get(number.checked_sub(1)?)?.as_ref()?).ok()?;
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_'));
-        is_plain.then(|| (words.range(at), format!("'{name}'")))
+        is_plain.then(|| (tokens.range(at), format!("'{name}'")))
     };
-    let calls = (0..words.len()).filter(|&at| words.is_call(at, &["set_config"]));
+    let calls = (0..tokens.len()).filter(|&at| tokens.is_call(at, &["set_config"]));
     let literals: Vec<_> = calls.filter_map(|at| literal(at + 2)).collect();
     (!literals.is_empty()).then(|| edited(sql, literals))
 }
 
 /// The name of a setting, if the argument at this token is a literal.
-fn literal_name(words: &Words<'_>, at: usize) -> String {
-    let is_whole = matches!(words.text(at + 1), "," | ")")
-        || words.is(at + 3, "text") && words.text(at + 1) == ":" && matches!(words.text(at + 4), "," | ")");
-    body(words, at)
+fn literal_name(tokens: &Tokens<'_>, at: usize) -> String {
+    let is_whole = matches!(tokens.text(at + 1), "," | ")")
+        || tokens.is(at + 3, "text") && tokens.text(at + 1) == ":" && matches!(tokens.text(at + 4), "," | ")");
+    body(tokens, at)
         .filter(|_| is_whole)
         .map_or_else(|| COMPUTED.to_owned(), |name| name.text.to_ascii_lowercase())
 }
@@ -241,7 +241,7 @@ mod tests {
             ("SELECT set_config('app.x', 'y', is_local)", &[COMPUTED], &[]),
             ("BEGIN UPDATE t SET a = 1; SET CONSTRAINTS ALL DEFERRED; END", &[], &[]),
         ] {
-            let effects = SideEffects::of(&Words::of(body));
+            let effects = SideEffects::of(&Tokens::of(body));
             assert_eq!(Vec::from_iter(&effects.session_settings), session, "{body}");
             assert_eq!(Vec::from_iter(&effects.local_settings), local, "{body}");
         }

@@ -7,7 +7,7 @@ use squawk_lexer::{LiteralKind, TokenKind};
 
 use super::bodies::{MAX_BODY_DEPTH, bodies, body};
 use super::writes::edited;
-use super::{Words, begins_with};
+use super::{Tokens, begins_with};
 
 /// A statement of PostgreSQL with the same meaning, without `U&"…"` names, and with each body in one literal that
 /// has no escapes. An invalid escape stays, for PostgreSQL to refuse.
@@ -20,13 +20,13 @@ fn unescaped_at(sql: &str, depth: usize) -> Cow<'_, str> {
     if depth > MAX_BODY_DEPTH || !sql.contains("&\"") && !begins_with(sql, &["create", "do"]) {
         return sql.into();
     }
-    let words = Words::of(sql);
-    let mut edits: Vec<_> = (0..words.len()).filter_map(|at| unicode_name(&words, at)).collect();
-    for (at, plain) in bodies(&words) {
-        let Some((text, last)) = literal(sql, &words, at) else { continue };
+    let tokens = Tokens::of(sql);
+    let mut edits: Vec<_> = (0..tokens.len()).filter_map(|at| unicode_name(&tokens, at)).collect();
+    for (at, plain) in bodies(&tokens) {
+        let Some((text, last)) = literal(sql, &tokens, at) else { continue };
         let inner = unescaped_at(&text, depth + 1);
         if plain.is_none() || inner != text {
-            edits.push((words.range(at).start..words.range(last).end, dollar_quoted(&inner)));
+            edits.push((tokens.range(at).start..tokens.range(last).end, dollar_quoted(&inner)));
         }
     }
     if edits.is_empty() { sql.into() } else { edited(sql, edits).into() }
@@ -40,46 +40,46 @@ fn dollar_quoted(text: &str) -> String {
     format!(" {tag}${text}{tag}$")
 }
 
-fn unicode_name(words: &Words<'_>, at: usize) -> Option<(Range<usize>, String)> {
-    if words.kind(at) != (TokenKind::QuotedIdent { terminated: true, uescape: true }) {
+fn unicode_name(tokens: &Tokens<'_>, at: usize) -> Option<(Range<usize>, String)> {
+    if tokens.kind(at) != (TokenKind::QuotedIdent { terminated: true, uescape: true }) {
         return None;
     }
-    let (text, (escape, last)) = (words.text(at), escape_character(words, at)?);
+    let (text, (escape, last)) = (tokens.text(at), escape_character(tokens, at)?);
     let name = unicode(&text[3..text.len() - 1].replace("\"\"", "\""), escape)?;
-    Some((words.range(at).start..words.range(last).end, format!(" \"{}\" ", name.replace('"', "\"\""))))
+    Some((tokens.range(at).start..tokens.range(last).end, format!(" \"{}\" ", name.replace('"', "\"\""))))
 }
 
 /// The escape character of the name or literal that ends at this token, and the last token of its `UESCAPE`.
-fn escape_character(words: &Words<'_>, at: usize) -> Option<(char, usize)> {
-    if !words.is(at + 1, "uescape") {
+fn escape_character(tokens: &Tokens<'_>, at: usize) -> Option<(char, usize)> {
+    if !tokens.is(at + 1, "uescape") {
         return Some(('\\', at));
     }
-    Some((body(words, at + 2)?.text.parse().ok()?, at + 2))
+    Some((body(tokens, at + 2)?.text.parse().ok()?, at + 2))
 }
 
 /// The value of the literal that begins at this token, and its last token. It continues after a line break.
-fn literal(sql: &str, words: &Words<'_>, at: usize) -> Option<(String, usize)> {
-    let TokenKind::Literal { kind } = words.kind(at) else { return None };
+fn literal(sql: &str, tokens: &Tokens<'_>, at: usize) -> Option<(String, usize)> {
+    let TokenKind::Literal { kind } = tokens.kind(at) else { return None };
     let prefix = match kind {
         LiteralKind::Str { terminated: true } => 0,
         LiteralKind::EscStr { terminated: true } => 1,
         LiteralKind::UnicodeEscStr { terminated: true } => 2,
-        _ => return Some((body(words, at)?.text.into_owned(), at)),
+        _ => return Some((body(tokens, at)?.text.into_owned(), at)),
     };
     let decoded = |quoted: &str| {
         let inner = &quoted[1..quoted.len() - 1];
         if prefix == 1 { backslashes(inner) } else { Some(inner.replace("''", "'")) }
     };
-    let (mut text, mut last) = (decoded(&words.text(at)[prefix..])?, at);
-    while words.kind(last + 1) == (TokenKind::Literal { kind: LiteralKind::Str { terminated: true } }) {
-        if !sql[words.range(last).end..words.range(last + 1).start].contains(['\n', '\r']) {
+    let (mut text, mut last) = (decoded(&tokens.text(at)[prefix..])?, at);
+    while tokens.kind(last + 1) == (TokenKind::Literal { kind: LiteralKind::Str { terminated: true } }) {
+        if !sql[tokens.range(last).end..tokens.range(last + 1).start].contains(['\n', '\r']) {
             return None;
         }
         last += 1;
-        text += &decoded(words.text(last))?;
+        text += &decoded(tokens.text(last))?;
     }
     if prefix == 2 {
-        let (escape, last) = escape_character(words, last)?;
+        let (escape, last) = escape_character(tokens, last)?;
         return Some((unicode(&text, escape)?, last));
     }
     Some((text, last))

@@ -3,7 +3,7 @@
 
 use squawk_lexer::TokenKind;
 
-use super::Words;
+use super::Tokens;
 
 /// The text after `PREPARE name`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,13 +16,13 @@ pub struct Template {
 impl Template {
     /// The name and the statement of a `PREPARE`.
     #[must_use]
-    pub fn of(sql: &str, words: &Words<'_>) -> Option<(String, Self)> {
-        if !words.is(0, "prepare") {
+    pub fn of(sql: &str, tokens: &Tokens<'_>) -> Option<(String, Self)> {
+        if !tokens.is(0, "prepare") {
             return None;
         }
-        let (types, end) = list(sql, words, 2);
-        let body = words.is(end, "as").then(|| &sql[words.range(end).end..])?;
-        Some((name(words.text(1)), Self { types, sql: body.trim().to_owned() }))
+        let (types, end) = list(sql, tokens, 2);
+        let body = tokens.is(end, "as").then(|| &sql[tokens.range(end).end..])?;
+        Some((name(tokens.text(1)), Self { types, sql: body.trim().to_owned() }))
     }
 
     /// The statement.
@@ -33,9 +33,9 @@ impl Template {
 
     /// The statement with the values of this `EXECUTE`.
     #[must_use]
-    pub fn fill(&self, execute: &str, words: &Words<'_>) -> String {
-        let (values, _) = list(execute, words, 2);
-        let own = Words::of(&self.sql);
+    pub fn fill(&self, execute: &str, tokens: &Tokens<'_>) -> String {
+        let (values, _) = list(execute, tokens, 2);
+        let own = Tokens::of(&self.sql);
         let (mut filled, mut copied) = (String::with_capacity(self.sql.len()), 0);
         for at in 0..own.len() {
             let number = own.text(at).strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
@@ -66,13 +66,13 @@ pub fn name(word: &str) -> String {
 
 /// The items between the commas in the parentheses that open at this token, and the index of the token after
 /// them.
-fn list(sql: &str, words: &Words<'_>, first: usize) -> (Vec<String>, usize) {
-    if words.kind(first) != TokenKind::OpenParen {
+fn list(sql: &str, tokens: &Tokens<'_>, first: usize) -> (Vec<String>, usize) {
+    if tokens.kind(first) != TokenKind::OpenParen {
         return (Vec::new(), first);
     }
-    let (mut found, mut depth, mut start) = (Vec::new(), 0_usize, words.range(first).end);
-    for at in first..words.len() {
-        let is_end = match words.kind(at) {
+    let (mut found, mut depth, mut start) = (Vec::new(), 0_usize, tokens.range(first).end);
+    for at in first..tokens.len() {
+        let is_end = match tokens.kind(at) {
             TokenKind::OpenParen | TokenKind::OpenBracket => {
                 depth += 1;
                 false
@@ -85,14 +85,14 @@ fn list(sql: &str, words: &Words<'_>, first: usize) -> (Vec<String>, usize) {
             _ => false,
         };
         if is_end {
-            found.push(sql[start..words.range(at).start].trim().to_owned());
-            start = words.range(at).end;
+            found.push(sql[start..tokens.range(at).start].trim().to_owned());
+            start = tokens.range(at).end;
             if depth == 0 {
                 return (found, at + 1);
             }
         }
     }
-    (found, words.len())
+    (found, tokens.len())
 }
 
 #[cfg(test)]
@@ -116,13 +116,13 @@ mod tests {
             // PostgreSQL reports the error.
             ("PREPARE p AS DELETE FROM t WHERE a = $1", "EXECUTE p", "DELETE FROM t WHERE a = $1"),
         ] {
-            let (name, template) = Template::of(prepare, &Words::of(prepare)).expect(prepare);
+            let (name, template) = Template::of(prepare, &Tokens::of(prepare)).expect(prepare);
             assert_eq!(
-                (name.as_str(), template.fill(execute, &Words::of(execute)).as_str()),
+                (name.as_str(), template.fill(execute, &Tokens::of(execute)).as_str()),
                 ("p", expected)
             );
         }
-        assert_eq!(Template::of("PREPARE TRANSACTION 'a'", &Words::of("PREPARE TRANSACTION 'a'")), None);
+        assert_eq!(Template::of("PREPARE TRANSACTION 'a'", &Tokens::of("PREPARE TRANSACTION 'a'")), None);
         assert_eq!((name("Abc"), name("\"A\"\"b\"")), ("abc".to_owned(), "A\"b".to_owned()));
     }
 }

@@ -8,12 +8,12 @@ use super::{Dialect, lexer};
 
 /// The significant tokens of a text.
 #[derive(Clone, Debug)]
-pub struct Words<'a> {
+pub struct Tokens<'a> {
     sql: &'a str,
-    tokens: Vec<(TokenKind, Range<usize>)>,
+    lex: Vec<(TokenKind, Range<usize>)>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> Tokens<'a> {
     /// Tokenizes a text in PostgreSQL's dialect.
     #[must_use]
     pub fn of(sql: &'a str) -> Self {
@@ -23,29 +23,29 @@ impl<'a> Words<'a> {
     /// Tokenizes a text in this dialect.
     #[must_use]
     pub fn in_dialect(dialect: Dialect, sql: &'a str) -> Self {
-        let mut tokens = Vec::with_capacity(sql.len() / 4);
-        tokens.extend(
-            lexer::tokens(dialect, sql).filter(|(kind, range)| !is_space(*kind) && !range.is_empty()),
+        let mut lex = Vec::with_capacity(sql.len() / 4);
+        lex.extend(
+            lexer::lex(dialect, sql).filter(|(kind, range)| !is_space(*kind) && !range.is_empty()),
         );
-        Self { sql, tokens }
+        Self { sql, lex }
     }
 
     /// The number of tokens.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.tokens.len()
+        self.lex.len()
     }
 
     /// Whether there are no tokens.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.tokens.is_empty()
+        self.lex.is_empty()
     }
 
     /// The kind of this token; [`TokenKind::Eof`] after the last.
     #[must_use]
     pub fn kind(&self, at: usize) -> TokenKind {
-        self.tokens.get(at).map_or(TokenKind::Eof, |(kind, _)| *kind)
+        self.lex.get(at).map_or(TokenKind::Eof, |(kind, _)| *kind)
     }
 
     /// The byte range of a token.
@@ -55,13 +55,13 @@ impl<'a> Words<'a> {
     /// The index is out of bounds.
     #[must_use]
     pub fn range(&self, at: usize) -> Range<usize> {
-        self.tokens[at].1.clone()
+        self.lex[at].1.clone()
     }
 
     /// Its text; empty after the last.
     #[must_use]
     pub fn text(&self, at: usize) -> &'a str {
-        self.tokens.get(at).map_or("", |(_, range)| &self.sql[range.clone()])
+        self.lex.get(at).map_or("", |(_, range)| &self.sql[range.clone()])
     }
 
     /// Whether it is this keyword or name, which is given in lower case.
@@ -72,8 +72,8 @@ impl<'a> Words<'a> {
 
     /// Whether it is one of these.
     #[must_use]
-    pub fn is_one_of(&self, at: usize, words: &[&str]) -> bool {
-        words.iter().any(|word| self.is(at, word))
+    pub fn is_one_of(&self, at: usize, keywords: &[&str]) -> bool {
+        keywords.iter().any(|word| self.is(at, word))
     }
 
     /// Whether it is a name that begins with one of these.
@@ -87,8 +87,8 @@ impl<'a> Words<'a> {
 
     /// Whether the token before it is one of these.
     #[must_use]
-    pub fn follows(&self, at: usize, words: &[&str]) -> bool {
-        self.is_one_of(at.wrapping_sub(1), words)
+    pub fn follows(&self, at: usize, keywords: &[&str]) -> bool {
+        self.is_one_of(at.wrapping_sub(1), keywords)
     }
 
     /// Whether it may be the first token of a statement, also in PL/pgSQL.
@@ -134,8 +134,8 @@ impl<'a> Words<'a> {
 
     /// Whether any of these keywords occurs.
     #[must_use]
-    pub fn have(&self, words: &[&str]) -> bool {
-        (0..self.len()).any(|at| self.is_one_of(at, words))
+    pub fn have(&self, keywords: &[&str]) -> bool {
+        (0..self.len()).any(|at| self.is_one_of(at, keywords))
     }
 
     /// The text of a name without its quotes.
@@ -169,12 +169,12 @@ impl<'a> Words<'a> {
 
 /// Whether a statement begins with one of these words. The rest of it is not read.
 #[must_use]
-pub fn begins_with(sql: &str, words: &[&str]) -> bool {
+pub fn begins_with(sql: &str, keywords: &[&str]) -> bool {
     let mut start = 0;
     for token in tokenize(sql) {
         let end = start + token.len as usize;
         if !is_space(token.kind) {
-            return words.iter().any(|word| sql[start..end].eq_ignore_ascii_case(word));
+            return keywords.iter().any(|word| sql[start..end].eq_ignore_ascii_case(word));
         }
         start = end;
     }

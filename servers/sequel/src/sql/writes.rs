@@ -11,7 +11,7 @@ use super::handlers::{RERAISE, catches_missing_extension, unguarded};
 use super::kind::LARGE_OBJECTS;
 use super::lexer::unambiguous;
 use super::warnings::{Text, warning};
-use super::{Catalog, Dialect, SideEffects, Words, times, unescaped};
+use super::{Catalog, Dialect, SideEffects, Tokens, times, unescaped};
 use crate::wire::Message;
 
 /// A statement that every database executes identically.
@@ -26,7 +26,7 @@ pub struct Write {
 }
 
 /// PostgreSQL's functions whose result depends on the server, the session or the clock.
-const DIFFERENT: &[&str] = &[
+const NON_DETERMINISTIC: &[&str] = &[
     "array_sample",
     "array_shuffle",
     "gen_random_bytes",
@@ -72,7 +72,7 @@ const DIFFERENT: &[&str] = &[
 ];
 
 /// The prefixes of more such functions. Whether an advisory lock is free depends on one server's sessions.
-const DIFFERENT_FAMILIES: &[&str] = &[
+const NON_DETERMINISTIC_PREFIXES: &[&str] = &[
     "pg_control_",
     "pg_current_",
     "pg_last_",
@@ -100,7 +100,7 @@ const SYSTEM_COLUMNS: &[&str] = &["ctid", "xmin", "xmax", "cmin", "cmax", "table
 
 /// Functions without arguments that take their result from the request, if they are those of sequeld's
 /// schema.
-pub(super) const OF_REQUEST: &[&str] = &[
+pub(super) const REQUEST_FUNCTIONS: &[&str] = &[
     "clock_timestamp",
     "gen_random_uuid",
     "now",
@@ -110,11 +110,11 @@ pub(super) const OF_REQUEST: &[&str] = &[
 ];
 
 /// The lookahead for the end of an argument. Without a limit, nested calls would take quadratic time.
-const MAX_ARGUMENT_WORDS: usize = 256;
+const MAX_ARGUMENT_TOKENS: usize = 256;
 
 /// Functions with arguments that sequeld overrides. The built-in `age()` reads the clock, and
 /// `current_setting()` reveals whether the session ever had a setting.
-const OF_SESSION: &[&str] = &["age", "current_setting"];
+const SESSION_FUNCTIONS: &[&str] = &["age", "current_setting"];
 
 /// Checks a statement, and rewrites it to use the request's time.
 ///
@@ -129,17 +129,17 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
         // SQLite stores tables in key order, and its non-deterministic functions are overridden.
         return Ok(Write { sql: unambiguous(sql), ..Write::default() });
     }
-    let words = Words::of(sql);
-    check(&words)?;
-    let mut found = warning(&words, catalog, Text::Statement);
-    let bodies = bodies(&words);
-    let kind = if !bodies.is_empty() && is_scalar(&words) { Text::Scalar } else { Text::Body };
+    let tokens = Tokens::of(sql);
+    check(&tokens)?;
+    let mut found = warning(&tokens, catalog, Text::Statement);
+    let bodies = bodies(&tokens);
+    let kind = if !bodies.is_empty() && is_scalar(&tokens) { Text::Scalar } else { Text::Body };
     for (_, body) in bodies {
         let Some(Body { text, .. }) = body else {
             found = Some("a body with escapes or in parts cannot be checked, and may differ on every server: quote it with $$".to_owned());
             continue;
         };
-        let inner = Words::of(&text);
+        let inner = Tokens::of(&text);
         if let Some(name) = inner.call(LARGE_OBJECTS) {
             let message = format!(
                 "a function cannot call {name}(), which would change large objects on one server only"
@@ -147,7 +147,7 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             return Err(Message::error("0A000", message).hint("Keep the data in a column of the type bytea."));
         }
         match check(&inner) {
-            Err(error) if words.is(0, "do") => return Err(error),
+            Err(error) if tokens.is(0, "do") => return Err(error),
             // A function may be meant for reads.
             Err(error) => found = Some(format!("{}: call this function in reads only", error.message)),
             Ok(()) if catches_missing_extension(&inner) => {
@@ -157,17 +157,17 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             Ok(()) => found = found.or_else(|| warning(&inner, catalog, kind)),
         }
     }
-    Ok(Write { sql: rewritten(sql, &words, 0), warning: found, effects: catalog.side_effects(&words) })
+    Ok(Write { sql: rewritten(sql, &tokens, 0), warning: found, effects: catalog.side_effects(&tokens) })
 }
 
 /// SQLite's authorizer is not told the new name of a table.
 fn check_rename(sql: &str) -> Result<(), Message> {
-    let words = Words::in_dialect(Dialect::Sqlite, sql);
+    let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
     let is_reserved = |at| {
-        let name = words.text(at).trim_start_matches(['"', '\'', '`', '[']).to_ascii_lowercase();
-        words.follows(at, &["to"]) && words.follows(at - 1, &["rename"]) && name.starts_with("_sequel_")
+        let name = tokens.text(at).trim_start_matches(['"', '\'', '`', '[']).to_ascii_lowercase();
+        tokens.follows(at, &["to"]) && tokens.follows(at - 1, &["rename"]) && name.starts_with("_sequel_")
     };
-    if (0..words.len()).any(is_reserved) {
+    if (0..tokens.len()).any(is_reserved) {
         return Err(Message::error("42501", "tables whose names begin with _sequel_ belong to sequeld"));
     }
     Ok(())
@@ -176,42 +176,42 @@ fn check_rename(sql: &str) -> Result<(), Message> {
 /// Whether the warnings of a statement depend on the definitions. Those of a plain definition do not, so a
 /// migration does not have the catalog read after each of its steps.
 #[must_use]
-pub fn needs_catalog(words: &Words<'_>) -> bool {
-    !words.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"])
-        || words.have(&["select"])
-        || words.is(0, "alter") && words.have(&["default", "using"])
-        || !bodies(words).is_empty()
+pub fn needs_catalog(tokens: &Tokens<'_>) -> bool {
+    !tokens.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"])
+        || tokens.have(&["select"])
+        || tokens.is(0, "alter") && tokens.have(&["default", "using"])
+        || !bodies(tokens).is_empty()
 }
 
 /// The first non-deterministic function or column in a text.
-pub(super) fn differing(words: &Words<'_>) -> Option<String> {
+pub(super) fn non_deterministic(tokens: &Tokens<'_>) -> Option<String> {
     let upsert = OnceCell::new();
-    let is_upsert = || *upsert.get_or_init(|| words.have(&["conflict"]));
-    (0..words.len()).filter(|&at| words.is_name(at)).find_map(|at| {
-        let word = words.unquoted(at);
-        if words.kind(at + 1) != TokenKind::OpenParen {
+    let is_upsert = || *upsert.get_or_init(|| tokens.have(&["conflict"]));
+    (0..tokens.len()).filter(|&at| tokens.is_name(at)).find_map(|at| {
+        let word = tokens.unquoted(at);
+        if tokens.kind(at + 1) != TokenKind::OpenParen {
             // After an upsert, this indicates whether the row is new, which is deterministic.
-            let is_new = words.is_named(at, &["xmax"])
-                && (words.text(at + 1), words.text(at + 2)) == ("=", "0")
+            let is_new = tokens.is_named(at, &["xmax"])
+                && (tokens.text(at + 1), tokens.text(at + 2)) == ("=", "0")
                 && is_upsert();
-            return (words.is_named(at, SYSTEM_COLUMNS) && !is_new).then(|| word.to_owned());
+            return (tokens.is_named(at, SYSTEM_COLUMNS) && !is_new).then(|| word.to_owned());
         }
-        let first = words.qualified(at);
-        let is_table = words.follows(first, &["exists", "into", "references", "table", "view"])
-            || words.is(0, "drop")
-            || words.follows(first, &["on"]) && (words.is(1, "index") || words.is(2, "index"));
-        let differs = words.is_named(at, DIFFERENT) || words.begins_with_one_of(at, DIFFERENT_FAMILIES);
+        let first = tokens.qualified(at);
+        let is_table = tokens.follows(first, &["exists", "into", "references", "table", "view"])
+            || tokens.is(0, "drop")
+            || tokens.follows(first, &["on"]) && (tokens.is(1, "index") || tokens.is(2, "index"));
+        let differs = tokens.is_named(at, NON_DETERMINISTIC) || tokens.begins_with_one_of(at, NON_DETERMINISTIC_PREFIXES);
         (differs && !is_table).then(|| format!("{word}()"))
     })
 }
 
 /// Rejects non-deterministic features.
-fn check(words: &Words<'_>) -> Result<(), Message> {
-    if words.is(0, "declare") && (1..words.len()).any(|at| words.is(at - 1, "with") && words.is(at, "hold")) {
+fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
+    if tokens.is(0, "declare") && (1..tokens.len()).any(|at| tokens.is(at - 1, "with") && tokens.is(at, "hold")) {
         return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
             .hint("Declare it in a message of its own."));
     }
-    if let Some(name) = differing(words) {
+    if let Some(name) = non_deterministic(tokens) {
         let hint = if name.eq_ignore_ascii_case("moddatetime()") {
             "Write a trigger function that sets the column to now()."
         } else if name.ends_with("()") {
@@ -221,41 +221,41 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
         };
         return Err(Message::error("0A000", format!("{name} has another value on every server")).hint(hint));
     }
-    if words.is(0, "execute") {
-        let message = format!("this session has no statement {} from PREPARE", words.text(1));
+    if tokens.is(0, "execute") {
+        let message = format!("this session has no statement {} from PREPARE", tokens.text(1));
         return Err(Message::error("26000", message));
     }
-    if let Some(name) = words.call(SESSION_LOCKS) {
+    if let Some(name) = tokens.call(SESSION_LOCKS) {
         return Err(Message::error(
             "0A000",
             format!("{name}() cannot be part of a write, which another session executes"),
         )
         .hint("Call it in a message of its own."));
     }
-    let is_own = |at| words.is(at, "sequel") || words.text(at) == "\"sequel\"";
-    for at in 0..words.len() {
-        let prepares = words.is(at, "prepare") && (words.is(at + 2, "as") || words.text(at + 2) == "(");
-        if (prepares || words.is(at, "deallocate"))
-            && words.is_name(at + 1)
+    let is_own = |at| tokens.is(at, "sequel") || tokens.text(at) == "\"sequel\"";
+    for at in 0..tokens.len() {
+        let prepares = tokens.is(at, "prepare") && (tokens.is(at + 2, "as") || tokens.text(at + 2) == "(");
+        if (prepares || tokens.is(at, "deallocate"))
+            && tokens.is_name(at + 1)
             && at > 0
-            && words.begins_statement(at)
+            && tokens.begins_statement(at)
         {
-            let command = words.text(at).to_ascii_uppercase();
+            let command = tokens.text(at).to_ascii_uppercase();
             let message = format!("{command} cannot be part of a write, which another session executes");
             return Err(Message::error("0A000", message));
         }
-        if words.follows(at, &["set"]) && words.is_named(at, ENDS_SESSION) && is_routine(words) {
-            return Err(ends_session(words.unquoted(at)));
+        if tokens.follows(at, &["set"]) && tokens.is_named(at, ENDS_SESSION) && is_routine(tokens) {
+            return Err(ends_session(tokens.unquoted(at)));
         }
-        if is_own(at) && words.is_one_of(0, &["release", "rollback", "savepoint"]) {
+        if is_own(at) && tokens.is_one_of(0, &["release", "rollback", "savepoint"]) {
             return Err(Message::error("42939", "the savepoint sequel belongs to sequeld")
                 .hint("Choose another name."));
         }
         let is_inside = is_own(at)
-            && words.kind(at + 1) == TokenKind::Dot
-            && !words.is_named(at + 2, OF_REQUEST)
-            && !words.is_named(at + 2, OF_SESSION);
-        if is_inside || words.is(at, "schema") && is_own(at + 1) {
+            && tokens.kind(at + 1) == TokenKind::Dot
+            && !tokens.is_named(at + 2, REQUEST_FUNCTIONS)
+            && !tokens.is_named(at + 2, SESSION_FUNCTIONS);
+        if is_inside || tokens.is(at, "schema") && is_own(at + 1) {
             return Err(Message::error("42501", "the schema sequel belongs to sequeld")
                 .hint("It holds the position of this database in the log."));
         }
@@ -263,39 +263,39 @@ fn check(words: &Words<'_>) -> Result<(), Message> {
     Ok(())
 }
 
-fn is_routine(words: &Words<'_>) -> bool {
-    (1..4).any(|at| words.is_one_of(at, &["function", "procedure", "routine"]))
+fn is_routine(tokens: &Tokens<'_>) -> bool {
+    (1..4).any(|at| tokens.is_one_of(at, &["function", "procedure", "routine"]))
 }
 
 /// The statement with the time and the identifiers of the request, and with guarded exception handlers.
 /// Functions are named with their schema, because a later `search_path` may not have it.
-fn rewritten(sql: &str, words: &Words<'_>, depth: usize) -> String {
-    let mut edits = times::edits(words);
-    edits.extend((0..words.len()).filter_map(|at| function_of_request(words, at, depth > 0)));
-    for (at, body) in bodies(words).into_iter().filter(|_| depth < MAX_BODY_DEPTH) {
+fn rewritten(sql: &str, tokens: &Tokens<'_>, depth: usize) -> String {
+    let mut edits = times::edits(tokens);
+    edits.extend((0..tokens.len()).filter_map(|at| function_of_request(tokens, at, depth > 0)));
+    for (at, body) in bodies(tokens).into_iter().filter(|_| depth < MAX_BODY_DEPTH) {
         let Some(body) = body else { continue };
-        edits.push((words.range(at), body.quoted(&rewritten(&body.text, &Words::of(&body.text), depth + 1))));
+        edits.push((tokens.range(at), body.quoted(&rewritten(&body.text, &Tokens::of(&body.text), depth + 1))));
     }
     if depth > 0 {
-        edits.extend(nested_definitions(sql, words, depth));
-        let ends = unguarded(words).into_iter().map(|at| words.range(at).end);
+        edits.extend(nested_definitions(sql, tokens, depth));
+        let ends = unguarded(tokens).into_iter().map(|at| tokens.range(at).end);
         edits.extend(ends.map(|end| (end..end, RERAISE.to_owned())));
     }
     edited(sql, edits)
 }
 
 /// The edits for the functions that a body creates, and for the blocks that it executes.
-fn nested_definitions(sql: &str, words: &Words<'_>, depth: usize) -> Vec<(Range<usize>, String)> {
+fn nested_definitions(sql: &str, tokens: &Tokens<'_>, depth: usize) -> Vec<(Range<usize>, String)> {
     let (mut edits, mut first) = (Vec::new(), None);
-    for at in 1..=words.len() {
-        if first.is_none() && words.is_one_of(at, &["create", "do"]) && words.begins_statement(at) {
-            first = Some(words.range(at).start);
-        } else if matches!(words.kind(at), TokenKind::Semi | TokenKind::Eof)
+    for at in 1..=tokens.len() {
+        if first.is_none() && tokens.is_one_of(at, &["create", "do"]) && tokens.begins_statement(at) {
+            first = Some(tokens.range(at).start);
+        } else if matches!(tokens.kind(at), TokenKind::Semi | TokenKind::Eof)
             && let Some(start) = first.take()
         {
-            let place = start..words.range(at - 1).end;
+            let place = start..tokens.range(at - 1).end;
             let statement = unescaped(&sql[place.clone()]);
-            let own = Words::of(&statement);
+            let own = Tokens::of(&statement);
             if depth < MAX_BODY_DEPTH && !bodies(&own).is_empty() {
                 edits.push((place, rewritten(&statement, &own, depth + 1)));
             }
@@ -305,35 +305,35 @@ fn nested_definitions(sql: &str, words: &Words<'_>, depth: usize) -> Vec<(Range<
 }
 
 /// The edit that makes a call one of sequeld's schema.
-fn function_of_request(words: &Words<'_>, at: usize, is_body: bool) -> Option<(Range<usize>, String)> {
-    let first = words.qualified(at);
-    let is_defined = words.follows(first, &["function", "routine"])
-        || words.follows(first, &["exists"]) && words.is(0, "drop");
+fn function_of_request(tokens: &Tokens<'_>, at: usize, is_body: bool) -> Option<(Range<usize>, String)> {
+    let first = tokens.qualified(at);
+    let is_defined = tokens.follows(first, &["function", "routine"])
+        || tokens.follows(first, &["exists"]) && tokens.is(0, "drop");
     // A function may have a search path of its own.
     let is_own =
-        words.is_named(first, &["pg_catalog"]) || is_body && words.is_named(first, &["current_setting"]);
-    if words.is_call(at, OF_SESSION) && is_own && !is_defined {
-        let is_replaced = !words.is_named(at, &["age"]) || has_one_argument(words, at);
-        return is_replaced.then(|| (words.range(first).start..words.range(at).start, "sequel.".to_owned()));
+        tokens.is_named(first, &["pg_catalog"]) || is_body && tokens.is_named(first, &["current_setting"]);
+    if tokens.is_call(at, SESSION_FUNCTIONS) && is_own && !is_defined {
+        let is_replaced = !tokens.is_named(at, &["age"]) || has_one_argument(tokens, at);
+        return is_replaced.then(|| (tokens.range(first).start..tokens.range(at).start, "sequel.".to_owned()));
     }
-    if !words.is_call(at, OF_REQUEST) || words.text(at + 2) != ")" || is_defined {
+    if !tokens.is_call(at, REQUEST_FUNCTIONS) || tokens.text(at + 2) != ")" || is_defined {
         return None;
     }
     // pgcrypto has a gen_random_uuid() of its own, in whichever schema it is installed.
     let is_replaced =
-        first == at || words.is_named(first, &["pg_catalog"]) || words.is_named(at, &["gen_random_uuid"]);
-    is_replaced.then(|| (words.range(first).start..words.range(at).start, "sequel.".to_owned()))
+        first == at || tokens.is_named(first, &["pg_catalog"]) || tokens.is_named(at, &["gen_random_uuid"]);
+    is_replaced.then(|| (tokens.range(first).start..tokens.range(at).start, "sequel.".to_owned()))
 }
 
-fn has_one_argument(words: &Words<'_>, function: usize) -> bool {
+fn has_one_argument(tokens: &Tokens<'_>, function: usize) -> bool {
     let mut depth = 0_usize;
-    for at in (function + 2..words.len()).take(MAX_ARGUMENT_WORDS) {
-        match words.kind(at) {
+    for at in (function + 2..tokens.len()).take(MAX_ARGUMENT_TOKENS) {
+        match tokens.kind(at) {
             TokenKind::OpenParen | TokenKind::OpenBracket => depth += 1,
             TokenKind::CloseParen | TokenKind::CloseBracket if depth > 0 => depth -= 1,
             // The age of a transaction id is another function.
             TokenKind::CloseParen => {
-                return !words.is_one_of(at - 1, &["datfrozenxid", "relfrozenxid", "xid", "xmin"]);
+                return !tokens.is_one_of(at - 1, &["datfrozenxid", "relfrozenxid", "xid", "xmin"]);
             }
             TokenKind::Comma if depth == 0 => return false,
             _ => {}

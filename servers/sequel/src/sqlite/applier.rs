@@ -9,13 +9,13 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle, OptionalExtension as _, ffi};
 use tokio::sync::{mpsc, oneshot};
 
-use super::deferred::{self, Brake};
-use super::functions::{self, Present};
+use super::deferred::{self, CommitGuard};
+use super::functions::{self, RequestContext};
 use super::guard::{Guard, Purpose};
 use super::lock::Lock;
 use super::writer::Writer;
 use crate::core::{Failure, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError, Identity, Interrupter, Summing};
+use crate::database::{Database, DatabaseError, Identity, Interrupter, ChecksumFuture};
 
 /// sequeld's own tables. Every copy of the database includes them, and so can seed another server.
 const TABLES: &str = "
@@ -72,7 +72,7 @@ impl Applier {
     }
 
     /// Sends a command to the thread, and waits for its result.
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+    async fn call<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.worker.as_ref()?.commands.send(command(answer)).await.ok()?;
         answered.await.ok()
@@ -105,18 +105,18 @@ impl Database for Applier {
 
     async fn adopt(&mut self, log: &str) -> Result<(), DatabaseError> {
         let log = log.to_owned();
-        explained(&self.path, self.ask(|answer| Command::Adopt(log, answer)).await)
+        explained(&self.path, self.call(|answer| Command::Adopt(log, answer)).await)
     }
 
     async fn leave(&mut self) -> Result<(), DatabaseError> {
-        explained(&self.path, self.ask(Command::Leave).await)
+        explained(&self.path, self.call(Command::Leave).await)
     }
 
     async fn standing(&mut self) -> Result<Standing, DatabaseError> {
-        explained(&self.path, self.ask(Command::Standing).await)
+        explained(&self.path, self.call(Command::Standing).await)
     }
 
-    async fn snapshot(&mut self) -> Result<Summing, DatabaseError> {
+    async fn snapshot(&mut self) -> Result<ChecksumFuture, DatabaseError> {
         super::compare::snapshot(self.path.clone()).await
     }
 
@@ -129,7 +129,7 @@ impl Database for Applier {
     }
 
     async fn run(&mut self, steps: Vec<Step>) -> Outcome {
-        self.ask(|answer| Command::Run(steps, answer)).await.unwrap_or_else(|| lost(LOST))
+        self.call(|answer| Command::Run(steps, answer)).await.unwrap_or_else(|| lost(LOST))
     }
 }
 
@@ -169,8 +169,8 @@ fn work(
     let (connection, guard, present) = open(path).map_err(refuse)?;
     let identity = identity(&connection).map_err(refuse)?;
     let other = deferred::attach(&connection).map_err(refuse)?;
-    let brake = Brake::new(&other).map_err(refuse)?;
-    let mut writer = Writer::new(&connection, brake, guard, present).map_err(refuse)?;
+    let commit_guard = CommitGuard::new(&other).map_err(refuse)?;
+    let mut writer = Writer::new(&connection, commit_guard, guard, present).map_err(refuse)?;
     let file = file(path);
     if let Some(opened) = opened.take() {
         let _ = opened.send(Ok((identity, connection.get_interrupt_handle())));
@@ -206,7 +206,7 @@ fn lost(reason: &str) -> Outcome {
     Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason.to_owned())) }
 }
 
-fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, Present)> {
+fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, RequestContext)> {
     let mut connection = Connection::open(path)?;
     let mode: String = connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
@@ -223,7 +223,7 @@ fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, Present)> {
         "PRAGMA temp_store = MEMORY; CREATE TEMP TABLE _sequel_none (id INTEGER PRIMARY KEY)",
     )?;
     let guard = Guard::install(&mut connection, Purpose::Ordered)?;
-    let present = Present::default();
+    let present = RequestContext::default();
     functions::add(&connection, &present)?;
     functions::replace(&connection, &present, &guard.reason())?;
     Ok((connection, guard, present))

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Applier;
-use super::client::words;
+use super::client::describe_frame;
 use crate::core::{Done, Failure, Moment, Outcome, Reply, Standing, Step};
 use crate::database::{Database as _, DatabaseError};
 use crate::request::{Request, Statement, Work};
@@ -42,7 +42,7 @@ async fn open(path: &Path) -> Applier {
 fn answers(reply: &Reply) -> Vec<String> {
     let mut bytes = bytes::BytesMut::new();
     reply.frames.iter().for_each(|frame| bytes.extend_from_slice(frame));
-    std::iter::from_fn(|| Frame::take(&mut bytes).expect("frames")).map(|frame| words(&frame)).collect()
+    std::iter::from_fn(|| Frame::take(&mut bytes).expect("frames")).map(|frame| describe_frame(&frame)).collect()
 }
 
 /// Executes one request in a transaction of its own, as the core does.
@@ -373,10 +373,10 @@ async fn two_databases_are_equal_whatever_happens_to_one() {
     const REQUESTS: u64 = 600;
     let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str| directory.path().join(name);
-    let mut calm = open(&file("calm.db")).await;
-    alone(&mut calm, 0, RANDOM_TABLES).await;
+    let mut clock_step = open(&file("calm.db")).await;
+    alone(&mut clock_step, 0, RANDOM_TABLES).await;
     for position in 1..REQUESTS {
-        some(&mut calm, position, 1, usize::MAX).await;
+        some(&mut clock_step, position, 1, usize::MAX).await;
     }
     let mut random = fastrand::Rng::with_seed(7);
     let (mut path, mut copies) = (file("0.db"), 0);
@@ -407,6 +407,6 @@ async fn two_databases_are_equal_whatever_happens_to_one() {
         restless = open(&path).await;
     }
     assert!(copies > 5, "{copies}");
-    drop((calm, restless));
+    drop((clock_step, restless));
     assert_eq!(dump(&file("calm.db")), dump(&path));
 }

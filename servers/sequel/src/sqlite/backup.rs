@@ -36,7 +36,7 @@ pub(super) fn send(path: &Path, out: &mut Output) -> Result<(), Stop> {
             0 => break,
             length => frame(&mut out.buffer, b'd', |out| out.put_slice(&part[..length])),
         }
-        out.make_room()?;
+        out.flush_if_full()?;
     }
     empty(&mut out.buffer, b'c');
     command_complete(&mut out.buffer, "COPY 1");

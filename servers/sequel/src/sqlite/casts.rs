@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use squawk_lexer::TokenKind;
 
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::parameters;
-use crate::sql::{Dialect, Words};
+use crate::sql::{Dialect, Tokens};
 
 /// Keywords that a type can have after its first.
 const TYPE_NAME_TAILS: &[&str] = &["precision", "varying", "with", "without", "time", "zone"];
@@ -17,26 +17,26 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
     if !sql.contains("::") {
         return Cow::Borrowed(sql);
     }
-    let words = Words::in_dialect(Dialect::Sqlite, sql);
+    let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
     // Each edit is an offset, the length that it replaces, and the new text. Nested casts begin at the same
     // offset.
     let mut edits: Vec<(usize, usize, String)> = Vec::new();
     let mut at = 1;
-    while at + 2 < words.len() {
-        if words.kind(at) != TokenKind::Colon || words.kind(at + 1) != TokenKind::Colon {
+    while at + 2 < tokens.len() {
+        if tokens.kind(at) != TokenKind::Colon || tokens.kind(at + 1) != TokenKind::Colon {
             at += 1;
             continue;
         }
-        let (kind, end) = kind(&words, at + 2);
-        let (from, to) = (words.range(at).start, words.range(end - 1).end);
-        if matches!(words.kind(at - 1), TokenKind::PositionalParam { .. }) {
+        let (kind, end) = kind(&tokens, at + 2);
+        let (from, to) = (tokens.range(at).start, tokens.range(end - 1).end);
+        if matches!(tokens.kind(at - 1), TokenKind::PositionalParam { .. }) {
             edits.push((from, to - from, format!("::{}", name(kind))));
-        } else if let Some(constant) = constant(words.text(at - 1), kind) {
-            let start = words.range(at - 1).start;
+        } else if let Some(constant) = constant(tokens.text(at - 1), kind) {
+            let start = tokens.range(at - 1).start;
             edits.push((start, to - start, constant));
         } else {
             let (before, after) = cast(kind);
-            edits.push((words.range(operand(&words, at)).start, 0, before.to_owned()));
+            edits.push((tokens.range(operand(&tokens, at)).start, 0, before.to_owned()));
             edits.push((from, to - from, after.to_owned()));
         }
         at = end;
@@ -53,78 +53,78 @@ pub(super) fn translate(sql: &str) -> Cow<'_, str> {
 }
 
 /// A type that begins here, and the token after it.
-fn kind(words: &Words<'_>, start: usize) -> (Kind, usize) {
+fn kind(tokens: &Tokens<'_>, start: usize) -> (PgType, usize) {
     let mut end = start + 1;
-    while words.is_one_of(end, TYPE_NAME_TAILS) {
+    while tokens.is_one_of(end, TYPE_NAME_TAILS) {
         end += 1;
     }
-    let name: Vec<&str> = (start..end).map(|at| words.text(at)).collect();
-    if words.kind(end) == TokenKind::OpenParen {
+    let name: Vec<&str> = (start..end).map(|at| tokens.text(at)).collect();
+    if tokens.kind(end) == TokenKind::OpenParen {
         // The length of a text, or the digits of a number, which SQLite does not limit.
-        end = (end..words.len())
-            .find(|&at| words.kind(at) == TokenKind::CloseParen)
+        end = (end..tokens.len())
+            .find(|&at| tokens.kind(at) == TokenKind::CloseParen)
             .map_or(end, |close| close + 1);
     }
-    (Kind::declared(&name.join(" ")), end)
+    (PgType::declared(&name.join(" ")), end)
 }
 
 /// The name of a type in one word.
-const fn name(kind: Kind) -> &'static str {
+const fn name(kind: PgType) -> &'static str {
     match kind {
-        Kind::Bool => "BOOL",
-        Kind::Int8 => "INT8",
-        Kind::Float8 => "REAL",
-        Kind::Numeric => "NUMERIC",
-        Kind::Text => "TEXT",
-        Kind::Bytea => "BYTEA",
-        Kind::Date => "DATE",
-        Kind::Timestamp => "TIMESTAMP",
-        Kind::Timestamptz => "TIMESTAMPTZ",
-        Kind::Json => "JSON",
-        Kind::Uuid => "UUID",
+        PgType::Bool => "BOOL",
+        PgType::Int8 => "INT8",
+        PgType::Float8 => "REAL",
+        PgType::Numeric => "NUMERIC",
+        PgType::Text => "TEXT",
+        PgType::Bytea => "BYTEA",
+        PgType::Date => "DATE",
+        PgType::Timestamp => "TIMESTAMP",
+        PgType::Timestamptz => "TIMESTAMPTZ",
+        PgType::Json => "JSON",
+        PgType::Uuid => "UUID",
     }
 }
 
 /// The texts before an expression and after it. SQLite would make a number of a text that is cast to a type
 /// that it does not know.
-const fn cast(kind: Kind) -> (&'static str, &'static str) {
+const fn cast(kind: PgType) -> (&'static str, &'static str) {
     match kind {
-        Kind::Bool => ("(", " <> 0)"),
-        Kind::Int8 => ("CAST(", " AS INTEGER)"),
-        Kind::Float8 => ("CAST(", " AS REAL)"),
-        Kind::Numeric => ("CAST(", " AS NUMERIC)"),
-        Kind::Bytea => ("CAST(", " AS BLOB)"),
-        Kind::Date => ("date(", ")"),
-        Kind::Text | Kind::Timestamp | Kind::Timestamptz | Kind::Json | Kind::Uuid => ("CAST(", " AS TEXT)"),
+        PgType::Bool => ("(", " <> 0)"),
+        PgType::Int8 => ("CAST(", " AS INTEGER)"),
+        PgType::Float8 => ("CAST(", " AS REAL)"),
+        PgType::Numeric => ("CAST(", " AS NUMERIC)"),
+        PgType::Bytea => ("CAST(", " AS BLOB)"),
+        PgType::Date => ("date(", ")"),
+        PgType::Text | PgType::Timestamp | PgType::Timestamptz | PgType::Json | PgType::Uuid => ("CAST(", " AS TEXT)"),
     }
 }
 
 /// A text whose type SQLite would not find in it.
-fn constant(text: &str, kind: Kind) -> Option<String> {
+fn constant(text: &str, kind: PgType) -> Option<String> {
     let text = text.strip_prefix('\'')?.strip_suffix('\'')?;
     match kind {
-        Kind::Bool => {
+        PgType::Bool => {
             parameters::boolean(text).map(|is_true| if is_true { "TRUE" } else { "FALSE" }.to_owned())
         }
-        Kind::Bytea => text.strip_prefix("\\x").map(|digits| format!("X'{digits}'")),
+        PgType::Bytea => text.strip_prefix("\\x").map(|digits| format!("X'{digits}'")),
         _ => None,
     }
 }
 
 /// Where the expression before a cast begins: a value, a name with its table, a call, something in
 /// parentheses, or another cast.
-fn operand(words: &Words<'_>, cast: usize) -> usize {
+fn operand(tokens: &Tokens<'_>, cast: usize) -> usize {
     let mut at = cast - 1;
     loop {
-        let open = (words.kind(at) == TokenKind::CloseParen).then(|| open(words, at));
-        if let Some(before) = before_type(words, open.map_or(at, |open| open.saturating_sub(1))) {
+        let open = (tokens.kind(at) == TokenKind::CloseParen).then(|| open(tokens, at));
+        if let Some(before) = before_type(tokens, open.map_or(at, |open| open.saturating_sub(1))) {
             at = before;
             continue;
         }
         if let Some(open) = open {
             let is_call = open > 0
-                && words.kind(open - 1) == TokenKind::Ident
-                && !words.is_one_of(
+                && tokens.kind(open - 1) == TokenKind::Ident
+                && !tokens.is_one_of(
                     open - 1,
                     &["select", "and", "or", "in", "not", "values", "where", "when", "then", "else"],
                 );
@@ -133,7 +133,7 @@ fn operand(words: &Words<'_>, cast: usize) -> usize {
             }
             at = open - 1;
         }
-        while at >= 2 && words.kind(at - 1) == TokenKind::Dot {
+        while at >= 2 && tokens.kind(at - 1) == TokenKind::Dot {
             at -= 2;
         }
         return at;
@@ -141,10 +141,10 @@ fn operand(words: &Words<'_>, cast: usize) -> usize {
 }
 
 /// Where a parenthesis was opened.
-fn open(words: &Words<'_>, close: usize) -> usize {
+fn open(tokens: &Tokens<'_>, close: usize) -> usize {
     let mut depth = 0_usize;
     for at in (0..=close).rev() {
-        match words.kind(at) {
+        match tokens.kind(at) {
             TokenKind::CloseParen => depth += 1,
             TokenKind::OpenParen if depth == 1 => return at,
             TokenKind::OpenParen => depth -= 1,
@@ -155,11 +155,11 @@ fn open(words: &Words<'_>, close: usize) -> usize {
 }
 
 /// The last token before a cast whose type ends here.
-fn before_type(words: &Words<'_>, mut at: usize) -> Option<usize> {
-    while at > 0 && words.is_one_of(at, TYPE_NAME_TAILS) {
+fn before_type(tokens: &Tokens<'_>, mut at: usize) -> Option<usize> {
+    while at > 0 && tokens.is_one_of(at, TYPE_NAME_TAILS) {
         at -= 1;
     }
-    let is_type = at >= 3 && words.kind(at - 1) == TokenKind::Colon && words.kind(at - 2) == TokenKind::Colon;
+    let is_type = at >= 3 && tokens.kind(at - 1) == TokenKind::Colon && tokens.kind(at - 2) == TokenKind::Colon;
     is_type.then(|| at - 3)
 }
 

@@ -51,7 +51,7 @@ impl Client {
         let mut answers = Vec::new();
         loop {
             let frame = self.frame();
-            answers.push(words(&frame));
+            answers.push(describe_frame(&frame));
             if frame.tag() == b'Z' {
                 return answers;
             }
@@ -100,7 +100,7 @@ impl Client {
 }
 
 /// A message as text, for assertions.
-pub(super) fn words(frame: &Frame) -> String {
+pub(super) fn describe_frame(frame: &Frame) -> String {
     let mut body = Body(frame.body());
     match frame.tag() {
         b'T' => {

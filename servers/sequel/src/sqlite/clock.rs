@@ -9,7 +9,7 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
-use super::functions::{CHANGING, Present};
+use super::functions::{VOLATILE, RequestContext};
 use super::guard::Reason;
 use super::rows::owned;
 use super::times;
@@ -24,16 +24,16 @@ const WORDS: &[(&str, &str)] =
     &[("current_timestamp", "datetime"), ("current_date", "date"), ("current_time", "time")];
 
 /// Without the clock they are deterministic, so they are allowed in indexes and generated columns.
-const CONSTANT: FunctionFlags = CHANGING.union(FunctionFlags::SQLITE_DETERMINISTIC);
+const CONSTANT: FunctionFlags = VOLATILE.union(FunctionFlags::SQLITE_DETERMINISTIC);
 
 #[derive(Clone)]
 struct Clock {
     helper: Arc<Mutex<Connection>>,
-    present: Present,
+    present: RequestContext,
     reason: Reason,
 }
 
-pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reason) -> rusqlite::Result<()> {
+pub(super) fn replace(connection: &Connection, present: &RequestContext, reason: &Reason) -> rusqlite::Result<()> {
     let clock = Clock {
         helper: Arc::new(Mutex::new(Connection::open_in_memory()?)),
         present: present.clone(),
@@ -51,7 +51,7 @@ pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reaso
     }
     for &(word, name) in WORDS {
         let clock = clock.clone();
-        connection.create_scalar_function(word, 0, CHANGING, move |_| clock.compute(name, &[clock.now()]))?;
+        connection.create_scalar_function(word, 0, VOLATILE, move |_| clock.compute(name, &[clock.now()]))?;
     }
     connection.create_scalar_function("timediff", 2, CONSTANT, move |context| {
         let mut arguments = values(context);
@@ -68,8 +68,8 @@ fn values(context: &Context<'_>) -> Vec<Value> {
     (0..context.len()).map(|index| owned(context.get_raw(index))).collect()
 }
 
-fn is(value: &Value, words: &[&str]) -> bool {
-    matches!(value, Value::Text(text) if words.iter().any(|word| text.eq_ignore_ascii_case(word)))
+fn is(value: &Value, tokens: &[&str]) -> bool {
+    matches!(value, Value::Text(text) if tokens.iter().any(|word| text.eq_ignore_ascii_case(word)))
 }
 
 impl Clock {
@@ -113,8 +113,8 @@ impl Clock {
 /// The part of a time that these functions return. Most times are written as SQLite writes them, and nothing
 /// has to be computed.
 fn part<'a>(name: &str, time: &'a str) -> Option<&'a str> {
-    let is_usual = time.len() >= 19 && time.as_bytes()[10] == b' ' && !time.contains(['+', 'Z', 'z']);
-    if !is_usual || time[10..].contains('-') || times::timestamp_to_postgres(time).is_none() {
+    let is_default = time.len() >= 19 && time.as_bytes()[10] == b' ' && !time.contains(['+', 'Z', 'z']);
+    if !is_default || time[10..].contains('-') || times::timestamp_to_postgres(time).is_none() {
         return None;
     }
     match name {

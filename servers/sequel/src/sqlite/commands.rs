@@ -6,7 +6,7 @@ use squawk_lexer::TokenKind;
 
 use super::casts;
 use super::tags::Tag;
-use crate::sql::{Dialect, Words};
+use crate::sql::{Dialect, Tokens};
 
 /// A session's way to execute a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,21 +66,21 @@ const FUNCTIONS: &[&str] =
 impl Command {
     /// Classifies a statement.
     pub(super) fn of(sql: &str) -> Self {
-        let words = Words::in_dialect(Dialect::Sqlite, sql);
-        let first = words.text(0).to_ascii_lowercase();
+        let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
+        let first = tokens.text(0).to_ascii_lowercase();
         match first.as_str() {
             "" => Self::Empty,
             "begin" | "start" => Self::Begin,
             "commit" | "end" => Self::Commit,
-            "rollback" if words.have(&["to"]) => Self::RollbackTo(name(&words, words.len() - 1)),
+            "rollback" if tokens.have(&["to"]) => Self::RollbackTo(name(&tokens, tokens.len() - 1)),
             "rollback" | "abort" => Self::Rollback,
-            "savepoint" => Self::Savepoint(name(&words, 1)),
-            "release" => Self::Release(name(&words, words.len() - 1)),
-            "set" => set(&words),
-            "reset" if words.is(1, "all") => Self::Reset(None),
-            "reset" => Self::Reset(Some(setting(&words, 1).0)),
+            "savepoint" => Self::Savepoint(name(&tokens, 1)),
+            "release" => Self::Release(name(&tokens, tokens.len() - 1)),
+            "set" => set(&tokens),
+            "reset" if tokens.is(1, "all") => Self::Reset(None),
+            "reset" => Self::Reset(Some(setting(&tokens, 1).0)),
             "show" => {
-                let name = setting(&words, 1).0;
+                let name = setting(&tokens, 1).0;
                 let sql = format!(
                     "SELECT current_setting('{}') AS \"{}\"",
                     name.replace('\'', "''"),
@@ -89,49 +89,49 @@ impl Command {
                 Self::Query { sql, tag: Tag::Other("SHOW".to_owned()) }
             }
             "discard" => {
-                let what = words.text(1).to_ascii_uppercase();
+                let what = tokens.text(1).to_ascii_uppercase();
                 Self::Discard { all: what == "ALL", what }
             }
             "deallocate" => {
-                let at = if words.is(1, "prepare") { 2 } else { 1 };
-                Self::Deallocate((!words.is(at, "all")).then(|| name(&words, at)))
+                let at = if tokens.is(1, "prepare") { 2 } else { 1 };
+                Self::Deallocate((!tokens.is(at, "all")).then(|| name(&tokens, at)))
             }
             "unlisten" => Self::Nothing("UNLISTEN"),
-            "copy" if words.is(1, "sequel") && words.is(3, "backup") && words.is(4, "to") => Self::Backup,
+            "copy" if tokens.is(1, "sequel") && tokens.is(3, "backup") && tokens.is(4, "to") => Self::Backup,
             "copy" => Self::Refused(
                 "COPY is not possible with SQLite",
                 "Use SELECT, which psql writes as CSV with --csv.",
             ),
-            "declare" => declare(sql, &words),
-            "fetch" => fetch(&words),
-            "close" => Self::Close((!words.is(1, "all")).then(|| name(&words, 1))),
-            _ => Self::Query { sql: translate(sql, &words), tag: Tag::of(sql) },
+            "declare" => declare(sql, &tokens),
+            "fetch" => fetch(&tokens),
+            "close" => Self::Close((!tokens.is(1, "all")).then(|| name(&tokens, 1))),
+            _ => Self::Query { sql: translate(sql, &tokens), tag: Tag::of(sql) },
         }
     }
 }
 
 /// `DECLARE name CURSOR FOR query`.
-fn declare(sql: &str, words: &Words<'_>) -> Command {
-    let Some(query) = (2..words.len().saturating_sub(1)).find(|&at| words.is(at, "for")) else {
+fn declare(sql: &str, tokens: &Tokens<'_>) -> Command {
+    let Some(query) = (2..tokens.len().saturating_sub(1)).find(|&at| tokens.is(at, "for")) else {
         return Command::Query { sql: sql.to_owned(), tag: Tag::of(sql) };
     };
-    if words.is(query - 1, "hold") && !words.is(query - 2, "without") {
+    if tokens.is(query - 1, "hold") && !tokens.is(query - 2, "without") {
         return Command::Refused(
             "WITH HOLD is not possible with SQLite",
             "Fetch all rows before the transaction ends.",
         );
     }
-    let inner = &sql[words.range(query + 1).start..];
+    let inner = &sql[tokens.range(query + 1).start..];
     Command::Declare {
-        name: name(words, 1),
-        sql: translate(inner, &Words::in_dialect(Dialect::Sqlite, inner)),
+        name: name(tokens, 1),
+        sql: translate(inner, &Tokens::in_dialect(Dialect::Sqlite, inner)),
     }
 }
 
 /// `FETCH FORWARD 100 FROM name`, and shorter.
-fn fetch(words: &Words<'_>) -> Command {
-    let last = words.len().saturating_sub(1);
-    let between = || (1..last).map(|at| words.text(at).to_ascii_lowercase());
+fn fetch(tokens: &Tokens<'_>) -> Command {
+    let last = tokens.len().saturating_sub(1);
+    let between = || (1..last).map(|at| tokens.text(at).to_ascii_lowercase());
     if between().any(|word| {
         ["backward", "prior", "first", "last", "absolute", "relative", "-"].contains(&word.as_str())
     }) {
@@ -142,12 +142,12 @@ fn fetch(words: &Words<'_>) -> Command {
     } else {
         between().find_map(|word| word.parse().ok()).unwrap_or(1)
     };
-    Command::Fetch { name: name(words, last), count }
+    Command::Fetch { name: name(tokens, last), count }
 }
 
 /// Normalizes an identifier: lowercase, unless it is quoted.
-fn name(words: &Words<'_>, at: usize) -> String {
-    let text = words.text(at);
+fn name(tokens: &Tokens<'_>, at: usize) -> String {
+    let text = tokens.text(at);
     match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
         Some(quoted) => quoted.replace("\"\"", "\""),
         None => text.to_ascii_lowercase(),
@@ -155,40 +155,40 @@ fn name(words: &Words<'_>, at: usize) -> String {
 }
 
 /// The name of a setting, and where it ends.
-fn setting(words: &Words<'_>, at: usize) -> (String, usize) {
-    if words.is(at, "time") && words.is(at + 1, "zone") {
+fn setting(tokens: &Tokens<'_>, at: usize) -> (String, usize) {
+    if tokens.is(at, "time") && tokens.is(at + 1, "zone") {
         return ("TimeZone".to_owned(), at + 2);
     }
-    if words.is(at, "transaction") && words.is(at + 1, "isolation") {
+    if tokens.is(at, "transaction") && tokens.is(at + 1, "isolation") {
         return ("transaction_isolation".to_owned(), at + 3);
     }
-    if words.is(at, "names") {
+    if tokens.is(at, "names") {
         return ("client_encoding".to_owned(), at + 1);
     }
-    let (mut name_so_far, mut end) = (name(words, at), at + 1);
-    while words.kind(end) == TokenKind::Dot {
-        name_so_far = format!("{name_so_far}.{}", name(words, end + 1));
+    let (mut name_so_far, mut end) = (name(tokens, at), at + 1);
+    while tokens.kind(end) == TokenKind::Dot {
+        name_so_far = format!("{name_so_far}.{}", name(tokens, end + 1));
         end += 2;
     }
     (name_so_far, end)
 }
 
-fn set(words: &Words<'_>) -> Command {
-    let local = words.is(1, "local");
-    let start = if local || words.is(1, "session") && !words.is(2, "characteristics") { 2 } else { 1 };
-    if words.is_one_of(start, &["transaction", "characteristics", "constraints", "role"])
-        || words.is_one_of(1, &["session"]) && words.is_one_of(2, &["characteristics", "authorization"])
+fn set(tokens: &Tokens<'_>) -> Command {
+    let local = tokens.is(1, "local");
+    let start = if local || tokens.is(1, "session") && !tokens.is(2, "characteristics") { 2 } else { 1 };
+    if tokens.is_one_of(start, &["transaction", "characteristics", "constraints", "role"])
+        || tokens.is_one_of(1, &["session"]) && tokens.is_one_of(2, &["characteristics", "authorization"])
     {
         // Every transaction is one snapshot, and there is one role.
         return Command::Nothing("SET");
     }
-    let (name, mut at) = setting(words, start);
-    if words.is(at, "to") || words.kind(at) == TokenKind::Eq {
+    let (name, mut at) = setting(tokens, start);
+    if tokens.is(at, "to") || tokens.kind(at) == TokenKind::Eq {
         at += 1;
     }
     let value =
-        (at..words.len()).map(|at| literal(words.text(at))).collect::<Vec<_>>().concat().replace(',', ", ");
-    let value = Some(value).filter(|_| !words.is(at, "default"));
+        (at..tokens.len()).map(|at| literal(tokens.text(at))).collect::<Vec<_>>().concat().replace(',', ", ");
+    let value = Some(value).filter(|_| !tokens.is(at, "default"));
     Command::Set { name, value, local }
 }
 
@@ -202,8 +202,8 @@ fn literal(text: &str) -> String {
 }
 
 /// The statement for SQLite.
-fn translate(sql: &str, words: &Words<'_>) -> String {
-    let sql = with_functions(sql, words);
+fn translate(sql: &str, tokens: &Tokens<'_>) -> String {
+    let sql = with_functions(sql, tokens);
     match casts::translate(&sql) {
         Cow::Borrowed(_) => sql,
         Cow::Owned(translated) => translated,
@@ -211,23 +211,23 @@ fn translate(sql: &str, words: &Words<'_>) -> String {
 }
 
 /// The statement with the functions of SQLite: they have no schema, and all have parentheses.
-fn with_functions(sql: &str, words: &Words<'_>) -> String {
+fn with_functions(sql: &str, tokens: &Tokens<'_>) -> String {
     let mut changed = String::with_capacity(sql.len());
     let mut copied = 0;
-    for at in 0..words.len() {
-        if words.kind(at) != TokenKind::Ident {
+    for at in 0..tokens.len() {
+        if tokens.kind(at) != TokenKind::Ident {
             continue;
         }
-        let range = words.range(at);
-        let is_call = words.kind(at + 1) == TokenKind::OpenParen;
-        let has_schema = at > 0 && words.kind(at - 1) == TokenKind::Dot;
-        if words.is(at, "pg_catalog")
-            && words.kind(at + 1) == TokenKind::Dot
-            && words.kind(at + 3) == TokenKind::OpenParen
+        let range = tokens.range(at);
+        let is_call = tokens.kind(at + 1) == TokenKind::OpenParen;
+        let has_schema = at > 0 && tokens.kind(at - 1) == TokenKind::Dot;
+        if tokens.is(at, "pg_catalog")
+            && tokens.kind(at + 1) == TokenKind::Dot
+            && tokens.kind(at + 3) == TokenKind::OpenParen
         {
             changed.push_str(&sql[copied..range.start]);
-            copied = words.range(at + 1).end;
-        } else if !is_call && !has_schema && words.kind(at + 1) != TokenKind::Dot && is_function(words, at) {
+            copied = tokens.range(at + 1).end;
+        } else if !is_call && !has_schema && tokens.kind(at + 1) != TokenKind::Dot && is_function(tokens, at) {
             changed.push_str(&sql[copied..range.end]);
             changed.push_str("()");
             copied = range.end;
@@ -238,10 +238,10 @@ fn with_functions(sql: &str, words: &Words<'_>) -> String {
 }
 
 /// Whether a token is such a function, and not a name that is given with `AS`.
-fn is_function(words: &Words<'_>, at: usize) -> bool {
-    words.is_one_of(at, FUNCTIONS) && words.is(0, "select") && (at == 0 || !words.is(at - 1, "as"))
+fn is_function(tokens: &Tokens<'_>, at: usize) -> bool {
+    tokens.is_one_of(at, FUNCTIONS) && tokens.is(0, "select") && (at == 0 || !tokens.is(at - 1, "as"))
         // A table may have a column or an alias of this name.
-        && (!words.is(at, "user") || !words.have(&["from"]))
+        && (!tokens.is(at, "user") || !tokens.have(&["from"]))
 }
 
 #[cfg(test)]

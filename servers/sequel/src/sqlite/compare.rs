@@ -7,16 +7,16 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OpenFlags, ffi};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::functions::{self, Present};
+use super::functions::{self, RequestContext};
 use super::guard::OWN;
 use crate::core::verdict::Tables;
-use crate::database::{DatabaseError, Summing};
+use crate::database::{DatabaseError, ChecksumFuture};
 
-pub(super) async fn snapshot(path: PathBuf) -> Result<Summing, DatabaseError> {
+pub(super) async fn snapshot(path: PathBuf) -> Result<ChecksumFuture, DatabaseError> {
     let connection = blocking(move || {
         let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
         // Generated columns may call them.
-        functions::add(&connection, &Present::default())?;
+        functions::add(&connection, &RequestContext::default())?;
         connection.execute_batch("BEGIN")?;
         // The first read decides what the transaction sees.
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |_| Ok(()))?;

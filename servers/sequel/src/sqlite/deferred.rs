@@ -14,7 +14,7 @@ static NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// The lock that blocks every commit while it is held.
 #[derive(Debug)]
-pub(super) struct Brake<'h> {
+pub(super) struct CommitGuard<'h> {
     /// A query of another connection. It holds the lock between its first row and its end.
     query: Statement<'h>,
 }
@@ -29,7 +29,7 @@ pub(super) fn attach(connection: &Connection) -> rusqlite::Result<Connection> {
     Ok(other)
 }
 
-impl<'h> Brake<'h> {
+impl<'h> CommitGuard<'h> {
     /// Uses the other connection.
     pub(super) fn new(other: &'h Connection) -> rusqlite::Result<Self> {
         Ok(Self { query: other.prepare("SELECT held FROM _sequel_brake")? })

@@ -14,7 +14,7 @@ const MAX_VALUE_BYTES: i64 = 1_000_000_000;
 
 /// The functions' view of the request that is being executed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Present(Arc<Mutex<State>>);
+pub(super) struct RequestContext(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 pub(super) struct State {
@@ -26,7 +26,7 @@ pub(super) struct State {
     pub(super) changes: i64,
 }
 
-impl Present {
+impl RequestContext {
     /// A request begins.
     pub(super) fn begin(&self, moment: Moment) {
         *self.lock() = State { time: moment.time, random: moment.seed, changes: 0 };
@@ -63,24 +63,24 @@ impl State {
 
 /// Like SQLite's own volatile functions, they are allowed in defaults, checks and triggers, but not in
 /// indexes.
-pub(super) const CHANGING: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
+pub(super) const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
 
 /// Adds PostgreSQL's functions that SQLite lacks.
-pub(super) fn add(connection: &Connection, present: &Present) -> rusqlite::Result<()> {
+pub(super) fn add(connection: &Connection, present: &RequestContext) -> rusqlite::Result<()> {
     let state = present.clone();
-    connection.create_scalar_function("gen_random_uuid", 0, CHANGING, move |_| Ok(state.lock().uuid()))?;
+    connection.create_scalar_function("gen_random_uuid", 0, VOLATILE, move |_| Ok(state.lock().uuid()))?;
     let state = present.clone();
     connection
-        .create_scalar_function("now", 0, CHANGING, move |_| Ok(times::timestamp_text(state.lock().time)))
+        .create_scalar_function("now", 0, VOLATILE, move |_| Ok(times::timestamp_text(state.lock().time)))
 }
 
 /// Overrides SQLite's functions that depend on the clock, randomness or the connection.
-pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reason) -> rusqlite::Result<()> {
+pub(super) fn replace(connection: &Connection, present: &RequestContext, reason: &Reason) -> rusqlite::Result<()> {
     let state = present.clone();
     connection
-        .create_scalar_function("random", 0, CHANGING, move |_| Ok(state.lock().draw().cast_signed()))?;
+        .create_scalar_function("random", 0, VOLATILE, move |_| Ok(state.lock().draw().cast_signed()))?;
     let state = present.clone();
-    connection.create_scalar_function("randomblob", 1, CHANGING, move |context| {
+    connection.create_scalar_function("randomblob", 1, VOLATILE, move |context| {
         // SQLite treats a length below 1 as 1.
         let length = context.get::<Option<i64>>(0).unwrap_or_default().unwrap_or_default().max(1);
         match usize::try_from(length) {
@@ -89,6 +89,6 @@ pub(super) fn replace(connection: &Connection, present: &Present, reason: &Reaso
         }
     })?;
     let state = present.clone();
-    connection.create_scalar_function("total_changes", 0, CHANGING, move |_| Ok(state.lock().changes))?;
+    connection.create_scalar_function("total_changes", 0, VOLATILE, move |_| Ok(state.lock().changes))?;
     clock::replace(connection, present, reason)
 }

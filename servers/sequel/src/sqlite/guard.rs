@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
-use crate::sql::{Dialect, Words};
+use crate::sql::{Dialect, Tokens};
 use crate::wire::Message;
 
-const NOT_HERE: &str = "0A000";
+const FEATURE_NOT_SUPPORTED: &str = "0A000";
 
 /// The prefix of sequeld's own tables.
 pub(super) const OWN: &str = "_sequel_";
@@ -54,10 +54,10 @@ const LOCAL: &[&str] = &[
 
 /// Pragmas that full-text tables and R-trees read for themselves. Their values belong to one file, so a write
 /// must not ask for them.
-const OF_VIRTUAL_TABLES: &[&str] = &["data_version", "page_size"];
+const VIRTUAL_TABLE_PRAGMAS: &[&str] = &["data_version", "page_size"];
 
 /// Functions whose result belongs to one server or one file.
-const DIFFERENT: &[&str] = &[
+const NON_DETERMINISTIC: &[&str] = &[
     "sqlite_version",
     "sqlite_source_id",
     "sqlite_compileoption_get",
@@ -113,7 +113,7 @@ impl Guard {
                 // ANALYZE skips this table.
                 return Authorization::Ignore;
             }
-            match judge(&context, purpose) {
+            match violation(&context, purpose) {
                 None => Authorization::Allow,
                 Some(message) => {
                     reason.keep_first(message);
@@ -142,9 +142,9 @@ impl Guard {
 }
 
 /// The error for an action, if it is forbidden.
-fn judge(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
+fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
     let action = &context.action;
-    let refuse = |message: &str, hint: &str| Some(Message::error(NOT_HERE, message).hint(hint));
+    let refuse = |message: &str, hint: &str| Some(Message::error(FEATURE_NOT_SUPPORTED, message).hint(hint));
     if table(action).is_some_and(is_own) {
         let message = "tables whose names begin with _sequel_ belong to sequeld";
         return Some(
@@ -164,7 +164,7 @@ fn judge(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
             let reads = purpose == Purpose::Local
                 && has(LOCAL)
                 && (pragma_value.is_none() || has(&["integrity_check"]));
-            let is_internal = has(OF_VIRTUAL_TABLES) && pragma_value.is_none();
+            let is_internal = has(VIRTUAL_TABLE_PRAGMAS) && pragma_value.is_none();
             if has(SCHEMA) || has(NUMBERS) || reads || is_internal {
                 return None;
             }
@@ -172,7 +172,7 @@ fn judge(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
         }
         _ if purpose == Purpose::Local => None,
         AuthAction::Function { function_name }
-            if DIFFERENT.iter().any(|name| name.eq_ignore_ascii_case(function_name)) =>
+            if NON_DETERMINISTIC.iter().any(|name| name.eq_ignore_ascii_case(function_name)) =>
         {
             refuse(
                 &format!("{function_name}() can have another value on every server"),
@@ -215,9 +215,9 @@ fn creates_temporary(context: &AuthContext<'_>) -> bool {
 
 /// Rejects a write's own `PRAGMA` of those that virtual tables may read. The authorizer cannot tell who asks.
 pub(super) fn check_pragma(sql: &str) -> Result<(), Message> {
-    let words = Words::in_dialect(Dialect::Sqlite, sql);
-    let name = words.unquoted(words.last_part(1)).trim_matches('\'').to_ascii_lowercase();
-    if words.is(0, "pragma") && OF_VIRTUAL_TABLES.contains(&name.as_str()) {
+    let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
+    let name = tokens.unquoted(tokens.last_part(1)).trim_matches('\'').to_ascii_lowercase();
+    if tokens.is(0, "pragma") && VIRTUAL_TABLE_PRAGMAS.contains(&name.as_str()) {
         return Err(refused_pragma(&name));
     }
     Ok(())
@@ -227,7 +227,7 @@ pub(super) fn check_pragma(sql: &str) -> Result<(), Message> {
 fn is_local_pragma(table: &str) -> bool {
     table.split_at_checked("pragma_".len()).is_some_and(|(prefix, name)| {
         prefix.eq_ignore_ascii_case("pragma_")
-            && OF_VIRTUAL_TABLES.iter().any(|own| own.eq_ignore_ascii_case(name))
+            && VIRTUAL_TABLE_PRAGMAS.iter().any(|own| own.eq_ignore_ascii_case(name))
     })
 }
 
@@ -237,7 +237,7 @@ fn refused_pragma(name: &str) -> Message {
     } else {
         "sequeld sets what every server needs; tables can be looked at with PRAGMA table_info and the like."
     };
-    Message::error(NOT_HERE, format!("PRAGMA {name} is not possible here")).hint(hint)
+    Message::error(FEATURE_NOT_SUPPORTED, format!("PRAGMA {name} is not possible here")).hint(hint)
 }
 
 fn is_own(table: &str) -> bool {

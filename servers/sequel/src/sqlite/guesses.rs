@@ -7,37 +7,37 @@
 use rusqlite::Connection;
 use squawk_lexer::TokenKind;
 
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::schema::{Schema, name};
-use crate::sql::{Dialect, Words};
+use crate::sql::{Dialect, Tokens};
 
 /// The inferred types of parameters, with their zero-based numbers.
-pub(super) fn parameters(connection: &Connection, sql: &str) -> Vec<(usize, Kind)> {
-    let words = Words::in_dialect(Dialect::Sqlite, sql);
-    let places = places(&words);
-    if places.is_empty() {
+pub(super) fn parameters(connection: &Connection, sql: &str) -> Vec<(usize, PgType)> {
+    let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
+    let occurrences = occurrences(&tokens);
+    if occurrences.is_empty() {
         return Vec::new();
     }
-    let schema = Schema::of(connection, &words);
-    let inserted = inserted(&words, &schema);
+    let schema = Schema::of(connection, &tokens);
+    let inserted = inserted(&tokens, &schema);
     let find = |&(at, parameter): &(usize, usize)| {
         let column = inserted.iter().find(|(place, _)| *place == at).map(|(_, column)| column.clone());
-        let kind = match column.or_else(|| beside(&words, at)) {
+        let kind = match column.or_else(|| adjacent_column(&tokens, at)) {
             Some(column) => schema.kind(&column),
-            None => itself(&words, at),
+            None => intrinsic_type(&tokens, at),
         };
         Some((parameter, kind?))
     };
-    places.iter().filter_map(find).collect()
+    occurrences.iter().filter_map(find).collect()
 }
 
 /// The token index and the number of each parameter.
-fn places(words: &Words<'_>) -> Vec<(usize, usize)> {
+fn occurrences(tokens: &Tokens<'_>) -> Vec<(usize, usize)> {
     let mut unnamed = 0..;
-    (0..words.len())
-        .filter_map(|at| match words.kind(at) {
+    (0..tokens.len())
+        .filter_map(|at| match tokens.kind(at) {
             TokenKind::PositionalParam { .. } => {
-                let number: usize = words.text(at)[1..].parse().ok()?;
+                let number: usize = tokens.text(at)[1..].parse().ok()?;
                 Some((at, number.checked_sub(1)?))
             }
             TokenKind::Question => Some((at, unnamed.next()?)),
@@ -47,13 +47,13 @@ fn places(words: &Words<'_>) -> Vec<(usize, usize)> {
 }
 
 /// A type that needs no column.
-fn itself(words: &Words<'_>, at: usize) -> Option<Kind> {
+fn intrinsic_type(tokens: &Tokens<'_>, at: usize) -> Option<PgType> {
     let before = at.checked_sub(1)?;
-    if words.is_one_of(before, &["limit", "offset"]) {
-        return Some(Kind::Int8);
+    if tokens.is_one_of(before, &["limit", "offset"]) {
+        return Some(PgType::Int8);
     }
-    let is_cast = at >= 2 && words.is(at - 2, "cast") && words.is(at + 1, "as");
-    is_cast.then(|| Kind::declared(words.text(at + 2)))
+    let is_cast = at >= 2 && tokens.is(at - 2, "cast") && tokens.is(at + 1, "as");
+    is_cast.then(|| PgType::declared(tokens.text(at + 2)))
 }
 
 const fn compares(kind: TokenKind) -> bool {
@@ -70,49 +70,49 @@ const fn compares(kind: TokenKind) -> bool {
 }
 
 /// The column that a parameter is compared or computed with.
-fn beside(words: &Words<'_>, at: usize) -> Option<String> {
+fn adjacent_column(tokens: &Tokens<'_>, at: usize) -> Option<String> {
     let column = |at: usize| {
-        let is_name = words.kind(at) == TokenKind::Ident || words.text(at).starts_with(['"', '`']);
-        is_name.then(|| name(words, at))
+        let is_name = tokens.kind(at) == TokenKind::Ident || tokens.text(at).starts_with(['"', '`']);
+        is_name.then(|| name(tokens, at))
     };
     let operators = (0..at)
         .rev()
-        .take_while(|&at| compares(words.kind(at)) || words.is_one_of(at, &["is", "not"]))
+        .take_while(|&at| compares(tokens.kind(at)) || tokens.is_one_of(at, &["is", "not"]))
         .count();
     if operators > 0 {
         return column(at.checked_sub(operators + 1)?);
     }
     let before = at.checked_sub(1)?;
-    if words.is_one_of(before, &["between", "like"]) {
+    if tokens.is_one_of(before, &["between", "like"]) {
         return column(before.checked_sub(1)?);
     }
-    if words.is(before, "and") && at >= 4 && words.is(at - 3, "between") {
+    if tokens.is(before, "and") && at >= 4 && tokens.is(at - 3, "between") {
         return column(at - 4);
     }
-    let after = (at + 1..words.len()).take_while(|&at| compares(words.kind(at))).count();
+    let after = (at + 1..tokens.len()).take_while(|&at| compares(tokens.kind(at))).count();
     if after > 0 {
         let end = at + after + 1;
-        return column(if words.kind(end + 1) == TokenKind::Dot { end + 2 } else { end });
+        return column(if tokens.kind(end + 1) == TokenKind::Dot { end + 2 } else { end });
     }
     // Within `column IN ($1, $2)`.
-    let open = (0..at).rev().find(|&at| words.kind(at) == TokenKind::OpenParen)?;
-    let listed = open >= 2 && words.is(open - 1, "in");
-    listed.then(|| column(open - if words.is(open - 2, "not") { 3 } else { 2 })).flatten()
+    let open = (0..at).rev().find(|&at| tokens.kind(at) == TokenKind::OpenParen)?;
+    let listed = open >= 2 && tokens.is(open - 1, "in");
+    listed.then(|| column(open - if tokens.is(open - 2, "not") { 3 } else { 2 })).flatten()
 }
 
 /// The token index of each value of an `INSERT`, with its column.
-fn inserted(words: &Words<'_>, schema: &Schema) -> Vec<(usize, String)> {
-    let Some(into) = (0..words.len()).find(|&at| words.is(at, "into")) else { return Vec::new() };
-    let Some(values) = (into..words.len()).find(|&at| words.is(at, "values")) else { return Vec::new() };
-    let open = (into..values).find(|&at| words.kind(at) == TokenKind::OpenParen);
+fn inserted(tokens: &Tokens<'_>, schema: &Schema) -> Vec<(usize, String)> {
+    let Some(into) = (0..tokens.len()).find(|&at| tokens.is(at, "into")) else { return Vec::new() };
+    let Some(values) = (into..tokens.len()).find(|&at| tokens.is(at, "values")) else { return Vec::new() };
+    let open = (into..values).find(|&at| tokens.kind(at) == TokenKind::OpenParen);
     let listed = open.map(|open| {
-        let is_name = |at: &usize| !matches!(words.text(*at), "," | ")");
-        (open + 1..values).filter(is_name).map(|at| name(words, at)).collect()
+        let is_name = |at: &usize| !matches!(tokens.text(*at), "," | ")");
+        (open + 1..values).filter(is_name).map(|at| name(tokens, at)).collect()
     });
     let columns: Vec<String> = listed.unwrap_or_else(|| schema.first.clone());
-    let (mut places, mut depth, mut column) = (Vec::new(), 0_usize, 0);
-    for at in values + 1..words.len() {
-        match words.kind(at) {
+    let (mut occurrences, mut depth, mut column) = (Vec::new(), 0_usize, 0);
+    for at in values + 1..tokens.len() {
+        match tokens.kind(at) {
             TokenKind::OpenParen => {
                 depth += 1;
                 if depth == 1 {
@@ -121,17 +121,17 @@ fn inserted(words: &Words<'_>, schema: &Schema) -> Vec<(usize, String)> {
             }
             TokenKind::CloseParen => depth = depth.saturating_sub(1),
             TokenKind::Comma if depth == 1 => column += 1,
-            _ if depth == 0 && words.kind(at) == TokenKind::Ident => break,
+            _ if depth == 0 && tokens.kind(at) == TokenKind::Ident => break,
             _ => {
-                let is_alone =
-                    matches!(words.text(at - 1), "(" | ",") && matches!(words.text(at + 1), ")" | ",");
-                if let Some(name) = columns.get(column).filter(|_| depth == 1 && is_alone) {
-                    places.push((at, name.clone()));
+                let needs_own_transaction =
+                    matches!(tokens.text(at - 1), "(" | ",") && matches!(tokens.text(at + 1), ")" | ",");
+                if let Some(name) = columns.get(column).filter(|_| depth == 1 && needs_own_transaction) {
+                    occurrences.push((at, name.clone()));
                 }
             }
         }
     }
-    places
+    occurrences
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
         let connection = Connection::open_in_memory().expect("memory");
         let tables = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, ok BOOLEAN, data BLOB, price REAL); CREATE TABLE u (ref INT, name BLOB)";
         connection.execute_batch(tables).expect("tables");
-        use Kind::{Bool, Bytea, Float8, Int8, Text};
+        use PgType::{Bool, Bytea, Float8, Int8, Text};
         for (sql, expected) in [
             ("SELECT * FROM t WHERE id = $1 AND t.ok <> $2", &[(0, Int8), (1, Bool)][..]),
             ("SELECT * FROM main.t AS x WHERE $1 <= x.price", &[(0, Float8)]),

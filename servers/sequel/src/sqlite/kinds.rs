@@ -4,7 +4,7 @@ use rusqlite::types::ValueRef;
 
 /// A type of PostgreSQL that results of SQLite can have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum PgType {
     Bool,
     Int8,
     Float8,
@@ -20,31 +20,31 @@ pub(super) enum Kind {
 
 /// Parts of a declared type that name one of PostgreSQL's types. The first that is found counts, and SQLite's
 /// rules after them.
-const NAMED: &[(&str, Kind)] = &[
-    ("BOOL", Kind::Bool),
-    ("TIMESTAMPTZ", Kind::Timestamptz),
-    ("TIMESTAMP WITH TIME ZONE", Kind::Timestamptz),
-    ("TIMESTAMP", Kind::Timestamp),
-    ("DATETIME", Kind::Timestamp),
-    ("DATE", Kind::Date),
-    ("JSON", Kind::Json),
-    ("UUID", Kind::Uuid),
-    ("BYTEA", Kind::Bytea),
-    ("NUMERIC", Kind::Numeric),
-    ("DECIMAL", Kind::Numeric),
+const NAMED: &[(&str, PgType)] = &[
+    ("BOOL", PgType::Bool),
+    ("TIMESTAMPTZ", PgType::Timestamptz),
+    ("TIMESTAMP WITH TIME ZONE", PgType::Timestamptz),
+    ("TIMESTAMP", PgType::Timestamp),
+    ("DATETIME", PgType::Timestamp),
+    ("DATE", PgType::Date),
+    ("JSON", PgType::Json),
+    ("UUID", PgType::Uuid),
+    ("BYTEA", PgType::Bytea),
+    ("NUMERIC", PgType::Numeric),
+    ("DECIMAL", PgType::Numeric),
     // From here on as SQLite decides the affinity:
     // https://sqlite.org/datatype3.html#determination_of_column_affinity
-    ("INT", Kind::Int8),
-    ("CHAR", Kind::Text),
-    ("CLOB", Kind::Text),
-    ("TEXT", Kind::Text),
-    ("BLOB", Kind::Bytea),
-    ("REAL", Kind::Float8),
-    ("FLOA", Kind::Float8),
-    ("DOUB", Kind::Float8),
+    ("INT", PgType::Int8),
+    ("CHAR", PgType::Text),
+    ("CLOB", PgType::Text),
+    ("TEXT", PgType::Text),
+    ("BLOB", PgType::Bytea),
+    ("REAL", PgType::Float8),
+    ("FLOA", PgType::Float8),
+    ("DOUB", PgType::Float8),
 ];
 
-impl Kind {
+impl PgType {
     /// The type of a column that was declared with this one.
     pub(super) fn declared(declaration: &str) -> Self {
         let declaration = declaration.to_ascii_uppercase();
@@ -115,21 +115,21 @@ mod tests {
     #[test]
     fn declared_types_are_those_of_sqlite_with_names_of_postgresql() {
         for (declaration, kind) in [
-            ("INTEGER", Kind::Int8),
-            ("bigint", Kind::Int8),
-            ("VARCHAR(20)", Kind::Text),
-            ("boolean", Kind::Bool),
-            ("DOUBLE PRECISION", Kind::Float8),
-            ("blob", Kind::Bytea),
-            ("datetime", Kind::Timestamp),
-            ("timestamptz", Kind::Timestamptz),
-            ("DATE", Kind::Date),
-            ("DECIMAL(10,2)", Kind::Numeric),
-            ("jsonb", Kind::Json),
-            ("uuid", Kind::Uuid),
-            ("ANY", Kind::Text),
+            ("INTEGER", PgType::Int8),
+            ("bigint", PgType::Int8),
+            ("VARCHAR(20)", PgType::Text),
+            ("boolean", PgType::Bool),
+            ("DOUBLE PRECISION", PgType::Float8),
+            ("blob", PgType::Bytea),
+            ("datetime", PgType::Timestamp),
+            ("timestamptz", PgType::Timestamptz),
+            ("DATE", PgType::Date),
+            ("DECIMAL(10,2)", PgType::Numeric),
+            ("jsonb", PgType::Json),
+            ("uuid", PgType::Uuid),
+            ("ANY", PgType::Text),
         ] {
-            assert_eq!(Kind::declared(declaration), kind, "{declaration}");
+            assert_eq!(PgType::declared(declaration), kind, "{declaration}");
         }
     }
 }

@@ -10,7 +10,7 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags};
 
-use super::functions::{self, CHANGING, Present};
+use super::functions::{self, VOLATILE, RequestContext};
 use super::guard::{Guard, Purpose, Reason};
 use super::settings::{Settings, server_version};
 use crate::sql::{COUNTERS, unknown_counter};
@@ -23,7 +23,7 @@ const INSTRUCTIONS: i32 = 1_000;
 #[derive(Clone, Debug)]
 pub(super) struct Shared {
     settings: Arc<Mutex<Settings>>,
-    pub(super) present: Present,
+    pub(super) present: RequestContext,
     pub(super) guard: Guard,
     /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
     pub(super) effort: Arc<AtomicI64>,
@@ -51,7 +51,7 @@ pub(super) fn open(path: &Path, process: i32) -> rusqlite::Result<(Connection, S
     connection.progress_handler(INSTRUCTIONS, Some(is_spent))?;
     let shared = Shared {
         settings: Arc::new(Mutex::new(Settings::new())),
-        present: Present::default(),
+        present: RequestContext::default(),
         guard,
         effort,
     };
@@ -76,16 +76,16 @@ fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> r
     ];
     for (name, text) in texts {
         let text = text.to_owned();
-        connection.create_scalar_function(name, 0, CHANGING, move |_| Ok(text.clone()))?;
+        connection.create_scalar_function(name, 0, VOLATILE, move |_| Ok(text.clone()))?;
     }
-    connection.create_scalar_function("current_schemas", 1, CHANGING, |_| Ok("{main}"))?;
-    connection.create_scalar_function("pg_backend_pid", 0, CHANGING, move |_| Ok(process))?;
-    connection.create_scalar_function("pg_is_in_recovery", 0, CHANGING, |_| Ok(false))?;
+    connection.create_scalar_function("current_schemas", 1, VOLATILE, |_| Ok("{main}"))?;
+    connection.create_scalar_function("pg_backend_pid", 0, VOLATILE, move |_| Ok(process))?;
+    connection.create_scalar_function("pg_is_in_recovery", 0, VOLATILE, |_| Ok(false))?;
     // asyncpg's pool calls it each time that it takes a connection back.
-    connection.create_scalar_function("pg_advisory_unlock_all", 0, CHANGING, |_| Ok(Value::Null))?;
+    connection.create_scalar_function("pg_advisory_unlock_all", 0, VOLATILE, |_| Ok(Value::Null))?;
     for &name in COUNTERS {
         let (reason, effort) = (shared.guard.reason(), Arc::clone(&shared.effort));
-        connection.create_scalar_function(name, 0, CHANGING, move |_| {
+        connection.create_scalar_function(name, 0, VOLATILE, move |_| {
             // A trial only asks for the type, and the statement may then follow a write in its batch.
             let is_trial = effort.load(Ordering::Relaxed) != i64::MAX;
             if is_trial { Ok(0_i64) } else { Err(refuse(&reason, unknown_counter(name))) }
@@ -97,7 +97,7 @@ fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> r
 fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
     for arguments in [1, 2] {
         let (settings, reason) = (Arc::clone(&shared.settings), shared.guard.reason());
-        connection.create_scalar_function("current_setting", arguments, CHANGING, move |context| {
+        connection.create_scalar_function("current_setting", arguments, VOLATILE, move |context| {
             let name = context.get::<String>(0)?;
             let missing_ok = context.len() > 1 && context.get::<bool>(1)?;
             match settings.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {

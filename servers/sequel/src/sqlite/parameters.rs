@@ -3,7 +3,7 @@
 use rusqlite::types::Value;
 use rusqlite::{Connection, Statement};
 
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::{guesses, numeric, times, values};
 use crate::wire::{Message, WireError};
 
@@ -29,7 +29,7 @@ enum Type {
     /// The client has named it, or the statement has.
     Named(u32),
     /// It is that of a column beside the parameter, or text.
-    Guessed(Kind),
+    Guessed(PgType),
 }
 
 impl Type {
@@ -72,7 +72,7 @@ impl Parameters {
                 }
             }
         }
-        let types = types.into_iter().map(|known| known.unwrap_or(Type::Guessed(Kind::Text))).collect();
+        let types = types.into_iter().map(|known| known.unwrap_or(Type::Guessed(PgType::Text))).collect();
         Ok(Self { types, variables })
     }
 
@@ -117,10 +117,10 @@ impl Parameters {
 
 /// Which parameter one of SQLite's variables stands for, and the type behind it: SQLite takes all of
 /// `$1::int8` for a name.
-fn variable(statement: &Statement<'_>, index: usize) -> Result<(usize, Option<Kind>), Message> {
+fn variable(statement: &Statement<'_>, index: usize) -> Result<(usize, Option<PgType>), Message> {
     let Some(name) = statement.parameter_name(index) else { return Ok((index - 1, None)) };
     let (number, kind) =
-        name.split_once("::").map_or((name, None), |(name, kind)| (name, Some(Kind::declared(kind))));
+        name.split_once("::").map_or((name, None), |(name, kind)| (name, Some(PgType::declared(kind))));
     let number = number.strip_prefix(['$', '?']).and_then(|number| number.parse::<usize>().ok());
     match number.and_then(|number| number.checked_sub(1)) {
         Some(parameter) => Ok((parameter, kind)),
@@ -134,12 +134,12 @@ fn read(kind: Type, binary: bool, bytes: &[u8]) -> Result<Value, String> {
         Type::Named(oid) if binary => read_binary(oid, bytes),
         Type::Named(oid) => read_text(oid, utf8(bytes)?),
         // A client that has asked for the types uses them. Others send bytes for text, too.
-        Type::Guessed(Kind::Text) if binary => {
+        Type::Guessed(PgType::Text) if binary => {
             Ok(utf8(bytes).map_or_else(|_| Value::Blob(bytes.to_vec()), |text| Value::Text(text.to_owned())))
         }
         Type::Guessed(kind) if binary => read_binary(kind.oid(), bytes),
         // SQLite converts text to numbers by affinity, but has no conversion for these two types.
-        Type::Guessed(kind @ (Kind::Bool | Kind::Bytea)) => {
+        Type::Guessed(kind @ (PgType::Bool | PgType::Bytea)) => {
             let text = utf8(bytes)?;
             Ok(read_text(kind.oid(), text).unwrap_or_else(|_| Value::Text(text.to_owned())))
         }
@@ -282,10 +282,10 @@ mod tests {
         }
         // A guessed type changes no value that does not fit it.
         for (kind, binary, bytes, value) in [
-            (Kind::Bool, false, &b"true"[..], Value::Integer(1)),
-            (Kind::Bool, false, b"maybe", Value::Text("maybe".to_owned())),
-            (Kind::Int8, false, b"5", Value::Text("5".to_owned())),
-            (Kind::Text, true, b"\xff", Value::Blob(vec![255])),
+            (PgType::Bool, false, &b"true"[..], Value::Integer(1)),
+            (PgType::Bool, false, b"maybe", Value::Text("maybe".to_owned())),
+            (PgType::Int8, false, b"5", Value::Text("5".to_owned())),
+            (PgType::Text, true, b"\xff", Value::Blob(vec![255])),
         ] {
             assert_eq!(read(Type::Guessed(kind), binary, bytes), Ok(value), "{kind:?} {bytes:?}");
         }

@@ -10,7 +10,7 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, Statement};
 
 use super::commands::Command;
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::local::Shared;
 use super::parameters::Parameters;
 use super::rows::{Columns, Known, size, values};
@@ -87,7 +87,7 @@ impl<'c> Prepared<'c> {
         Columns::of(statement, self.known(statement), rows)
     }
 
-    fn known(&self, statement: &Statement<'_>) -> Vec<Option<Kind>> {
+    fn known(&self, statement: &Statement<'_>) -> Vec<Option<PgType>> {
         self.known.of(self.connection, statement, self.sql().unwrap_or_default())
     }
 
@@ -96,7 +96,7 @@ impl<'c> Prepared<'c> {
         let mut statement = self.take(shared)?;
         crate::wire::parameter_description(out, &self.parameters.oids());
         let columns = self.columns.get_or_init(|| {
-            statement.as_mut().map_or_else(Columns::default, |statement| self.try_out(statement, shared))
+            statement.as_mut().map_or_else(Columns::default, |statement| self.trial_run(statement, shared))
         });
         columns.describe(out, &[]);
         *self.idle.borrow_mut() = statement;
@@ -105,7 +105,7 @@ impl<'c> Prepared<'c> {
 
     /// The columns of a statement that has no values yet. Those without a known type have that of their first
     /// row, if it is found soon.
-    fn try_out(&self, statement: &mut Statement<'_>, shared: &Shared) -> Columns {
+    fn trial_run(&self, statement: &mut Statement<'_>, shared: &Shared) -> Columns {
         let is_known = self.known(statement).iter().all(Option::is_some);
         if is_known || !statement.readonly() {
             return self.columns(statement, &[]);
@@ -223,7 +223,7 @@ impl<'c> Portal<'c> {
             && let Some(row) = self.ahead.pop_front()
         {
             columns.put(&mut out.buffer, &self.formats, row.iter().map(Into::into))?;
-            out.make_room()?;
+            out.flush_if_full()?;
             (left, count) = (left - 1, count + 1);
         }
         let mut rows = statement.raw_query();
@@ -237,7 +237,7 @@ impl<'c> Portal<'c> {
             }
             let values = (0..columns.len()).map(|index| row.get_ref_unwrap(index));
             columns.put(&mut out.buffer, &self.formats, values)?;
-            out.make_room()?;
+            out.flush_if_full()?;
             (left, count) = (left - 1, count + 1);
         }
         if left == 0 {

@@ -7,7 +7,7 @@ use bytes::{BufMut, BytesMut};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Row, Statement};
 
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::{expressions, values};
 use crate::wire::{Column, Message, frame, row_description};
 
@@ -15,12 +15,12 @@ use crate::wire::{Column, Message, frame, row_description};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Columns {
     names: Vec<String>,
-    kinds: Vec<Kind>,
+    kinds: Vec<PgType>,
 }
 
 /// The column types that are known before the first row. They are computed once.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known(RefCell<Vec<Option<Kind>>>);
+pub(super) struct Known(RefCell<Vec<Option<PgType>>>);
 
 impl Known {
     /// The types of the statement's current columns: a table may have gained some.
@@ -29,7 +29,7 @@ impl Known {
         connection: &Connection,
         statement: &Statement<'_>,
         sql: &str,
-    ) -> Vec<Option<Kind>> {
+    ) -> Vec<Option<PgType>> {
         if self.0.borrow().len() != statement.column_count() {
             *self.0.borrow_mut() = find(connection, statement, sql);
         }
@@ -37,9 +37,9 @@ impl Known {
     }
 }
 
-fn find(connection: &Connection, statement: &Statement<'_>, sql: &str) -> Vec<Option<Kind>> {
+fn find(connection: &Connection, statement: &Statement<'_>, sql: &str) -> Vec<Option<PgType>> {
     let declaration =
-        |column: rusqlite::Column<'_>| column.decl_type().filter(|text| !text.is_empty()).map(Kind::declared);
+        |column: rusqlite::Column<'_>| column.decl_type().filter(|text| !text.is_empty()).map(PgType::declared);
     let declared: Vec<_> = statement.columns().map(declaration).collect();
     if declared.iter().all(Option::is_some) {
         return declared;
@@ -76,15 +76,15 @@ pub(super) fn size(value: &Value) -> usize {
 
 impl Columns {
     /// The columns of a statement, with types that all of these rows fit.
-    pub(super) fn of(statement: &Statement<'_>, known: Vec<Option<Kind>>, rows: &[Vec<Value>]) -> Self {
+    pub(super) fn of(statement: &Statement<'_>, known: Vec<Option<PgType>>, rows: &[Vec<Value>]) -> Self {
         let kinds = known.into_iter().enumerate().map(|(index, known)| {
             let values = || rows.iter().map(|row| ValueRef::from(&row[index]));
-            let first = || values().find_map(Kind::of);
-            let chosen = known.or_else(first).unwrap_or(Kind::Text);
-            let fits = |kind: &Kind| values().all(|value| values::fits(value, *kind));
+            let first = || values().find_map(PgType::of);
+            let chosen = known.or_else(first).unwrap_or(PgType::Text);
+            let fits = |kind: &PgType| values().all(|value| values::fits(value, *kind));
             // Many columns mix integers and reals.
-            let wider = matches!(chosen, Kind::Int8 | Kind::Float8).then_some(Kind::Float8);
-            [Some(chosen), wider].into_iter().flatten().find(fits).unwrap_or(Kind::Text)
+            let wider = matches!(chosen, PgType::Int8 | PgType::Float8).then_some(PgType::Float8);
+            [Some(chosen), wider].into_iter().flatten().find(fits).unwrap_or(PgType::Text)
         });
         Self { kinds: kinds.collect(), names: names(statement) }
     }
@@ -99,7 +99,7 @@ impl Columns {
             crate::wire::empty(out, b'n');
             return;
         }
-        let column = |(index, (name, kind)): (usize, (&String, &Kind))| Column {
+        let column = |(index, (name, kind)): (usize, (&String, &PgType))| Column {
             name: name.clone(),
             kind: kind.oid(),
             size: kind.size(),

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use rusqlite::Connection;
 use squawk_lexer::TokenKind;
 
-use super::kinds::Kind;
-use crate::sql::Words;
+use super::kinds::PgType;
+use crate::sql::Tokens;
 
 /// Keywords after which a table is named.
 const BEFORE_TABLE: &[&str] = &["from", "join", "into", "update"];
@@ -19,21 +19,21 @@ const AFTER_TABLES: &[&str] =
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     /// The types of all columns. A name whose type differs between tables has none.
-    kinds: HashMap<String, Option<Kind>>,
+    kinds: HashMap<String, Option<PgType>>,
     /// The columns of the first table, in their order.
     pub(super) first: Vec<String>,
 }
 
 /// Normalizes a name for comparison.
-pub(super) fn name(words: &Words<'_>, at: usize) -> String {
-    words.text(at).trim_matches(['"', '`']).to_ascii_lowercase()
+pub(super) fn name(tokens: &Tokens<'_>, at: usize) -> String {
+    tokens.text(at).trim_matches(['"', '`']).to_ascii_lowercase()
 }
 
 impl Schema {
     /// The columns of the tables in this statement.
-    pub(super) fn of(connection: &Connection, words: &Words<'_>) -> Self {
+    pub(super) fn of(connection: &Connection, tokens: &Tokens<'_>) -> Self {
         let mut schema = Self::default();
-        for table in tables(words) {
+        for table in tables(tokens) {
             // A table that is not known gives no types, and the statement itself reports the error.
             let _ = schema.add(connection, &table);
         }
@@ -48,7 +48,7 @@ impl Schema {
             let (name, declared) = (row.get::<_, String>(0)?, row.get::<_, String>(1)?);
             let kind = Some(declared)
                 .filter(|declared| !declared.is_empty())
-                .map(|declared| Kind::declared(&declared));
+                .map(|declared| PgType::declared(&declared));
             let known = self.kinds.entry(name.clone()).or_insert(kind);
             if *known != kind {
                 *known = None;
@@ -62,26 +62,26 @@ impl Schema {
     }
 
     /// The type of a column.
-    pub(super) fn kind(&self, column: &str) -> Option<Kind> {
+    pub(super) fn kind(&self, column: &str) -> Option<PgType> {
         self.kinds.get(column).copied().flatten()
     }
 }
 
 /// The table names. A false match yields no columns.
-fn tables(words: &Words<'_>) -> Vec<String> {
+fn tables(tokens: &Tokens<'_>) -> Vec<String> {
     let mut tables = Vec::new();
     let mut named = false;
-    for at in 0..words.len() {
-        if words.is_one_of(at, BEFORE_TABLE) {
+    for at in 0..tokens.len() {
+        if tokens.is_one_of(at, BEFORE_TABLE) {
             named = true;
-        } else if words.is_one_of(at, AFTER_TABLES) {
+        } else if tokens.is_one_of(at, AFTER_TABLES) {
             named = false;
         } else if named {
-            let is_schema = words.kind(at + 1) == TokenKind::Dot;
+            let is_schema = tokens.kind(at + 1) == TokenKind::Dot;
             let follows =
-                at > 0 && (words.is_one_of(at - 1, BEFORE_TABLE) || matches!(words.text(at - 1), "," | "."));
-            if follows && !is_schema && !matches!(words.text(at), "." | "," | "(") {
-                tables.push(name(words, at));
+                at > 0 && (tokens.is_one_of(at - 1, BEFORE_TABLE) || matches!(tokens.text(at - 1), "," | "."));
+            if follows && !is_schema && !matches!(tokens.text(at), "." | "," | "(") {
+                tables.push(name(tokens, at));
             }
         }
     }

@@ -68,7 +68,7 @@ impl Output {
     }
 
     /// Flushes the buffer if it is full.
-    pub(super) fn make_room(&mut self) -> io::Result<()> {
+    pub(super) fn flush_if_full(&mut self) -> io::Result<()> {
         if self.buffer.len() < BUFFER { Ok(()) } else { self.flush() }
     }
 }
@@ -149,7 +149,7 @@ impl<'c> Session<'c> {
         }
         self.shared.guard.watch(true);
         if std::mem::take(&mut self.is_new) {
-            self.look_at_clock();
+            self.read_clock();
         }
         match frame.tag() {
             b'Q' => {
@@ -180,7 +180,7 @@ impl<'c> Session<'c> {
     }
 
     /// Fixes the time for a whole transaction, as PostgreSQL does.
-    fn look_at_clock(&self) {
+    fn read_clock(&self) {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let time = i64::try_from(since.as_micros()).unwrap_or(i64::MAX);
         self.shared.present.begin(Moment { position: 0, time, seed: rand::random() });

@@ -46,7 +46,7 @@ type Values = BTreeMap<String, Setting>;
 
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    usual: Values,
+    default: Values,
     values: Values,
     /// The values when the transaction began, if there is one.
     before: Option<Values>,
@@ -64,14 +64,14 @@ pub(super) fn server_version() -> String {
 impl Settings {
     pub(super) fn new() -> Self {
         let version = server_version();
-        let usual = DEFAULT_SETTINGS.iter().copied().chain([("server_version", version.as_str(), true)]);
-        let usual: Values = usual
+        let default = DEFAULT_SETTINGS.iter().copied().chain([("server_version", version.as_str(), true)]);
+        let default: Values = default
             .map(|(name, value, reported)| {
                 let setting = Setting { name: name.to_owned(), value: value.to_owned(), reported };
                 (name.to_ascii_lowercase(), setting)
             })
             .collect();
-        Self { values: usual.clone(), usual, before: None, local: Vec::new(), known: Values::new() }
+        Self { values: default.clone(), default, before: None, local: Vec::new(), known: Values::new() }
     }
 
     /// The value of a setting.
@@ -108,11 +108,11 @@ impl Settings {
     /// Resets one setting, or all, to the default.
     pub(super) fn reset(&mut self, name: Option<&str>) {
         let Some(name) = name.map(str::to_ascii_lowercase) else {
-            self.values = self.usual.clone();
+            self.values = self.default.clone();
             return;
         };
-        match self.usual.get(&name) {
-            Some(usual) => drop(self.values.insert(name, usual.clone())),
+        match self.default.get(&name) {
+            Some(default) => drop(self.values.insert(name, default.clone())),
             None => drop(self.values.remove(&name)),
         }
     }

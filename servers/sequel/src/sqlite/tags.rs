@@ -1,6 +1,6 @@
 //! PostgreSQL's command tags.
 
-use crate::sql::{Dialect, Words};
+use crate::sql::{Dialect, Tokens};
 
 /// Keywords between `CREATE` and what is created.
 const CREATE_MODIFIERS: &[&str] = &["unique", "virtual", "temp", "temporary"];
@@ -21,15 +21,15 @@ pub(super) enum Tag {
 impl Tag {
     /// The tag of a statement.
     pub(super) fn of(sql: &str) -> Self {
-        let words = Words::in_dialect(Dialect::Sqlite, sql);
-        let verb = verb(&words);
+        let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
+        let verb = verb(&tokens);
         match verb.as_str() {
             "INSERT" | "REPLACE" => Self::Changes("INSERT 0"),
             "UPDATE" => Self::Changes("UPDATE"),
             "DELETE" => Self::Changes("DELETE"),
             "CREATE" | "DROP" | "ALTER" => {
-                let object = (1..4).find(|&at| !words.is_one_of(at, CREATE_MODIFIERS)).unwrap_or(1);
-                Self::Definition(format!("{verb} {}", words.text(object).to_ascii_uppercase()))
+                let object = (1..4).find(|&at| !tokens.is_one_of(at, CREATE_MODIFIERS)).unwrap_or(1);
+                Self::Definition(format!("{verb} {}", tokens.text(object).to_ascii_uppercase()))
             }
             "SELECT" | "VALUES" | "PRAGMA" => Self::Rows,
             _ => Self::Other(verb),
@@ -56,12 +56,12 @@ impl Tag {
 }
 
 /// The first token, or that after the queries of a `WITH`.
-fn verb(words: &Words<'_>) -> String {
+fn verb(tokens: &Tokens<'_>) -> String {
     let (mut depth, mut at) = (0_usize, 0);
-    if words.is(0, "with") {
+    if tokens.is(0, "with") {
         let verbs = ["select", "values", "insert", "replace", "update", "delete"];
-        while at < words.len() && !(depth == 0 && words.is_one_of(at, &verbs)) {
-            match words.text(at) {
+        while at < tokens.len() && !(depth == 0 && tokens.is_one_of(at, &verbs)) {
+            match tokens.text(at) {
                 "(" => depth += 1,
                 ")" => depth = depth.saturating_sub(1),
                 _ => {}
@@ -69,7 +69,7 @@ fn verb(words: &Words<'_>) -> String {
             at += 1;
         }
     }
-    words.text(at).to_ascii_uppercase()
+    tokens.text(at).to_ascii_uppercase()
 }
 
 #[cfg(test)]

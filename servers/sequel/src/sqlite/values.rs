@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use bytes::{BufMut, BytesMut};
 use rusqlite::types::ValueRef;
 
-use super::kinds::Kind;
+use super::kinds::PgType;
 use super::{numeric, times};
 
 /// Writes a length-prefixed value. Returns false, leaving unspecified output, if the type cannot represent
 /// it.
-pub(super) fn put(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind, binary: bool) -> bool {
+pub(super) fn put(out: &mut BytesMut, value: ValueRef<'_>, kind: PgType, binary: bool) -> bool {
     if value == ValueRef::Null {
         out.put_i32(-1);
         return true;
@@ -24,12 +24,12 @@ pub(super) fn put(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind, binary: b
 }
 
 /// Whether a type can represent this value.
-pub(super) fn fits(value: ValueRef<'_>, kind: Kind) -> bool {
+pub(super) fn fits(value: ValueRef<'_>, kind: PgType) -> bool {
     match (kind, value) {
         (_, ValueRef::Null)
-        | (Kind::Int8, ValueRef::Integer(_))
-        | (Kind::Float8, ValueRef::Integer(_) | ValueRef::Real(_))
-        | (Kind::Bytea, ValueRef::Blob(_)) => true,
+        | (PgType::Int8, ValueRef::Integer(_))
+        | (PgType::Float8, ValueRef::Integer(_) | ValueRef::Real(_))
+        | (PgType::Bytea, ValueRef::Blob(_)) => true,
         _ => put(&mut BytesMut::new(), value, kind, true),
     }
 }
@@ -111,50 +111,50 @@ fn float(value: ValueRef<'_>) -> Option<f64> {
     }
 }
 
-fn put_binary(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind) -> bool {
+fn put_binary(out: &mut BytesMut, value: ValueRef<'_>, kind: PgType) -> bool {
     match kind {
-        Kind::Bool => boolean(value).map(|is_true| out.put_u8(is_true.into())),
-        Kind::Int8 => value.as_i64().ok().map(|number| out.put_i64(number)),
-        Kind::Float8 => float(value).map(|number| out.put_f64(number)),
-        Kind::Numeric => decimal(value).filter(|number| numeric::put(out, number)).map(drop),
-        Kind::Text | Kind::Json => return put_text(out, value, kind),
-        Kind::Bytea => value.as_bytes().ok().map(|bytes| out.put_slice(bytes)),
-        Kind::Date => text(value).and_then(times::date_to_postgres).map(|day| out.put_i32(day)),
-        Kind::Timestamp | Kind::Timestamptz => {
+        PgType::Bool => boolean(value).map(|is_true| out.put_u8(is_true.into())),
+        PgType::Int8 => value.as_i64().ok().map(|number| out.put_i64(number)),
+        PgType::Float8 => float(value).map(|number| out.put_f64(number)),
+        PgType::Numeric => decimal(value).filter(|number| numeric::put(out, number)).map(drop),
+        PgType::Text | PgType::Json => return put_text(out, value, kind),
+        PgType::Bytea => value.as_bytes().ok().map(|bytes| out.put_slice(bytes)),
+        PgType::Date => text(value).and_then(times::date_to_postgres).map(|day| out.put_i32(day)),
+        PgType::Timestamp | PgType::Timestamptz => {
             text(value).and_then(times::timestamp_to_postgres).map(|micros| out.put_i64(micros))
         }
-        Kind::Uuid => uuid(value).map(|bytes| out.put_slice(&bytes)),
+        PgType::Uuid => uuid(value).map(|bytes| out.put_slice(&bytes)),
     }
     .is_some()
 }
 
-fn put_text(out: &mut BytesMut, value: ValueRef<'_>, kind: Kind) -> bool {
+fn put_text(out: &mut BytesMut, value: ValueRef<'_>, kind: PgType) -> bool {
     match kind {
-        Kind::Bool => boolean(value).map(|is_true| out.put_u8(if is_true { b't' } else { b'f' })),
-        Kind::Int8 => value.as_i64().ok().map(|number| put_display(out, number)),
-        Kind::Float8 => float(value).map(|number| put_float(out, number)),
-        Kind::Numeric => {
+        PgType::Bool => boolean(value).map(|is_true| out.put_u8(if is_true { b't' } else { b'f' })),
+        PgType::Int8 => value.as_i64().ok().map(|number| put_display(out, number)),
+        PgType::Float8 => float(value).map(|number| put_float(out, number)),
+        PgType::Numeric => {
             let number = decimal(value).filter(|number| numeric::put(&mut BytesMut::new(), number));
             number.map(|number| out.put_slice(number.as_bytes()))
         }
-        Kind::Text => return put_any(out, value),
-        Kind::Json => return !matches!(value, ValueRef::Blob(_)) && put_any(out, value),
-        Kind::Bytea => value.as_bytes().ok().map(|bytes| {
+        PgType::Text => return put_any(out, value),
+        PgType::Json => return !matches!(value, ValueRef::Blob(_)) && put_any(out, value),
+        PgType::Bytea => value.as_bytes().ok().map(|bytes| {
             out.put_slice(b"\\x");
             put_hex(out, bytes);
         }),
-        Kind::Date => text(value)
+        PgType::Date => text(value)
             .filter(|text| times::date_to_postgres(text).is_some())
             .map(|text| out.put_slice(text.as_bytes())),
-        Kind::Timestamp | Kind::Timestamptz => {
+        PgType::Timestamp | PgType::Timestamptz => {
             text(value).and_then(times::timestamp_to_postgres).map(|micros| {
                 out.put_slice(times::timestamp_from_postgres(micros).as_bytes());
-                if kind == Kind::Timestamptz {
+                if kind == PgType::Timestamptz {
                     out.put_slice(b"+00");
                 }
             })
         }
-        Kind::Uuid => uuid(value).map(|bytes| out.put_slice(uuid_text(&bytes).as_bytes())),
+        PgType::Uuid => uuid(value).map(|bytes| out.put_slice(uuid_text(&bytes).as_bytes())),
     }
     .is_some()
 }
@@ -197,7 +197,7 @@ fn put_float(out: &mut BytesMut, number: f64) {
 mod tests {
     use super::*;
 
-    fn shown(value: ValueRef<'_>, kind: Kind) -> Option<String> {
+    fn shown(value: ValueRef<'_>, kind: PgType) -> Option<String> {
         let mut out = BytesMut::new();
         let fitting = put(&mut out, value, kind, false);
         assert_eq!(fitting, fits(value, kind), "{value:?} as {kind:?}");
@@ -208,31 +208,31 @@ mod tests {
     fn no_value_is_shown_as_another() {
         let text = |text: &'static str| ValueRef::Text(text.as_bytes());
         for (value, kind, expected) in [
-            (ValueRef::Integer(1), Kind::Bool, Some("t")),
-            (ValueRef::Integer(2), Kind::Bool, None),
-            (text("TRUE"), Kind::Bool, Some("t")),
-            (ValueRef::Integer(-5), Kind::Int8, Some("-5")),
-            (ValueRef::Real(1.5), Kind::Int8, None),
-            (text("5"), Kind::Int8, None),
-            (ValueRef::Integer(3), Kind::Float8, Some("3")),
-            (ValueRef::Real(1e300), Kind::Float8, Some("1e300")),
-            (ValueRef::Real(0.1), Kind::Numeric, Some("0.1")),
-            (text("abc"), Kind::Numeric, None),
-            (ValueRef::Blob(b"\x01\xff"), Kind::Bytea, Some("\\x01ff")),
-            (text("ab"), Kind::Bytea, Some("\\x6162")),
-            (ValueRef::Integer(7), Kind::Text, Some("7")),
-            (ValueRef::Text(b"\xff"), Kind::Text, None),
-            (text("2024-02-29"), Kind::Date, Some("2024-02-29")),
-            (ValueRef::Integer(1_709_208_000), Kind::Timestamp, None),
-            (text("2024-02-29T12:00Z"), Kind::Timestamp, Some("2024-02-29 12:00:00")),
-            (text("2024-02-29 12:00:00"), Kind::Timestamptz, Some("2024-02-29 12:00:00+00")),
-            (text("{}"), Kind::Json, Some("{}")),
+            (ValueRef::Integer(1), PgType::Bool, Some("t")),
+            (ValueRef::Integer(2), PgType::Bool, None),
+            (text("TRUE"), PgType::Bool, Some("t")),
+            (ValueRef::Integer(-5), PgType::Int8, Some("-5")),
+            (ValueRef::Real(1.5), PgType::Int8, None),
+            (text("5"), PgType::Int8, None),
+            (ValueRef::Integer(3), PgType::Float8, Some("3")),
+            (ValueRef::Real(1e300), PgType::Float8, Some("1e300")),
+            (ValueRef::Real(0.1), PgType::Numeric, Some("0.1")),
+            (text("abc"), PgType::Numeric, None),
+            (ValueRef::Blob(b"\x01\xff"), PgType::Bytea, Some("\\x01ff")),
+            (text("ab"), PgType::Bytea, Some("\\x6162")),
+            (ValueRef::Integer(7), PgType::Text, Some("7")),
+            (ValueRef::Text(b"\xff"), PgType::Text, None),
+            (text("2024-02-29"), PgType::Date, Some("2024-02-29")),
+            (ValueRef::Integer(1_709_208_000), PgType::Timestamp, None),
+            (text("2024-02-29T12:00Z"), PgType::Timestamp, Some("2024-02-29 12:00:00")),
+            (text("2024-02-29 12:00:00"), PgType::Timestamptz, Some("2024-02-29 12:00:00+00")),
+            (text("{}"), PgType::Json, Some("{}")),
             (
                 text("0123456789ABCDEF0123456789abcdef"),
-                Kind::Uuid,
+                PgType::Uuid,
                 Some("01234567-89ab-cdef-0123-456789abcdef"),
             ),
-            (text("x"), Kind::Uuid, None),
+            (text("x"), PgType::Uuid, None),
         ] {
             assert_eq!(shown(value, kind).as_deref(), expected, "{value:?} as {kind:?}");
         }

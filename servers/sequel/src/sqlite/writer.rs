@@ -8,13 +8,13 @@ use bytes::{Bytes, BytesMut};
 use rusqlite::{Connection, OptionalExtension as _, Params, Statement, params};
 
 use super::casts;
-use super::deferred::{self, Brake};
-use super::functions::Present;
+use super::deferred::{self, CommitGuard};
+use super::functions::RequestContext;
 use super::guard::{Guard, check_pragma};
 use super::parameters::Parameters;
 use super::rows::{Columns, Known, values};
 use super::tags::Tag;
-use crate::core::{ANYWHERE, Done, Failure, Moment, NAMES_LAST, Named, Outcome, Reply, Standing, Step};
+use crate::core::{ANYWHERE, Done, Failure, Moment, DEDUPLICATION_WINDOW, Named, Outcome, Reply, Standing, Step};
 use crate::database::{recall, remember};
 use crate::request::{self, Request, Work};
 use crate::wire::{Message, command_complete, empty};
@@ -36,8 +36,8 @@ const UNDO: &str = "ROLLBACK TO _sequel_request";
 pub(super) struct Writer<'c> {
     connection: &'c Connection,
     guard: Guard,
-    present: Present,
-    brake: Brake<'c>,
+    present: RequestContext,
+    commit_guard: CommitGuard<'c>,
     /// The cached internal and client statements.
     own: HashMap<&'static str, Statement<'c>>,
     prepared: HashMap<String, Prepared<'c>>,
@@ -66,15 +66,15 @@ struct Prepared<'c> {
 impl<'c> Writer<'c> {
     pub(super) fn new(
         connection: &'c Connection,
-        brake: Brake<'c>,
+        commit_guard: CommitGuard<'c>,
         guard: Guard,
-        present: Present,
+        present: RequestContext,
     ) -> rusqlite::Result<Self> {
         Ok(Self {
             connection,
             guard,
             present,
-            brake,
+            commit_guard,
             own: HashMap::new(),
             prepared: HashMap::new(),
             durable: None,
@@ -114,7 +114,7 @@ impl<'c> Writer<'c> {
                 done => done.map(drop),
             },
             Step::Commit => {
-                self.brake.release();
+                self.commit_guard.release();
                 self.own("COMMIT", []).map(drop)
             }
             Step::Rollback if self.connection.is_autocommit() => Ok(()),
@@ -142,15 +142,15 @@ impl<'c> Writer<'c> {
         }
         self.done.clear();
         // The last transaction may have been rolled back.
-        self.look_at_schema()?;
+        self.refresh_schema()?;
         self.redefined = false;
         self.open()
     }
 
     fn open(&mut self) -> rusqlite::Result<()> {
         // An uncommitted transaction may still hold the commit guard.
-        self.brake.release();
-        self.brake.hold()?;
+        self.commit_guard.release();
+        self.commit_guard.hold()?;
         self.connection.busy_timeout(BUSY_TIMEOUT)?;
         self.own("BEGIN IMMEDIATE", []).map(drop)
     }
@@ -255,7 +255,7 @@ impl<'c> Writer<'c> {
         if let Tag::Definition(_) = prepared.tag {
             self.redefined = true;
             drop(prepared);
-            self.look_at_schema().map_err(|error| super::errors::message(&error))?;
+            self.refresh_schema().map_err(|error| super::errors::message(&error))?;
         } else if !self.redefined {
             if self.prepared.len() >= MAX_PREPARED {
                 self.prepared.clear();
@@ -267,7 +267,7 @@ impl<'c> Writer<'c> {
 
     /// Invalidates everything derived from a changed schema. Statements prepared before the DDL commits are
     /// not cached, since a rollback would make them stale.
-    fn look_at_schema(&mut self) -> rusqlite::Result<()> {
+    fn refresh_schema(&mut self) -> rusqlite::Result<()> {
         if self.redefined {
             self.prepared.clear();
             self.deferred = deferred::exist(self.connection)?;
@@ -306,7 +306,7 @@ impl<'c> Writer<'c> {
         out: &mut BytesMut,
         prepared: &Prepared<'_>,
         statement: &request::Statement,
-        kept: Kept,
+        kept: CapturedRows,
     ) {
         let Some(rows) = kept else {
             let message = "the statement is done, and its rows are more than 64 MiB";
@@ -333,7 +333,7 @@ impl<'c> Writer<'c> {
     fn undo(&mut self) -> rusqlite::Result<()> {
         self.own(UNDO, [])?;
         self.own(RELEASE, [])?;
-        self.look_at_schema()
+        self.refresh_schema()
     }
 
     /// Stores the progress. Returns false if the database is not at the expected position.
@@ -354,7 +354,7 @@ impl<'c> Writer<'c> {
             )?;
         }
         for Named { name, position, reply } in named {
-            let since = position.saturating_sub(NAMES_LAST);
+            let since = position.saturating_sub(DEDUPLICATION_WINDOW);
             self.own("DELETE FROM _sequel_named WHERE position < ?", [since.cast_signed()])?;
             self.own(
                 "INSERT INTO _sequel_named (name, position, reply) VALUES (?, ?, ?)",
@@ -371,10 +371,10 @@ fn failure(message: Message) -> Failure {
 }
 
 /// The rows for a client; `None` if they exceed the limit.
-type Kept = Option<Vec<Vec<rusqlite::types::Value>>>;
+type CapturedRows = Option<Vec<Vec<rusqlite::types::Value>>>;
 
 /// Executes a statement to its end. Returns its rows, and how many there were.
-fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(Kept, u64)> {
+fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(CapturedRows, u64)> {
     let (mut kept, mut size, mut count) = (Some(Vec::new()), 0, 0);
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::request::{Batch, Request, Statement, Work};
-use quorumkv_sequel::server::servers::About;
+use quorumkv_sequel::server::servers::ServerInfo;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, directly, sequeld, text, until};
@@ -93,7 +93,7 @@ fn roles_are_not_changed_while_two_servers_share_a_postgresql() -> Result<()> {
     let mut about = None;
     until("the server has published where its database is", || {
         let found = log.runtime.block_on(log.session.read("/sequel/servers/server0"))?;
-        about = found.map(|(data, _)| serde_json::from_slice::<About>(&data)).transpose()?;
+        about = found.map(|(data, _)| serde_json::from_slice::<ServerInfo>(&data)).transpose()?;
         Ok(about.is_some())
     })?;
     // A server that is offline would fail when it replays the write.

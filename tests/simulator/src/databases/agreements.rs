@@ -31,12 +31,12 @@ impl World {
         match ballot.count(question.position, &voters, looks >= OVERDUE_POLLS) {
             Count::Agreed => {
                 ballot.agreed = true;
-                self.tell_core(id, Input::Consulted(Ok(())));
+                self.feed_core(id, Input::Consulted(Ok(())));
             }
             Count::Awaited(_) if looks < GIVE_UP => {
                 self.schedule(5_000, Event::Consult { id, connection, question, looks: looks + 1 });
             }
-            count => self.tell_core(id, Input::Consulted(Err(format!("{count:?}")))),
+            count => self.feed_core(id, Input::Consulted(Err(format!("{count:?}")))),
         }
     }
 
@@ -64,7 +64,7 @@ impl World {
         };
         if self.servers.iter().all(is_held) && !self.log.records.contains_key(&hold.position) {
             self.note(|| format!("the batch at {} is taken out", hold.position));
-            self.log.take_out(hold.position);
+            self.log.remove_batch(hold.position);
             self.history.taken_out.insert(hold.position);
             self.summary.taken_out += 1;
         }
@@ -73,6 +73,6 @@ impl World {
 
     fn set_hold(&mut self, hold: Option<Hold>) {
         self.hold = hold;
-        (0..self.servers.len()).for_each(|id| self.tell_core(id, Input::Hold(hold)));
+        (0..self.servers.len()).for_each(|id| self.feed_core(id, Input::Hold(hold)));
     }
 }

@@ -16,7 +16,7 @@ const SERVED_WITHIN: u64 = 1_000_000;
 
 /// A client's request.
 #[derive(Clone, Debug)]
-pub(super) enum Wish {
+pub(super) enum Operation {
     /// A write with this id. A named one is retried until it has a result.
     Write { id: u64, sql: String, name: Option<String> },
     /// A linearizable read, which must see everything before this position.
@@ -30,7 +30,7 @@ pub(super) enum Wish {
 pub(super) struct Call {
     client: usize,
     number: u64,
-    pub(super) wish: Wish,
+    pub(super) operation: Operation,
 }
 
 pub(super) struct Client {
@@ -38,13 +38,13 @@ pub(super) struct Client {
     /// The unanswered requests, and since when they wait.
     asked: BTreeMap<u64, (Call, u64)>,
     /// The requests that have to be sent again.
-    again: Vec<Wish>,
+    retries: Vec<Operation>,
     served: u64,
 }
 
 impl Client {
     pub(super) const fn new(server: usize) -> Self {
-        Self { server, asked: BTreeMap::new(), again: Vec::new(), served: 0 }
+        Self { server, asked: BTreeMap::new(), retries: Vec::new(), served: 0 }
     }
 
     pub(super) fn expect_service(&self, name: usize, now: u64) {
@@ -66,37 +66,37 @@ impl World {
         let client = &mut self.clients[name];
         if client.asked.values().any(|(_, since)| since + ANSWER_TIMEOUT < now) {
             let asked = std::mem::take(&mut client.asked);
-            client.again.extend(asked.into_values().map(|(call, _)| call.wish).filter(is_named));
+            client.retries.extend(asked.into_values().map(|(call, _)| call.operation).filter(is_named));
             client.server = self.rng.usize(0..self.servers.len());
         }
-        if !self.clients[name].asked.is_empty() || self.clients_rest {
+        if !self.clients[name].asked.is_empty() || self.clients_stopped {
             return;
         }
         if self.rng.u32(0..50) == 0 {
             self.clients[name].server = self.rng.usize(0..self.servers.len());
         }
         for _ in 0..self.rng.u32(1..6) {
-            let wish = self.clients[name].again.pop().unwrap_or_else(|| self.wish());
-            self.ask(name, wish);
+            let operation = self.clients[name].retries.pop().unwrap_or_else(|| self.operation());
+            self.send_request(name, operation);
         }
     }
 
-    fn wish(&mut self) -> Wish {
+    fn operation(&mut self) -> Operation {
         let id = self.name();
         let sql = match self.rng.u32(0..12) {
-            0 => return Wish::ReadLatest(self.history.seen),
-            1..=3 => return Wish::Read,
+            0 => return Operation::ReadLatest(self.history.seen),
+            1..=3 => return Operation::Read,
             4 | 5 => format!("fail {id}"),
             6..=8 => format!("insert {id}"),
             _ => format!("add {id} {} {}", self.rng.usize(0..COUNTERS), self.rng.u32(1..10)),
         };
         let name = (self.rng.u32(0..8) == 0).then(|| format!("n{id}"));
-        Wish::Write { id, sql, name }
+        Operation::Write { id, sql, name }
     }
 
-    fn ask(&mut self, name: usize, wish: Wish) {
+    fn send_request(&mut self, name: usize, operation: Operation) {
         let (number, delay, now) = (self.name(), self.rng.u64(50..1_000), self.now);
-        let call = Call { client: name, number, wish };
+        let call = Call { client: name, number, operation };
         let client = &mut self.clients[name];
         client.asked.insert(number, (call.clone(), now));
         let server = client.server;
@@ -107,21 +107,21 @@ impl World {
     pub(super) fn asked(&mut self, id: usize, call: Call) {
         // Connections for reading break with the one for writing, and others are refused until clients are
         // served again.
-        let can_read = self.servers[id].can_be_read() || !matches!(call.wish, Wish::Read);
+        let can_read = self.servers[id].can_be_read() || !matches!(call.operation, Operation::Read);
         let process = self.servers[id].process.as_mut();
         let Some(process) = process.filter(|process| process.core.is_serving() && can_read) else {
-            if let Wish::Write { id, name: None, .. } = &call.wish {
+            if let Operation::Write { id, name: None, .. } = &call.operation {
                 self.history.refused(*id);
             }
-            return self.tell_client(call, false);
+            return self.respond(call, false);
         };
-        let request = match &call.wish {
-            Wish::Read => {
-                self.look(id, 0);
-                return self.tell_client(call, true);
+        let request = match &call.operation {
+            Operation::Read => {
+                self.observe(id, 0);
+                return self.respond(call, true);
             }
-            Wish::ReadLatest(_) => Request::barrier(),
-            Wish::Write { sql, name, .. } => {
+            Operation::ReadLatest(_) => Request::barrier(),
+            Operation::Write { sql, name, .. } => {
                 let statement = Statement { sql: sql.clone(), ..Statement::default() };
                 let work = Work::Statements(vec![statement]);
                 Request { name: name.clone(), work, ..Request::default() }
@@ -130,11 +130,11 @@ impl World {
         process.asked += 1;
         let ticket = process.asked;
         process.calls.insert(ticket, call);
-        self.tell_core(id, Input::Order(ticket, request));
+        self.feed_core(id, Input::Order(ticket, request));
     }
 
     /// A client reads this server's database.
-    fn look(&mut self, id: usize, expected: u64) {
+    fn observe(&mut self, id: usize, expected: u64) {
         let server = &mut self.servers[id];
         let end = server.database.content.end;
         assert!(server.shown <= end, "server {id} shows position {end}, and has shown {}", server.shown);
@@ -148,31 +148,31 @@ impl World {
     pub(super) fn answer(&mut self, id: usize, ticket: Ticket, answer: &Answer) {
         let process = self.servers[id].process.as_mut().expect("it runs");
         let call = process.calls.remove(&ticket).expect("each request is answered once");
-        match (&call.wish, answer) {
-            (&Wish::ReadLatest(seen), Answer::Reply(_)) if self.servers[id].can_be_read() => {
-                self.look(id, seen);
+        match (&call.operation, answer) {
+            (&Operation::ReadLatest(seen), Answer::Reply(_)) if self.servers[id].can_be_read() => {
+                self.observe(id, seen);
             }
-            (Wish::Write { id: request, .. }, Answer::Reply(reply)) => {
+            (Operation::Write { id: request, .. }, Answer::Reply(reply)) => {
                 self.history.acknowledged(*request, reply);
                 let server = &mut self.servers[id];
                 server.shown = server.shown.max(server.database.content.end);
                 self.summary.acknowledged += 1;
             }
-            (Wish::Write { id: request, name: None, .. }, Answer::NotOrdered(_)) => {
+            (Operation::Write { id: request, name: None, .. }, Answer::NotOrdered(_)) => {
                 self.history.refused(*request);
             }
-            (Wish::Write { id: request, .. }, Answer::ResultLost) => self.history.expect(*request),
+            (Operation::Write { id: request, .. }, Answer::ResultLost) => self.history.expect(*request),
             _ => {}
         }
-        self.tell_client(call, matches!(answer, Answer::Reply(_)));
+        self.respond(call, matches!(answer, Answer::Reply(_)));
     }
 
-    fn tell_client(&mut self, call: Call, is_served: bool) {
+    fn respond(&mut self, call: Call, is_served: bool) {
         let delay = self.rng.u64(50..1_000);
         self.schedule(delay, Event::Told(call, is_served));
     }
 
-    pub(super) fn told(&mut self, call: Call, is_served: bool) {
+    pub(super) fn on_response(&mut self, call: Call, is_served: bool) {
         let (now, other) = (self.now, self.rng.usize(0..self.servers.len()));
         let client = &mut self.clients[call.client];
         if client.asked.remove(&call.number).is_none() {
@@ -183,13 +183,13 @@ impl World {
             return;
         }
         client.server = other;
-        if is_named(&call.wish) {
-            client.again.push(call.wish);
+        if is_named(&call.operation) {
+            client.retries.push(call.operation);
             self.summary.repeated += 1;
         }
     }
 }
 
-const fn is_named(wish: &Wish) -> bool {
-    matches!(wish, Wish::Write { name: Some(_), .. })
+const fn is_named(operation: &Operation) -> bool {
+    matches!(operation, Operation::Write { name: Some(_), .. })
 }

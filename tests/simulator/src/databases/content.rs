@@ -23,12 +23,12 @@ pub(super) struct Ran {
 pub(super) struct Changes {
     pub(super) ran: Vec<Ran>,
     pub(super) added: Vec<(usize, i64)>,
-    pub(super) noted: Option<Noted>,
+    pub(super) noted: Option<CommitMetadata>,
 }
 
 /// The metadata stored at the end of a transaction.
 #[derive(Clone, Debug)]
-pub(super) struct Noted {
+pub(super) struct CommitMetadata {
     pub(super) standing: Standing,
     pub(super) sequence: i64,
     /// Results of requests that clients have named.
@@ -52,7 +52,7 @@ pub(super) struct Content {
 
 /// The part of the content that is compared at every position.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Print {
+pub(super) struct Fingerprint {
     standing: Standing,
     counters: [i64; COUNTERS],
     sequence: i64,
@@ -80,7 +80,7 @@ impl Content {
         for &(counter, amount) in &changes.added {
             self.counters[counter] += amount;
         }
-        if let Some(Noted { standing, sequence, named }) = &changes.noted {
+        if let Some(CommitMetadata { standing, sequence, named }) = &changes.noted {
             self.standing.position = standing.position;
             self.standing.time = standing.time;
             self.standing.senders.extend(&standing.senders);
@@ -93,8 +93,8 @@ impl Content {
         }
     }
 
-    pub(super) fn print(&self) -> Print {
+    pub(super) fn print(&self) -> Fingerprint {
         let Self { standing, counters, sequence, digest, .. } = self;
-        Print { standing: standing.clone(), counters: *counters, sequence: *sequence, digest: *digest }
+        Fingerprint { standing: standing.clone(), counters: *counters, sequence: *sequence, digest: *digest }
     }
 }

@@ -8,7 +8,7 @@ use quorumkv_sequel::core::{ANYWHERE, Done, Failure, Moment, Outcome, Reply, Ste
 use quorumkv_sequel::request::{Request, Work};
 use quorumkv_sequel::wire::command_complete;
 
-use super::content::{Changes, Content, Noted, Ran};
+use super::content::{Changes, Content, CommitMetadata, Ran};
 
 /// How far a sequence may jump ahead in a crash, as PostgreSQL's do.
 const JUMP: i64 = 32;
@@ -77,11 +77,11 @@ impl Database {
         self.synced.standing.position
     }
 
-    /// Drops the connection and rolls back its transaction. With `goes_on`, a commit is in flight and may
+    /// Drops the connection and rolls back its transaction. With `commit_in_flight`, a commit is in flight and may
     /// still complete.
-    pub(super) fn disconnect(&mut self, goes_on: bool) {
+    pub(super) fn disconnect(&mut self, commit_in_flight: bool) {
         let left = self.transaction.take().filter(|left| left.changes.noted.is_some() && !left.failed);
-        if goes_on && left.is_some() {
+        if commit_in_flight && left.is_some() {
             self.orphan = left;
         }
     }
@@ -217,7 +217,7 @@ impl Database {
             }
             Step::Finish { previous, standing, named } => {
                 let sequence = self.sequence;
-                transaction.changes.noted = Some(Noted { standing, sequence, named });
+                transaction.changes.noted = Some(CommitMetadata { standing, sequence, named });
                 // The orphan has locked the row, so this waits for it to end.
                 let commits = rng.bool();
                 if let Some(changes) = self.end_orphan(commits) {

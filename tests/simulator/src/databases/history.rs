@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumkv_sequel::core::Reply;
 
-use super::content::{Changes, Content, Print, Ran};
+use super::content::{Changes, Content, Fingerprint, Ran};
 
 #[derive(Default)]
 pub(super) struct History {
     results: BTreeMap<u64, Ran>,
-    prints: BTreeMap<u64, Print>,
+    prints: BTreeMap<u64, Fingerprint>,
     acknowledged: BTreeSet<u64>,
     refused: BTreeSet<u64>,
     /// The positions of batches that an operator has removed.

@@ -73,7 +73,7 @@ impl Log {
     }
 
     /// Replaces a batch with a tombstone.
-    pub(super) fn take_out(&mut self, position: u64) {
+    pub(super) fn remove_batch(&mut self, position: u64) {
         self.nodes.insert(position, Node::Request(Vec::new()));
     }
 

@@ -20,7 +20,7 @@ impl World {
         match self.log.records.get(&position) {
             Some(record) => {
                 let (input, delay) = (Input::Recorded(position, record.clone()), self.rng.u64(100..3_000));
-                self.hear(session, delay, input);
+                self.deliver(session, delay, input);
             }
             None => self.log.record_watches.entry(position).or_default().push(session),
         }
@@ -32,7 +32,7 @@ impl World {
             return;
         }
         if !self.healed && self.rng.u32(0..400) == 0 {
-            return self.hear(session, 500, Input::ProposalRefused("for a test".to_owned()));
+            return self.deliver(session, 500, Input::ProposalRefused("for a test".to_owned()));
         }
         let is_open =
             |position: &u64| *position >= self.log.trimmed && !self.log.records.contains_key(position);
@@ -59,7 +59,7 @@ impl World {
             |(position, _): &(u64, Record)| Some((*position, self.log.records.get(position)?.clone()));
         let (input, delay) =
             (Input::Proposed(proposal.iter().filter_map(stored).collect()), self.rng.u64(100..3_000));
-        self.hear(session, delay, input);
+        self.deliver(session, delay, input);
     }
 
     /// The plans of a database change for a while.

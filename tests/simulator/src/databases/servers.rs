@@ -123,8 +123,8 @@ impl World {
         let Some(process) = self.servers[id].process.take() else { return };
         self.note(|| format!("server {id} is killed"));
         self.summary.kills += 1;
-        let goes_on = self.rng.bool() && process.is_committing;
-        self.servers[id].database.disconnect(goes_on);
+        let commit_in_flight = self.rng.bool() && process.is_committing;
+        self.servers[id].database.disconnect(commit_in_flight);
         self.end_orphan_later(id);
     }
 
@@ -144,7 +144,7 @@ impl World {
     }
 
     /// Delivers an input over a server's ZooKeeper connection.
-    pub(super) fn hear(&mut self, session: Session, delay: u64, input: Input) {
+    pub(super) fn deliver(&mut self, session: Session, delay: u64, input: Input) {
         let now = self.now;
         if let Some(process) = &self.servers[session.server].process {
             let delay = (now + delay).max(process.heard) - now;
@@ -162,7 +162,7 @@ impl World {
             process.misses_loss = is_late;
             self.summary.cuts += 1;
             if !is_late {
-                self.tell_core(id, Input::LogLost);
+                self.feed_core(id, Input::LogLost);
             }
             let delay = self.rng.u64(1_000..RECONNECT);
             self.schedule(delay, Event::Connect(id, incarnation));
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    pub(super) fn tell_core(&mut self, id: usize, input: Input) {
+    pub(super) fn feed_core(&mut self, id: usize, input: Input) {
         let server = &mut self.servers[id];
         let Some(process) = &mut server.process else { return };
         let now = i64::try_from(self.now).expect("runs are short") + server.ahead;
@@ -224,7 +224,7 @@ impl World {
             self.note(|| format!("{id}: {text} -> {}", outputs.join("; ")));
         }
         for output in outputs {
-            self.carry_out(id, output);
+            self.dispatch(id, output);
         }
         let server = &self.servers[id];
         let serves = server.process.as_ref().is_some_and(|process| process.core.is_serving());
@@ -234,7 +234,7 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, id: usize, output: Output) {
+    fn dispatch(&mut self, id: usize, output: Output) {
         let now = self.now;
         let delay = self.rng.u64(100..3_000);
         let incarnation = self.servers[id].incarnation;
@@ -323,7 +323,7 @@ impl World {
         if is_current && let Some(process) = &mut self.servers[session.server].process {
             process.last_answer = process.last_answer.max(now + delay);
             let delay = process.last_answer - now;
-            self.hear(session, delay, input);
+            self.deliver(session, delay, input);
         }
     }
 
@@ -340,18 +340,18 @@ impl World {
     pub(super) fn read(&mut self, session: Session, position: u64) {
         if let Some(data) = self.log.read(position, session) {
             let delay = self.rng.u64(100..3_000);
-            self.hear(session, delay, Input::Found { number: number(position), data });
+            self.deliver(session, delay, Input::Found { number: number(position), data });
         }
     }
 
     pub(super) fn explain(&mut self, session: Session, position: u64) {
         if let Some(foreign) = self.log.explain(position) {
-            self.hear(session, 500, Input::Explained { number: number(position), foreign });
+            self.deliver(session, 500, Input::Explained { number: number(position), foreign });
         }
     }
 
     pub(super) fn open(&mut self, id: usize) {
-        self.tell_core(id, Input::Hold(self.hold));
+        self.feed_core(id, Input::Hold(self.hold));
         let connection = self.name();
         let server = &mut self.servers[id];
         let input = if server.database.is_up {
@@ -362,7 +362,7 @@ impl World {
         } else {
             Input::Unopened("it is down".to_owned())
         };
-        self.tell_core(id, input);
+        self.feed_core(id, input);
     }
 
     fn mishap(&mut self, id: usize, steps: &[Step]) -> Option<Mishap> {

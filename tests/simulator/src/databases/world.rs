@@ -72,7 +72,7 @@ pub(super) struct World {
     /// The last batch that each process has in the log.
     pub(super) last_batches: BTreeMap<(usize, u64), u64>,
     /// Whether clients have stopped sending requests.
-    pub(super) clients_rest: bool,
+    pub(super) clients_stopped: bool,
     pub(super) healed: bool,
     pub(super) is_told: bool,
     /// Counts connections and requests.
@@ -101,7 +101,7 @@ impl World {
             ballots: BTreeMap::new(),
             hold: None,
             last_batches: BTreeMap::new(),
-            clients_rest: false,
+            clients_stopped: false,
             healed: false,
             is_told,
             names: 0,
@@ -125,7 +125,7 @@ impl World {
         for (name, client) in self.clients.iter().enumerate() {
             client.expect_service(name, self.now);
         }
-        self.clients_rest = true;
+        self.clients_stopped = true;
         self.run_until(CHAOS + RECOVERY + AGREE_WITHIN);
         self.expect_one_state();
         self.summary.lost = self.servers.iter().map(|server| server.database.lost).sum();
@@ -136,16 +136,16 @@ impl World {
     fn run_until(&mut self, end: u64) {
         while let Some((time, event)) = self.events.pop_until(end) {
             self.now = time;
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Tick(id, incarnation) => {
                 if self.lives(id, incarnation) {
-                    self.tell_core(id, Input::Tick);
+                    self.feed_core(id, Input::Tick);
                     self.schedule(TICK, Event::Tick(id, incarnation));
                 }
             }
@@ -172,7 +172,7 @@ impl World {
             }
             Event::Tell(id, scope, input) => {
                 if self.servers[id].has(scope) {
-                    self.tell_core(id, *input);
+                    self.feed_core(id, *input);
                 }
             }
             Event::Consult { id, connection, question, looks } => {
@@ -185,7 +185,7 @@ impl World {
             Event::EndOrphan(id) => self.end_orphan(id),
             Event::ClientStep(client) => self.client_step(client),
             Event::Ask(id, call) => self.asked(id, call),
-            Event::Told(call, is_served) => self.told(call, is_served),
+            Event::Told(call, is_served) => self.on_response(call, is_served),
             Event::Publish => self.publish(),
             Event::Fault => self.fault(),
         }

@@ -6,7 +6,7 @@
 use quorumkv_mutants::mutant;
 
 use super::{Applier, State};
-use crate::core::errors::{is_result, may_be_of_neighbours, needs_ballot, needs_majority};
+use crate::core::errors::{is_result, may_depend_on_earlier_request, needs_ballot, needs_majority};
 use crate::core::transaction::Transaction;
 use crate::core::{Failure, Output, Reply, Step};
 
@@ -26,9 +26,9 @@ impl Applier {
     ) {
         match failure {
             Failure::Error { code, .. }
-                if may_be_of_neighbours(&code) && transaction.has_several_batches() =>
+                if may_depend_on_earlier_request(&code) && transaction.has_several_batches() =>
             {
-                self.suspect = transaction.end.position;
+                self.isolate_until = transaction.end.position;
                 self.undo(now, *transaction, outputs);
             }
             Failure::Error { code, message, reply } => {
@@ -39,25 +39,25 @@ impl Applier {
                     Some(question) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
                         if transaction.has_batch_before(question.position) {
                             // The other servers may need the records of those batches before they can vote.
-                            self.suspect = self.suspect.max(transaction.end.position);
+                            self.isolate_until = self.isolate_until.max(transaction.end.position);
                             return self.undo(now, *transaction, outputs);
                         }
                         outputs.push(Output::Consult(question));
                         self.state = State::Consulting { transaction, reason, code, reply };
                     }
-                    Some(_) => self.take_as_result(now, transaction, &code, reply, outputs),
-                    None => self.take_as_trouble(now, *transaction, reason, outputs),
+                    Some(_) => self.fail_as_result(now, transaction, &code, reply, outputs),
+                    None => self.fail_as_fault(now, *transaction, reason, outputs),
                 }
             }
             Failure::Repeat => {
-                self.suspect = self.suspect.max(transaction.end.position);
+                self.isolate_until = self.isolate_until.max(transaction.end.position);
                 self.undo(now, *transaction, outputs);
             }
             Failure::Misplaced => self.state = State::Closed(now),
             Failure::Lost(reason) => {
-                self.suspect = transaction.end.position;
+                self.isolate_until = transaction.end.position;
                 if transaction.is_finishing() {
-                    self.unsure = Some(*transaction);
+                    self.in_doubt = Some(*transaction);
                 }
                 self.lost(now, reason);
             }
@@ -73,7 +73,7 @@ impl Applier {
     ) {
         match (std::mem::replace(&mut self.state, State::Idle), shared) {
             (State::Consulting { transaction, code, reply, .. }, Ok(())) => {
-                self.take_as_result(now, transaction, &code, reply, outputs);
+                self.fail_as_result(now, transaction, &code, reply, outputs);
             }
             (State::Consulting { transaction, reason, .. }, Err(others)) => {
                 let (position, write) = transaction.pending().unwrap_or_default();
@@ -81,7 +81,7 @@ impl Applier {
                 if self.records.has(position) {
                     self.diverged = Some(position);
                 }
-                self.take_as_trouble(
+                self.fail_as_fault(
                     now,
                     *transaction,
                     format!("{reason}; {others}; the write is {write}"),
@@ -92,7 +92,7 @@ impl Applier {
         }
     }
 
-    fn take_as_result(
+    fn fail_as_result(
         &mut self,
         now: i64,
         mut transaction: Box<Transaction>,
@@ -100,7 +100,7 @@ impl Applier {
         reply: Reply,
         outputs: &mut Vec<Output>,
     ) {
-        self.careful = TRANSACTIONS_WITH_SAVEPOINTS;
+        self.savepoint_transactions = TRANSACTIONS_WITH_SAVEPOINTS;
         if transaction.savepoints {
             transaction.fail(code, reply);
             self.send_steps(transaction, outputs);
@@ -109,7 +109,7 @@ impl Applier {
         }
     }
 
-    pub(super) fn take_as_trouble(
+    pub(super) fn fail_as_fault(
         &mut self,
         now: i64,
         transaction: Transaction,
@@ -117,10 +117,10 @@ impl Applier {
         outputs: &mut Vec<Output>,
     ) {
         self.trouble = Some(reason);
-        self.suspect = transaction.end.position;
+        self.isolate_until = transaction.end.position;
         // A request may have left the transaction read-only, which releasing its savepoint reverts.
-        self.careful = self.careful.max(1);
-        let later = self.after_pause(now);
+        self.savepoint_transactions = self.savepoint_transactions.max(1);
+        let later = self.next_retry(now);
         self.undo(later, transaction, outputs);
     }
 
@@ -139,7 +139,7 @@ impl Applier {
         tracing::warn!(reason, "the connection to the database is lost");
         self.trouble = Some(reason);
         let is_first = self.failures == 0;
-        let later = self.after_pause(now);
+        let later = self.next_retry(now);
         self.state = State::Closed(if is_first { now } else { later });
     }
 }

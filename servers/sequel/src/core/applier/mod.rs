@@ -54,13 +54,13 @@ pub(super) struct Applier {
     /// Whether sequences may have advanced without a commit.
     restore: bool,
     /// The number of further transactions that have savepoints.
-    careful: u32,
+    savepoint_transactions: u32,
     /// The transaction whose commit is in doubt.
-    unsure: Option<Transaction>,
+    in_doubt: Option<Transaction>,
     failures: u32,
     /// The end of the failed transaction. Up to there, batches are executed one at a time, so that those
     /// before the failing one commit.
-    suspect: u64,
+    isolate_until: u64,
     trouble: Option<String>,
     /// Up to this position, batches are also executed one at a time, because they are slow.
     slow_until: u64,
@@ -95,7 +95,7 @@ enum State {
     },
     /// A transaction is being rolled back; the next begins at this time.
     Undoing(i64),
-    Pausing(i64),
+    BackingOff(i64),
 }
 
 impl Default for State {
@@ -126,7 +126,7 @@ impl Applier {
         self.failures >= FAILURES_UNTIL_STUCK
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.is_open() && self.queue.len() < MAX_QUEUED_ENTRIES
     }
 
@@ -149,15 +149,15 @@ impl Applier {
     ) {
         // A delayed commit may still land. The next transaction then fails its position check, and the
         // database is reopened.
-        if let Some(unsure) = self.unsure.take_if(|unsure| unsure.end.position <= standing.position)
-            && unsure.end.position == standing.position
+        if let Some(in_doubt) = self.in_doubt.take_if(|in_doubt| in_doubt.end.position <= standing.position)
+            && in_doubt.end.position == standing.position
         {
-            let unsure = mutant!(LostResultsAnswered => {
-                let mut emptied = unsure;
+            let in_doubt = mutant!(LostResultsAnswered => {
+                let mut emptied = in_doubt;
                 drop(emptied.replies());
                 emptied
-            }, else unsure);
-            Self::answer(unsure, sequencer, outputs);
+            }, else in_doubt);
+            Self::answer(in_doubt, sequencer, outputs);
         }
         // The response to the commit that passed it may have been lost.
         self.diverged = self.diverged.filter(|position| standing.position <= *position);
@@ -175,11 +175,11 @@ impl Applier {
 
     pub(super) fn unopened(&mut self, now: i64, reason: String) {
         self.trouble = Some(reason);
-        self.state = State::Closed(self.after_pause(now));
+        self.state = State::Closed(self.next_retry(now));
     }
 
     /// Counts a failure, and returns the time of the next retry.
-    fn after_pause(&mut self, now: i64) -> i64 {
+    fn next_retry(&mut self, now: i64) -> i64 {
         let pause = (PAUSE << self.failures.min(10)).min(MAX_PAUSE);
         self.failures += 1;
         now + pause
@@ -188,7 +188,7 @@ impl Applier {
     /// Handles timers: opens the database, ends a backoff or interrupts a transaction.
     pub(super) fn wake(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.interrupt(now, outputs);
-        if self.is_stale && self.is_at_rest() {
+        if self.is_stale && self.is_idle() {
             self.state = State::Closed(now);
         }
         match self.state {
@@ -196,7 +196,7 @@ impl Applier {
                 self.state = State::Opening;
                 outputs.push(Output::Open);
             }
-            State::Pausing(until) if now >= until => self.state = State::Idle,
+            State::BackingOff(until) if now >= until => self.state = State::Idle,
             _ => {}
         }
     }
@@ -210,14 +210,14 @@ impl Applier {
     }
 
     /// Skips entries that need no database work. Returns whether there were any.
-    pub(super) fn pass(&mut self, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) -> bool {
+    pub(super) fn skip_no_ops(&mut self, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) -> bool {
         if !matches!(self.state, State::Idle) {
             return false;
         }
         let mut any = false;
         while let Some(entry) = self.queue.front() {
             if entry.batch.is_none() {
-                sequencer.taken_out(entry.position, outputs);
+                sequencer.removed(entry.position, outputs);
             }
             if let Some(batch) = &entry.batch {
                 let is_next = Self::is_next(self.standing.senders.get(&batch.sender), batch);
@@ -262,9 +262,9 @@ impl Applier {
         let mut transaction = Transaction::new(
             Standing { position, time, senders: self.unstored.clone() },
             durable,
-            self.careful > 0,
+            self.savepoint_transactions > 0,
         );
-        let most = if self.stored < self.suspect.max(self.slow_until) { 1 } else { MAX_REQUESTS };
+        let most = if self.stored < self.isolate_until.max(self.slow_until) { 1 } else { MAX_REQUESTS };
         while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)) {
             let batch = entry.batch.as_ref().filter(|batch| {
                 let last = transaction.end.senders.get(&batch.sender);
@@ -272,7 +272,7 @@ impl Applier {
             });
             let mut alone = false;
             if let Some(batch) = batch {
-                alone = batch.requests.iter().any(|request| request.is_alone());
+                alone = batch.requests.iter().any(|request| request.needs_own_transaction());
                 let requests = transaction.requests();
                 if requests > 0 && (requests + batch.requests.len() > most || alone) {
                     break;
@@ -292,7 +292,7 @@ impl Applier {
     /// Adds the requests of a batch. Only requests with database work advance the logical time, because it
     /// depends on the server whether the others are part of a transaction.
     fn add(batch: &Batch, position: u64, transaction: &mut Transaction, sequencer: &Sequencer) {
-        let wanted = sequencer.is_of_this_server(batch);
+        let wanted = sequencer.is_local(batch);
         for (index, request) in (0_u64..).zip(&batch.requests) {
             if request.is_barrier() {
                 mutant!(BarriersTakeTime => transaction.end.time += 1);
@@ -336,11 +336,11 @@ impl Applier {
             (State::Undoing(until), None) if self.failures >= REOPEN_AFTER => {
                 self.state = State::Closed(until);
             }
-            (State::Undoing(until), None) => self.state = State::Pausing(until),
+            (State::Undoing(until), None) => self.state = State::BackingOff(until),
             (State::Undoing(until), Some(_)) => self.state = State::Closed(until),
             // The connection broke while idle.
             (
-                State::Idle | State::Pausing(_) | State::Consulting { .. } | State::Verifying { .. },
+                State::Idle | State::BackingOff(_) | State::Consulting { .. } | State::Verifying { .. },
                 Some(Failure::Lost(reason)),
             ) => {
                 self.lost(now, reason);
@@ -362,11 +362,11 @@ impl Applier {
         self.standing.senders.extend(senders);
         self.unstored.clear();
         self.restore = false;
-        self.careful = self.careful.saturating_sub(1);
-        self.unsure = None;
+        self.savepoint_transactions = self.savepoint_transactions.saturating_sub(1);
+        self.in_doubt = None;
         self.records.advance(self.stored, outputs);
         self.diverged = self.diverged.filter(|position| self.stored <= *position);
-        if self.stored >= self.suspect {
+        if self.stored >= self.isolate_until {
             (self.failures, self.trouble) = (0, None);
         }
         if mutant!(MemoryCountsAsDisk => true, else transaction.durable) {

@@ -69,11 +69,11 @@ impl Applier {
     /// The batch has to be queued, so that no read of it is in flight when it is replaced.
     pub(in crate::core) fn held(&self) -> Option<Hold> {
         self.hold
-            .filter(|_| self.holds(self.standing.position) && self.is_at_rest() && !self.queue.is_empty())
+            .filter(|_| self.holds(self.standing.position) && self.is_idle() && !self.queue.is_empty())
     }
 
     /// Whether the database is open, and has no transaction.
-    pub(super) const fn is_at_rest(&self) -> bool {
-        matches!(self.state, State::Idle | State::Pausing(_))
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle | State::BackingOff(_))
     }
 }

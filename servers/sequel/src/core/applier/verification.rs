@@ -21,7 +21,7 @@ impl Applier {
     pub(super) fn prefetch(&mut self, entry: &Entry, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         if let Some(batch) = &entry.batch
             && sequencer.is_connected()
-            && !sequencer.is_of_this_server(batch)
+            && !sequencer.is_local(batch)
             && Self::is_next(self.standing.senders.get(&batch.sender), batch)
             && batch.has_writes()
         {
@@ -54,7 +54,7 @@ impl Applier {
             Check::Pending if now - since >= RECORD_TIMEOUT => {
                 let reason = "the outcomes of the batch were not recorded in ZooKeeper within 5 s".to_owned();
                 if sequencer.is_connected() {
-                    return self.take_as_trouble(now, *transaction, reason, outputs);
+                    return self.fail_as_fault(now, *transaction, reason, outputs);
                 }
                 // This does not count as a failure, since reads are served without ZooKeeper.
                 self.trouble = Some(reason);
@@ -70,7 +70,7 @@ impl Applier {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Verifying { transaction, .. } => {
                 let reason = format!("ZooKeeper refuses to record the outcomes of the batch: {reason}");
-                self.take_as_trouble(now, *transaction, reason, outputs);
+                self.fail_as_fault(now, *transaction, reason, outputs);
             }
             state => self.state = state,
         }
@@ -79,11 +79,11 @@ impl Applier {
     fn diverge(&mut self, now: i64, transaction: Transaction, reason: String, outputs: &mut Vec<Output>) {
         if transaction.has_several_batches() {
             // The batches before the write are committed first, so that the server stops at its position.
-            self.suspect = transaction.end.position;
+            self.isolate_until = transaction.end.position;
             return self.undo(now, transaction, outputs);
         }
         self.failures = self.failures.max(FAILURES_UNTIL_STUCK - 1);
         self.diverged = transaction.executed().first().map(|batch| batch.position);
-        self.take_as_trouble(now, transaction, reason, outputs);
+        self.fail_as_fault(now, transaction, reason, outputs);
     }
 }

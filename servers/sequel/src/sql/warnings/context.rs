@@ -8,7 +8,7 @@ use squawk_lexer::TokenKind;
 use super::rows::MAX_NOTED;
 use crate::sql::catalog::Catalog;
 use crate::sql::effects::{Effects, Verb};
-use crate::sql::{Words, name};
+use crate::sql::{Tokens, name};
 
 /// The kind of a text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,7 +21,7 @@ pub(in crate::sql) enum Text {
 }
 
 pub(super) struct Context<'a> {
-    pub(super) words: &'a Words<'a>,
+    pub(super) tokens: &'a Tokens<'a>,
     pub(super) catalog: &'a Catalog,
     pub(super) text: Text,
     /// All tables that it names. Aggregates need them, since they precede their `FROM`.
@@ -33,9 +33,9 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub(super) const fn new(words: &'a Words<'a>, catalog: &'a Catalog, text: Text) -> Self {
+    pub(super) const fn new(tokens: &'a Tokens<'a>, catalog: &'a Catalog, text: Text) -> Self {
         Self {
-            words,
+            tokens,
             catalog,
             text,
             named: OnceCell::new(),
@@ -49,38 +49,38 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn note_ordered(&self, at: usize) {
-        self.ordered.borrow_mut().insert(name(self.words.text(at)));
+        self.ordered.borrow_mut().insert(name(self.tokens.text(at)));
     }
 
     pub(super) fn is_ordered(&self, at: usize) -> bool {
-        self.ordered.borrow().contains(&name(self.words.text(at)))
+        self.ordered.borrow().contains(&name(self.tokens.text(at)))
     }
 
     /// Whether a function sees the rows that this text has written before it calls the function.
     pub(super) fn sees_own_write(&self, called: &Effects) -> bool {
         let written = self.written.get_or_init(|| {
-            let writes = (0..self.words.len()).filter_map(|at| Verb::at(self.words, at));
-            writes.map(|(_, table)| name(self.words.text(table))).collect()
+            let writes = (0..self.tokens.len()).filter_map(|at| Verb::at(self.tokens, at));
+            writes.map(|(_, table)| name(self.tokens.text(table))).collect()
         });
         !called.reads.is_disjoint(written)
     }
 
     /// The effects of the function at this token, unless it is only named there.
     pub(super) fn called(&self, at: usize) -> Option<&'a Effects> {
-        let words = self.words;
-        let is_named = words
-            .follows(words.qualified(at), &["exists", "function", "into", "procedure", "routine", "table"]);
-        if words.kind(at + 1) != TokenKind::OpenParen || is_named || words.is(0, "drop") {
+        let tokens = self.tokens;
+        let is_named = tokens
+            .follows(tokens.qualified(at), &["exists", "function", "into", "procedure", "routine", "table"]);
+        if tokens.kind(at + 1) != TokenKind::OpenParen || is_named || tokens.is(0, "drop") {
             return None;
         }
-        self.catalog.function(&name(words.text(at)))
+        self.catalog.function(&name(tokens.text(at)))
     }
 
     fn named(&self) -> &BTreeSet<String> {
         self.named.get_or_init(|| {
-            let names = (0..self.words.len())
-                .filter(|&at| self.words.is_name(at))
-                .map(|at| name(self.words.text(at)));
+            let names = (0..self.tokens.len())
+                .filter(|&at| self.tokens.is_name(at))
+                .map(|at| name(self.tokens.text(at)));
             let tables: BTreeSet<String> = names.filter(|name| self.catalog.table(name).is_some()).collect();
             tables.into_iter().take(MAX_NOTED).collect()
         })
@@ -96,10 +96,10 @@ impl<'a> Context<'a> {
 
     /// Whether the query that begins at this token is that of `FOR name IN`, or of a cursor.
     pub(super) fn is_loop(&self, at: usize) -> bool {
-        let words = self.words;
-        let is_for = words.follows(at, &["in"])
-            && (words.is(at.wrapping_sub(3), "for")
-                || words.text(at.wrapping_sub(3)) == "," && words.is(at.wrapping_sub(5), "for"));
-        self.is_body() && (is_for || words.follows(at, &["for"]))
+        let tokens = self.tokens;
+        let is_for = tokens.follows(at, &["in"])
+            && (tokens.is(at.wrapping_sub(3), "for")
+                || tokens.text(at.wrapping_sub(3)) == "," && tokens.is(at.wrapping_sub(5), "for"));
+        self.is_body() && (is_for || tokens.follows(at, &["for"]))
     }
 }

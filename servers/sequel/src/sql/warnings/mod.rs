@@ -14,19 +14,19 @@ mod tests;
 use squawk_lexer::TokenKind;
 
 use super::catalog::Catalog;
-use super::{Words, name};
+use super::{Tokens, name};
 use context::Context;
 pub(super) use context::Text;
 use level::Level;
 
 /// Strings that PostgreSQL resolves with its own clock when they are cast to a time.
-const MOMENTS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
+const TIME_LITERALS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
 
 /// The types `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
 const TIMES: &[u32] = &[1082, 1083, 1114, 1184, 1266];
 
 /// The prefixes of PostgreSQL's views that describe one server.
-const VIEWS_OF_SERVER: &[&str] = &[
+const SERVER_VIEW_PREFIXES: &[&str] = &[
     "pg_available_",
     "pg_config",
     "pg_cursors",
@@ -45,43 +45,43 @@ const TIME_WARNING: &str =
 
 /// The warning for the values of parameters. One whose type is not named may become a time.
 #[must_use]
-pub fn warning_of_parameters(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
+pub fn parameter_warning(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
     let may_be_time = |at: usize| types.get(at).is_none_or(|kind| *kind == 0 || TIMES.contains(kind));
     values
         .iter()
         .enumerate()
         .filter(|(at, _)| may_be_time(*at))
-        .find_map(|(_, value)| warning_of_value(value.as_ref()?))
+        .find_map(|(_, value)| value_warning(value.as_ref()?))
 }
 
 /// A range has two values, as in `[now,)`.
-fn warning_of_value(value: &[u8]) -> Option<&'static str> {
+fn value_warning(value: &[u8]) -> Option<&'static str> {
     match value {
         [b'[' | b'(', bounds @ .., b']' | b')'] => {
-            bounds.splitn(2, |byte| *byte == b',').find_map(warning_of_moment)
+            bounds.splitn(2, |byte| *byte == b',').find_map(time_literal_warning)
         }
-        _ => warning_of_moment(value),
+        _ => time_literal_warning(value),
     }
 }
 
 /// A time of day may follow the token, as in `tomorrow 08:00`.
-fn warning_of_moment(value: &[u8]) -> Option<&'static str> {
+fn time_literal_warning(value: &[u8]) -> Option<&'static str> {
     let is_moment = |moment: &&str| {
         value.trim_ascii().split_at_checked(moment.len()).is_some_and(|(word, rest)| {
             word.eq_ignore_ascii_case(moment.as_bytes())
                 && rest.iter().all(|byte| b" :0123456789".contains(byte))
         })
     };
-    MOMENTS.iter().any(is_moment).then_some(TIME_WARNING)
+    TIME_LITERALS.iter().any(is_moment).then_some(TIME_WARNING)
 }
 
 /// The warning for a statement, or for the body of a function.
-pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Option<String> {
-    let context = Context::new(words, catalog, text);
+pub(super) fn warning(tokens: &Tokens<'_>, catalog: &Catalog, text: Text) -> Option<String> {
+    let context = Context::new(tokens, catalog, text);
     let (mut outer, mut level) = (Vec::new(), Level::default());
     // The token after the last one ends the statement.
-    for at in 0..=words.len() {
-        let found = match words.kind(at) {
+    for at in 0..=tokens.len() {
+        let found = match tokens.kind(at) {
             TokenKind::OpenParen if outer.len() == MAX_DEPTH => Some(format!(
                 "more than {MAX_DEPTH} parentheses within each other cannot be checked, and may differ on every server"
             )),
@@ -93,22 +93,22 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Optio
             TokenKind::CloseParen => {
                 let inner = std::mem::replace(&mut level, outer.pop()?);
                 let found = inner.warning(&context, false);
-                level.take_in(&context, at, inner);
+                level.merge_nested(&context, at, inner);
                 found
             }
             TokenKind::Semi | TokenKind::Eof => {
-                std::mem::take(&mut level).warning(&context, at + 1 >= words.len())
+                std::mem::take(&mut level).warning(&context, at + 1 >= tokens.len())
             }
-            TokenKind::Ident if context.is_body() && outer.is_empty() && words.is(at, "loop") => {
+            TokenKind::Ident if context.is_body() && outer.is_empty() && tokens.is(at, "loop") => {
                 std::mem::take(&mut level).warning(&context, false)
             }
             kind => {
                 level.note(&context, at);
                 match kind {
                     TokenKind::Literal { .. } => {
-                        warning_of_value(words.text(at).trim_matches('\'').as_bytes()).map(ToOwned::to_owned)
+                        value_warning(tokens.text(at).trim_matches('\'').as_bytes()).map(ToOwned::to_owned)
                     }
-                    _ if words.is_name(at) => warning_of_name(&context, at),
+                    _ if tokens.is_name(at) => name_warning(&context, at),
                     _ => None,
                 }
             }
@@ -121,29 +121,29 @@ pub(super) fn warning(words: &Words<'_>, catalog: &Catalog, text: Text) -> Optio
 }
 
 /// The warning for a token in any context.
-fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
-    let (words, word) = (context.words, context.words.text(at));
-    if words.kind(at + 1) == TokenKind::OpenParen
-        && let Some(found) = warning_of_call(context, at)
+fn name_warning(context: &Context<'_>, at: usize) -> Option<String> {
+    let (tokens, word) = (context.tokens, context.tokens.text(at));
+    if tokens.kind(at + 1) == TokenKind::OpenParen
+        && let Some(found) = call_warning(context, at)
     {
         return Some(found);
     }
     Some(
-        if words.follows(words.qualified(at), &["from", "join"])
-            && words.begins_with_one_of(at, VIEWS_OF_SERVER)
+        if tokens.follows(tokens.qualified(at), &["from", "join"])
+            && tokens.begins_with_one_of(at, SERVER_VIEW_PREFIXES)
         {
             format!(
                 "{word} has other rows on every server: read it first, and send the values with the write"
             )
-        } else if words.is(at, "query_canceled") {
+        } else if tokens.is(at, "query_canceled") {
             "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
-        } else if words.is(at, "rule") && words.is(0, "create") && words.follows(at, &["create", "replace"]) {
+        } else if tokens.is(at, "rule") && tokens.is(0, "create") && tokens.follows(at, &["create", "replace"]) {
             "what a rule makes of later writes cannot be checked, and may differ on every server: write a trigger".to_owned()
-        } else if words.is(at, "tablesample") {
+        } else if tokens.is(at, "tablesample") {
             "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
         } else if context.is_body()
-            && words.is(at, "execute")
-            && !words.is_one_of(at + 1, &["function", "on", "procedure"])
+            && tokens.is(at, "execute")
+            && !tokens.is_one_of(at + 1, &["function", "on", "procedure"])
         {
             "EXECUTE runs a text that cannot be checked, and may differ on every server: keep CURRENT_TIMESTAMP and rows without an order out of it"
             .to_owned()
@@ -153,18 +153,18 @@ fn warning_of_name(context: &Context<'_>, at: usize) -> Option<String> {
     )
 }
 
-fn warning_of_call(context: &Context<'_>, at: usize) -> Option<String> {
-    let (words, word) = (context.words, context.words.text(at));
-    if words.is(at, "current_database") {
+fn call_warning(context: &Context<'_>, at: usize) -> Option<String> {
+    let (tokens, word) = (context.tokens, context.tokens.text(at));
+    if tokens.is(at, "current_database") {
         return Some(
             "current_database() differs unless the databases of all servers have one name".to_owned(),
         );
     }
-    let setting = words.text(at + 2).trim_matches('\'');
-    if words.is(at, "current_setting")
-        && words.is_constant(at + 2)
+    let setting = tokens.text(at + 2).trim_matches('\'');
+    if tokens.is(at, "current_setting")
+        && tokens.is_constant(at + 2)
         && !setting.contains(['.', '$'])
-        && !crate::postgres::DEFAULT_SETTINGS.iter().any(|(usual, _)| usual.eq_ignore_ascii_case(setting))
+        && !crate::postgres::DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(setting))
     {
         return Some(format!(
             "current_setting('{setting}') is a setting of each server, and may differ between them"

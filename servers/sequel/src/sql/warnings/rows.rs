@@ -3,7 +3,7 @@
 use squawk_lexer::TokenKind;
 
 use crate::sql::catalog::Catalog;
-use crate::sql::{Words, name};
+use crate::sql::{Tokens, name};
 
 /// The maximum number of tracked tables and columns per clause, which bounds the work for a long statement.
 pub(super) const MAX_NOTED: usize = 64;
@@ -77,10 +77,10 @@ pub(super) fn push<T>(noted: &mut Vec<T>, one: T) {
 
 impl Column {
     /// The column that begins at this token, and the index of the token after it.
-    pub(super) fn at(words: &Words<'_>, first: usize) -> (Self, usize) {
-        let at = words.last_part(first);
-        let qualifier = if at > first { name(words.text(at - 2)) } else { String::new() };
-        (Self { qualifier, name: name(words.text(at)) }, at + 1)
+    pub(super) fn at(tokens: &Tokens<'_>, first: usize) -> (Self, usize) {
+        let at = tokens.last_part(first);
+        let qualifier = if at > first { name(tokens.text(at - 2)) } else { String::new() };
+        (Self { qualifier, name: name(tokens.text(at)) }, at + 1)
     }
 
     fn may_be_of(&self, source: &Source) -> bool {
@@ -90,15 +90,15 @@ impl Column {
 
 impl Source {
     /// The table whose name is this token. An alias hides that name.
-    pub(super) fn at(words: &Words<'_>, at: usize) -> Self {
-        let table = name(words.text(at));
-        Self { alias: alias(words, at + 1).unwrap_or_else(|| table.clone()), table, grouped: Vec::new() }
+    pub(super) fn at(tokens: &Tokens<'_>, at: usize) -> Self {
+        let table = name(tokens.text(at));
+        Self { alias: alias(tokens, at + 1).unwrap_or_else(|| table.clone()), table, grouped: Vec::new() }
     }
 
     /// The subquery whose parentheses close at this token.
-    pub(super) fn subquery(words: &Words<'_>, at: usize, inner: Rows) -> Self {
+    pub(super) fn subquery(tokens: &Tokens<'_>, at: usize, inner: Rows) -> Self {
         let grouped = inner.grouped.into_iter().filter(|_| !inner.unites).map(|column| column.name).collect();
-        Self { table: String::new(), alias: alias(words, at + 1).unwrap_or_default(), grouped }
+        Self { table: String::new(), alias: alias(tokens, at + 1).unwrap_or_default(), grouped }
     }
 
     /// Whether these columns make a key. Nulls are equal in an order, so a column that has them counts only
@@ -120,7 +120,7 @@ impl Source {
 
 impl Rows {
     /// Merges a parenthesized condition.
-    pub(super) fn take_in(&mut self, inner: Self) {
+    pub(super) fn merge_nested(&mut self, inner: Self) {
         if !inner.has_or {
             inner.equalities.into_iter().for_each(|equality| push(&mut self.equalities, equality));
         }
@@ -128,19 +128,19 @@ impl Rows {
 
     /// Records the condition that begins at this token, if it is an equality. In a body, a bare name on the
     /// right is assumed to be a variable.
-    pub(super) fn note_condition(&mut self, words: &Words<'_>, at: usize, is_body: bool) {
-        let (left, next) = Column::at(words, at);
-        if words.is(next, "in") && words.is_constant(next + 2) && words.text(next + 3) == ")" {
+    pub(super) fn note_condition(&mut self, tokens: &Tokens<'_>, at: usize, is_body: bool) {
+        let (left, next) = Column::at(tokens, at);
+        if tokens.is(next, "in") && tokens.is_constant(next + 2) && tokens.text(next + 3) == ")" {
             push(&mut self.equalities, (left, None));
-        } else if words.kind(next) == TokenKind::Eq && !words.is_one_of(next + 1, &["all", "any", "some"]) {
-            let (right, end) = Column::at(words, next + 1);
+        } else if tokens.kind(next) == TokenKind::Eq && !tokens.is_one_of(next + 1, &["all", "any", "some"]) {
+            let (right, end) = Column::at(tokens, next + 1);
             let is_variable = is_body && right.qualifier.is_empty();
-            if !words.is_name(at) {
+            if !tokens.is_name(at) {
                 push(&mut self.equalities, (right, None));
-            } else if !words.is_name(next + 1)
-                || words.is_constant(next + 1)
+            } else if !tokens.is_name(next + 1)
+                || tokens.is_constant(next + 1)
                 || is_variable
-                || words.text(end) == "("
+                || tokens.text(end) == "("
             {
                 push(&mut self.equalities, (left, None));
             } else {
@@ -208,9 +208,9 @@ impl Rows {
     }
 }
 
-fn alias(words: &Words<'_>, at: usize) -> Option<String> {
-    let at = at + usize::from(words.is(at, "as"));
-    (words.is_name(at) && !words.is_one_of(at, AFTER_TABLE)).then(|| name(words.text(at)))
+fn alias(tokens: &Tokens<'_>, at: usize) -> Option<String> {
+    let at = at + usize::from(tokens.is(at, "as"));
+    (tokens.is_name(at) && !tokens.is_one_of(at, AFTER_TABLE)).then(|| name(tokens.text(at)))
 }
 
 /// Whether a column of a table that is not known has the name of a key. `order_id` is one in `orders`, and in

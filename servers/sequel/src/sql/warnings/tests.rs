@@ -53,7 +53,7 @@ fn rows_without_an_order_are_warned_of_by_name() {
         ("DELETE FROM t WHERE id IN (SELECT id FROM t TABLESAMPLE SYSTEM (1))", "TABLESAMPLE"),
         ("BEGIN DELETE FROM v; INSERT INTO t SELECT a FROM u; END", "INSERT"),
     ] {
-        let found = warning(&Words::of(sql), &Catalog::default(), Text::Statement);
+        let found = warning(&Tokens::of(sql), &Catalog::default(), Text::Statement);
         assert!(found.as_ref().is_some_and(|found| found.contains(name)), "{sql}: {found:?}");
     }
 }
@@ -61,11 +61,11 @@ fn rows_without_an_order_are_warned_of_by_name() {
 #[test]
 fn a_parameter_may_be_a_moment_unless_it_is_a_text() {
     let now = [None, Some(b"Now".to_vec())];
-    assert_eq!(warning_of_parameters(&[], &now), Some(TIME_WARNING));
-    assert_eq!(warning_of_parameters(&[25, 1184], &now), Some(TIME_WARNING));
-    assert_eq!(warning_of_parameters(&[1184, 25], &now), None);
-    assert_eq!(warning_of_value(b"tomorrow 08:00"), Some(TIME_WARNING));
-    assert_eq!(warning_of_value(b"today is fine"), None);
+    assert_eq!(parameter_warning(&[], &now), Some(TIME_WARNING));
+    assert_eq!(parameter_warning(&[25, 1184], &now), Some(TIME_WARNING));
+    assert_eq!(parameter_warning(&[1184, 25], &now), None);
+    assert_eq!(value_warning(b"tomorrow 08:00"), Some(TIME_WARNING));
+    assert_eq!(value_warning(b"today is fine"), None);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn what_is_the_same_everywhere_is_not() {
         "INSERT INTO t SELECT sum(a) OVER (ORDER BY rank), lag(a) OVER w FROM u WINDOW w AS (ORDER BY id) ORDER BY id",
         ") (",
     ] {
-        assert_eq!(warning(&Words::of(sql), &Catalog::default(), Text::Statement), None, "{sql}");
+        assert_eq!(warning(&Tokens::of(sql), &Catalog::default(), Text::Statement), None, "{sql}");
     }
 }
 
@@ -129,7 +129,7 @@ fn bodies_are_warned_of_for_their_loops_and_variables() {
             None,
         ),
     ] {
-        let found = warning(&Words::of(body), &Catalog::default(), Text::Body);
+        let found = warning(&Tokens::of(body), &Catalog::default(), Text::Body);
         assert_eq!(found.is_some(), name.is_some(), "{body}: {found:?}");
         assert!(found.as_deref().unwrap_or_default().contains(name.unwrap_or_default()), "{body}: {found:?}");
     }
@@ -138,7 +138,7 @@ fn bodies_are_warned_of_for_their_loops_and_variables() {
 #[test]
 fn parentheses_are_followed_to_a_stated_depth() {
     let nested = |depth| format!("DELETE FROM t WHERE {}true{}", "(".repeat(depth), ")".repeat(depth));
-    let found = |depth| warning(&Words::of(&nested(depth)), &Catalog::default(), Text::Statement);
+    let found = |depth| warning(&Tokens::of(&nested(depth)), &Catalog::default(), Text::Statement);
     assert_eq!(found(MAX_DEPTH), None);
     assert!(found(MAX_DEPTH + 1).is_some_and(|found| found.contains("cannot be checked")));
 }

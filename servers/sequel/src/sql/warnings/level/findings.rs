@@ -14,12 +14,12 @@ const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers 
 impl Level {
     /// `is_last` means that this is the last statement of the text.
     pub(in crate::sql::warnings) fn warning(&self, context: &Context<'_>, is_last: bool) -> Option<String> {
-        self.warning_of_query(context, is_last)
+        self.query_warning(context, is_last)
             .map(ToOwned::to_owned)
-            .or_else(|| self.warning_of_write(context))
+            .or_else(|| self.write_warning(context))
     }
 
-    fn warning_of_query(&self, context: &Context<'_>, is_last: bool) -> Option<&'static str> {
+    fn query_warning(&self, context: &Context<'_>, is_last: bool) -> Option<&'static str> {
         let is_unordered = || self.selects && self.rows.is_unordered(context.catalog);
         let ties = |owner| {
             let mut orders = self.orders.iter().filter(|(own, _)| *own == owner);
@@ -51,7 +51,7 @@ impl Level {
         } else if self.draws && (self.alters || is_unordered()) {
             ROW_ORDER_WARNING
         } else if self.has_oid
-            && (self.write.is_some() || context.words.is(0, "create") && context.words.is(1, "table"))
+            && (self.write.is_some() || context.tokens.is(0, "create") && context.tokens.is(1, "table"))
         {
             "an OID is another number on every server: store the name"
         } else {
@@ -59,9 +59,9 @@ impl Level {
         })
     }
 
-    fn warning_of_write(&self, context: &Context<'_>) -> Option<String> {
+    fn write_warning(&self, context: &Context<'_>) -> Option<String> {
         let (catalog, (verb, at)) = (context.catalog, self.write?);
-        let table = catalog.table(&name(context.words.text(at)));
+        let table = catalog.table(&name(context.tokens.text(at)));
         let listed = if self.has_default { &[] } else { &self.columns[..] };
         let defaults = || table.into_iter().flat_map(|table| catalog.defaults(table, listed));
         let mut triggers = table.into_iter().flat_map(|table| catalog.triggers(table, verb));

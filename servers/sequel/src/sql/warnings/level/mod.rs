@@ -8,7 +8,7 @@ use squawk_lexer::TokenKind;
 use super::context::Context;
 use super::rows::{Column, Rows, Source, push};
 use crate::sql::effects::{DRAWS, Verb};
-use crate::sql::{Words, name};
+use crate::sql::{Tokens, name};
 
 /// Keywords with which a new column numbers the existing rows.
 const SERIALS: &[&str] = &["bigserial", "identity", "serial", "smallserial"];
@@ -131,8 +131,8 @@ pub(super) struct Level {
 
 impl Level {
     pub(super) fn open(&mut self, context: &Context<'_>, at: usize) -> Self {
-        let words = context.words;
-        self.places |= words.follows(at, POSITIONAL_FUNCTIONS);
+        let tokens = context.tokens;
+        self.places |= tokens.follows(at, POSITIONAL_FUNCTIONS);
         let owners: [(&[&str], Owner); 8] = [
             (LISTS, Owner::List),
             (SUMS, Owner::Sum),
@@ -143,52 +143,52 @@ impl Level {
             (&["filter"], Owner::Filter),
             (&["extract", "overlay", "substring", "trim"], Owner::Arguments),
         ];
-        let is_query = words.is_one_of(at + 1, &["select", "with"]);
+        let is_query = tokens.is_one_of(at + 1, &["select", "with"]);
         let table =
             self.write.filter(|(verb, _)| *verb == Verb::Insert && !self.selects).map(|(_, table)| table);
-        let owner = if words.follows(at, &["over"]) {
+        let owner = if tokens.follows(at, &["over"]) {
             Owner::Window(std::mem::take(&mut self.places))
-        } else if words.follows(at, &["as"])
-            && (words.is(at.wrapping_sub(3), "window") || self.clause == Clause::Windows)
+        } else if tokens.follows(at, &["as"])
+            && (tokens.is(at.wrapping_sub(3), "window") || self.clause == Clause::Windows)
         {
             self.clause = Clause::Windows;
             Owner::Window(self.places)
-        } else if words.follows(at, &["as"])
-            && (words.is(at.wrapping_sub(3), "with") || words.text(at.wrapping_sub(3)) == ",")
+        } else if tokens.follows(at, &["as"])
+            && (tokens.is(at.wrapping_sub(3), "with") || tokens.text(at.wrapping_sub(3)) == ",")
         {
             Owner::Named(at - 2)
         } else if is_query && self.clause == Clause::Other && table.is_some()
-            || self.clause == Clause::From && words.text(at - 1) == ","
+            || self.clause == Clause::From && tokens.text(at - 1) == ","
         {
             Owner::Source
-        } else if table.is_some_and(|table| at == table + 1 || at == table + 3 && words.is(table + 1, "as"))
-            || self.clause == Clause::Set && (words.follows(at, &["set"]) || words.text(at - 1) == ",")
+        } else if table.is_some_and(|table| at == table + 1 || at == table + 3 && tokens.is(table + 1, "as"))
+            || self.clause == Clause::Set && (tokens.follows(at, &["set"]) || tokens.text(at - 1) == ",")
         {
             Owner::Columns
         } else if is_query && context.is_loop(at) {
             Owner::Loop
-        } else if !is_query && self.begins_condition(words, at) {
+        } else if !is_query && self.begins_condition(tokens, at) {
             return Self { owner: Owner::Condition, clause: Clause::Condition, ..Self::default() };
         } else {
             owners
                 .into_iter()
-                .find(|(those, _)| words.follows(at, those))
+                .find(|(those, _)| tokens.follows(at, those))
                 .map_or(Owner::Other, |(_, owner)| owner)
         };
         let is_summed = !is_query && (self.is_summed || owner == Owner::Sum);
         Self {
             owner,
             is_summed,
-            is_sorted: owner == Owner::List && is_sorted(words, at + 1),
+            is_sorted: owner == Owner::List && is_sorted(tokens, at + 1),
             ..Self::default()
         }
     }
 
     /// Merges the nested level that closes at this token.
-    pub(super) fn take_in(&mut self, context: &Context<'_>, at: usize, mut inner: Self) {
+    pub(super) fn merge_nested(&mut self, context: &Context<'_>, at: usize, mut inner: Self) {
         self.draws |= inner.draws;
         self.has_default |= inner.has_default;
-        self.has_floats |= inner.has_floats && !context.words.is_one_of(at + 3, &["decimal", "numeric"]);
+        self.has_floats |= inner.has_floats && !context.tokens.is_one_of(at + 3, &["decimal", "numeric"]);
         self.has_oid |= inner.has_oid && self.clause != Clause::Condition && inner.owner != Owner::Exists;
         if !inner.selects {
             self.places |= inner.places;
@@ -200,46 +200,46 @@ impl Level {
         match inner.owner {
             Owner::Named(name) if !inner.rows.is_unordered(context.catalog) => context.note_ordered(name),
             Owner::List | Owner::Sum | Owner::OtherAggregate => {
-                self.rows.aggregates |= !context.words.is(at + 1, "over");
+                self.rows.aggregates |= !context.tokens.is(at + 1, "over");
             }
             Owner::Columns => self.columns.extend(inner.columns),
-            Owner::Condition => self.rows.take_in(inner.rows),
+            Owner::Condition => self.rows.merge_nested(inner.rows),
             Owner::Source if inner.rows.is_unordered(context.catalog) => {
-                push(&mut self.rows.sources, Source::subquery(context.words, at, inner.rows));
+                push(&mut self.rows.sources, Source::subquery(context.tokens, at, inner.rows));
             }
-            Owner::Filter if context.words.is(at + 1, "over") => self.rows.aggregates = false,
+            Owner::Filter if context.tokens.is(at + 1, "over") => self.rows.aggregates = false,
             Owner::Other if !inner.selects => self.rows.aggregates |= inner.rows.aggregates,
             _ => {}
         }
     }
 
-    fn begins_condition(&self, words: &Words<'_>, at: usize) -> bool {
+    fn begins_condition(&self, tokens: &Tokens<'_>, at: usize) -> bool {
         self.clause == Clause::Condition
-            && (words.follows(at, &["and", "on", "where"]) || words.kind(at - 1) == TokenKind::OpenParen)
+            && (tokens.follows(at, &["and", "on", "where"]) || tokens.kind(at - 1) == TokenKind::OpenParen)
     }
 
     pub(super) fn note(&mut self, context: &Context<'_>, at: usize) {
-        let words = context.words;
-        let begins_item = words.follows(at, &["by", "set"]) || words.text(at.wrapping_sub(1)) == ",";
+        let tokens = context.tokens;
+        let begins_item = tokens.follows(at, &["by", "set"]) || tokens.text(at.wrapping_sub(1)) == ",";
         if begins_item && matches!(self.clause, Clause::GroupBy | Clause::OrderBy) {
-            let (column, next) = Column::at(words, at);
-            let is_whole = words.is_name(next) || matches!(words.text(next), "" | "," | ")" | ";");
+            let (column, next) = Column::at(tokens, at);
+            let is_whole = tokens.is_name(next) || matches!(tokens.text(next), "" | "," | ")" | ";");
             if self.clause == Clause::GroupBy {
                 push(&mut self.rows.grouped, column);
             } else if is_whole {
                 push(&mut self.rows.ordered, column);
             }
         }
-        if self.begins_condition(words, at) {
-            self.rows.note_condition(words, at, context.is_body());
+        if self.begins_condition(tokens, at) {
+            self.rows.note_condition(tokens, at, context.is_body());
         }
-        if !words.is_name(at) {
+        if !tokens.is_name(at) {
             return;
         }
         if self.owner == Owner::Columns
-            || self.clause == Clause::Set && begins_item && !words.is_constant(at + 2)
+            || self.clause == Clause::Set && begins_item && !tokens.is_constant(at + 2)
         {
-            self.columns.push(name(words.text(at)));
+            self.columns.push(name(tokens.text(at)));
         } else if self.clause == Clause::From && begins_item {
             self.note_source(context, at);
         }
@@ -248,95 +248,95 @@ impl Level {
     }
 
     fn note_source(&mut self, context: &Context<'_>, first: usize) {
-        let words = context.words;
-        let at = words.last_part(first + usize::from(words.is(first, "lateral")));
-        if words.is_name(at) && !words.is_one_of(at, SERIES) && !context.is_ordered(at) {
-            push(&mut self.rows.sources, Source::at(words, at));
+        let tokens = context.tokens;
+        let at = tokens.last_part(first + usize::from(tokens.is(first, "lateral")));
+        if tokens.is_name(at) && !tokens.is_one_of(at, SERIES) && !context.is_ordered(at) {
+            push(&mut self.rows.sources, Source::at(tokens, at));
         }
     }
 
     fn note_keyword(&mut self, context: &Context<'_>, at: usize) {
-        let words = context.words;
+        let tokens = context.tokens;
         let verb = self.write.map(|(verb, _)| verb);
         if self.clause == Clause::Conflict || self.owner == Owner::Arguments {
             return;
         }
-        if let Some((verb, table)) = Verb::at(words, at).filter(|_| verb.is_none()) {
+        if let Some((verb, table)) = Verb::at(tokens, at).filter(|_| verb.is_none()) {
             (self.write, self.clause) = (Some((verb, table)), Clause::Other);
             if matches!(verb, Verb::Update | Verb::Delete) {
-                self.rows.sources.insert(0, Source::at(words, table));
+                self.rows.sources.insert(0, Source::at(tokens, table));
             }
-        } else if words.is_one_of(at, &["from", "join"]) && !words.follows(at, &["delete", "distinct"])
-            || words.is(at, "using") && matches!(verb, Some(Verb::Merge | Verb::Delete))
+        } else if tokens.is_one_of(at, &["from", "join"]) && !tokens.follows(at, &["delete", "distinct"])
+            || tokens.is(at, "using") && matches!(verb, Some(Verb::Merge | Verb::Delete))
         {
             self.clause = Clause::From;
             self.note_source(context, at + 1);
-        } else if verb == Some(Verb::Merge) && words.is(at, "on") {
+        } else if verb == Some(Verb::Merge) && tokens.is(at, "on") {
             // Each row of the source is looked at, whatever it has to equal.
             self.clause = Clause::Rest;
-        } else if words.is(at, "rows") && self.owner == Owner::Window(false) {
+        } else if tokens.is(at, "rows") && self.owner == Owner::Window(false) {
             self.owner = Owner::Window(true);
-        } else if words.is(at, "where") || words.is(at, "on") && self.clause == Clause::From {
-            self.clause = if words.is(at + 1, "conflict") { Clause::Conflict } else { Clause::Condition };
-        } else if words.is(at, "conflict") && words.follows(at, &["on"]) {
+        } else if tokens.is(at, "where") || tokens.is(at, "on") && self.clause == Clause::From {
+            self.clause = if tokens.is(at + 1, "conflict") { Clause::Conflict } else { Clause::Condition };
+        } else if tokens.is(at, "conflict") && tokens.follows(at, &["on"]) {
             self.clause = Clause::Conflict;
-        } else if words.is(at, "by") {
-            self.clause = if words.follows(at, &["group"]) { Clause::GroupBy } else { Clause::OrderBy };
-        } else if words.is(at, "set") && verb == Some(Verb::Update) {
+        } else if tokens.is(at, "by") {
+            self.clause = if tokens.follows(at, &["group"]) { Clause::GroupBy } else { Clause::OrderBy };
+        } else if tokens.is(at, "set") && verb == Some(Verb::Update) {
             self.clause = Clause::Set;
-        } else if words.is(at, "or") && self.clause == Clause::Condition {
+        } else if tokens.is(at, "or") && self.clause == Clause::Condition {
             self.rows.has_or = true;
-        } else if words.is(at, "union") {
+        } else if tokens.is(at, "union") {
             self.rows.unites = true;
-        } else if words.is_one_of(at, &["having", "limit", "returning", "values"]) {
+        } else if tokens.is_one_of(at, &["having", "limit", "returning", "values"]) {
             self.clause = Clause::Rest;
-        } else if words.is(at, "select") {
+        } else if tokens.is(at, "select") {
             (self.selects, self.clause) = (true, Clause::Other);
             if context.is_loop(at) {
                 self.owner = Owner::Loop;
             }
         }
-        self.chooses |= words.is_one_of(at, &["fetch", "limit", "offset"])
-            || words.is(at, "on") && words.follows(at, &["distinct"]);
+        self.chooses |= tokens.is_one_of(at, &["fetch", "limit", "offset"])
+            || tokens.is(at, "on") && tokens.follows(at, &["distinct"]);
         self.takes_first |= context.is_body()
             && self.selects
             && verb.is_none()
-            && words.is(at, "into")
-            && !words.is(at + 1, "strict")
-            && !words.follows(at, &["insert", "merge"]);
+            && tokens.is(at, "into")
+            && !tokens.is(at + 1, "strict")
+            && !tokens.follows(at, &["insert", "merge"]);
     }
 
     fn note_value(&mut self, context: &Context<'_>, at: usize) {
-        let words = context.words;
-        self.alters |= words.is(at, "alter") && words.is(at + 1, "table");
-        if words.is(at, "default") && words.follows(at, &["set"])
-            || words.is(at, "generated") && words.follows(at, &["add"])
-            || words.is(at, "identity") && words.follows(at, &["drop", "replica"])
+        let tokens = context.tokens;
+        self.alters |= tokens.is(at, "alter") && tokens.is(at + 1, "table");
+        if tokens.is(at, "default") && tokens.follows(at, &["set"])
+            || tokens.is(at, "generated") && tokens.follows(at, &["add"])
+            || tokens.is(at, "identity") && tokens.follows(at, &["drop", "replica"])
         {
             // Existing rows are unchanged.
             self.alters = false;
         }
-        self.has_default |= words.is(at, "default");
-        let is_type = !words.follows(at, &["add", "alter", "column", "drop", "exists", "table", "to"]);
-        self.draws |= self.alters && is_type && words.is_one_of(at, SERIALS)
-            || words.is_call(at, DRAWS)
-            || matches!(self.write, Some((Verb::Update, _))) && words.is(at, "default")
+        self.has_default |= tokens.is(at, "default");
+        let is_type = !tokens.follows(at, &["add", "alter", "column", "drop", "exists", "table", "to"]);
+        self.draws |= self.alters && is_type && tokens.is_one_of(at, SERIALS)
+            || tokens.is_call(at, DRAWS)
+            || matches!(self.write, Some((Verb::Update, _))) && tokens.is(at, "default")
             || context.called(at).is_some_and(|called| called.has_order || context.sees_own_write(called));
-        let is_exact = words.text(at + 1) == ":" && words.is_one_of(at + 3, &["decimal", "numeric"]);
+        let is_exact = tokens.text(at + 1) == ":" && tokens.is_one_of(at + 3, &["decimal", "numeric"]);
         if self.is_summed && !is_exact {
-            self.has_floats |= words.is_one_of(at, FLOATS) || context.is_float(&name(words.text(at)));
+            self.has_floats |= tokens.is_one_of(at, FLOATS) || context.is_float(&name(tokens.text(at)));
         }
         let is_returned =
-            self.selects && self.clause == Clause::Other && matches!(words.text(at + 1), "," | ")")
-                || self.selects && words.is_one_of(at + 1, &["as", "from"]);
-        let is_cast = words.text(at.wrapping_sub(1)) == ":" && self.clause != Clause::Condition;
-        self.has_oid |= words.is(at, "oid") && (is_returned || is_cast);
+            self.selects && self.clause == Clause::Other && matches!(tokens.text(at + 1), "," | ")")
+                || self.selects && tokens.is_one_of(at + 1, &["as", "from"]);
+        let is_cast = tokens.text(at.wrapping_sub(1)) == ":" && self.clause != Clause::Condition;
+        self.has_oid |= tokens.is(at, "oid") && (is_returned || is_cast);
     }
 }
 
 /// Whether the arguments that begin at this token are `DISTINCT …`, or `x [, separator] ORDER BY x`.
-fn is_sorted(words: &Words<'_>, first: usize) -> bool {
-    let (listed, next) = Column::at(words, first);
-    let order = if words.text(next) == "," && words.is_constant(next + 1) { next + 2 } else { next };
-    words.is(first, "distinct") || words.is(order, "order") && Column::at(words, order + 2).0 == listed
+fn is_sorted(tokens: &Tokens<'_>, first: usize) -> bool {
+    let (listed, next) = Column::at(tokens, first);
+    let order = if tokens.text(next) == "," && tokens.is_constant(next + 1) { next + 2 } else { next };
+    tokens.is(first, "distinct") || tokens.is(order, "order") && Column::at(tokens, order + 2).0 == listed
 }
