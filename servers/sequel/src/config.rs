@@ -10,9 +10,9 @@ use quorumkv_zookeeper::{ConnectString, ConnectStringError};
 use serde::Deserialize;
 use thiserror::Error;
 
-use crate::front::{Users, UsersError};
-use crate::postgres::{Address, ConnectError};
+use crate::server::front::{Users, UsersError};
 use crate::server::{self, DatabaseLocation};
+use crate::storage::postgres::{Address, ConnectError};
 
 /// The znode of the log, unless the connect string names another.
 const ROOT: &str = "/sequel";

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, fuzz};
 
-use crate::request::{Batch, Request, Statement, Work};
-use crate::sql::{Catalog, Dialect, Tokens, kind, split, write};
+use crate::core::request::{Batch, Request, Work};
+use crate::sql::{Catalog, Dialect, Statement, Tokens, kind, split, write};
 use crate::wire::{Bind, Frame, Message, Parse, error_field};
 
 fn batch() -> Batch {

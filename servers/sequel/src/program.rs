@@ -9,10 +9,10 @@ use quorumkv_server::command_line::{frugal_runtime, subcommand};
 use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
 
-use crate::addresses;
-use crate::commands::{Check, Compare, Copy, Dev, Forget, NewLog, ShowStatus, Skip};
+use crate::commands::{Check, Compare, Copy, Forget, NewLog, ShowStatus, Skip};
 use crate::config::{Config, Flags, PROFILE};
-use crate::server::Server;
+use crate::dev::Dev;
+use crate::server::{Server, addresses};
 
 /// The program.
 #[derive(Debug)]

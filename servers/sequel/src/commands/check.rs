@@ -6,8 +6,8 @@ use clap::Parser;
 
 use super::{CommandError, print_line};
 use crate::config::database_location;
-use crate::postgres::hazards::{Report, report};
 use crate::server::DatabaseLocation;
+use crate::storage::postgres::hazards::{Report, report};
 
 /// Lists the non-deterministic definitions in a PostgreSQL database, with statements that fix them. Run it
 /// before a database joins a log, and after schema changes. Exits with status 1 if it finds any.
@@ -42,7 +42,9 @@ impl Check {
             lines.iter().for_each(|line| print_line(format!("  {line}")));
             print_line("");
         }
-        print_line("Have the same on all servers, or texts may be sorted and functions may work differently:");
+        print_line(
+            "Have the same on all servers, or texts may be sorted and functions may work differently:",
+        );
         versions.iter().for_each(|line| print_line(format!("  {line}")));
         if hazards.is_empty() {
             print_line("\nNothing was found that could come out differently on each server.");

@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
+use crate::core::request::{Batch, Request, Work};
 use crate::core::verdict::differences;
-use crate::request::{Batch, Request, Work};
 use crate::server::append::Appender;
+use crate::server::checksums::{self, ChecksumState};
 use crate::server::log::number;
 use crate::server::servers::list;
-use crate::server::sums::{self, ChecksumState};
 
 /// Has every server checksum its tables at the same position, and lists the tables that differ. Reads and
 /// writes continue meanwhile. Exits with status 1 if there is a difference.
@@ -60,7 +60,8 @@ impl Compare {
         }
         print_line("The servers sum up their tables …");
         let mut answers = collect_checksums(session, root, deadline).await?;
-        while answers.values().any(|summed| *summed == ChecksumState::Abandoned) && Instant::now() < deadline {
+        while answers.values().any(|summed| *summed == ChecksumState::Abandoned) && Instant::now() < deadline
+        {
             print_line("A write or a restart has come between, so they begin again …");
             answers = collect_checksums(session, root, deadline).await?;
         }
@@ -71,7 +72,9 @@ impl Compare {
         for (name, summed) in answers {
             match summed {
                 ChecksumState::Done(tables) => drop(found.insert(name, tables)),
-                ChecksumState::Failed(reason) => print_line(format!("{name} cannot sum up its tables: {reason}")),
+                ChecksumState::Failed(reason) => {
+                    print_line(format!("{name} cannot sum up its tables: {reason}"))
+                }
                 ChecksumState::Working | ChecksumState::Abandoned => {
                     print_line(format!("{name} has not answered within {} s", self.patience));
                 }
@@ -84,7 +87,9 @@ impl Compare {
                 let (unreadable, read): (Vec<_>, Vec<_>) =
                     tables.iter().partition(|(_, holds)| holds.starts_with("unreadable"));
                 for (name, _) in unreadable {
-                    print_line(format!("{name} was not compared: the role of the servers may not read all of it"));
+                    print_line(format!(
+                        "{name} was not compared: the role of the servers may not read all of it"
+                    ));
                 }
                 let tables = read.iter().filter(|(name, _)| !name.starts_with("sequence ")).count();
                 let names: Vec<&str> = found.keys().map(String::as_str).collect();
@@ -116,14 +121,17 @@ async fn collect_checksums(
         sleep(POLL).await;
         let mut published = Vec::new();
         for (name, (about, _)) in list(session, root).await?.into_iter().filter(|(_, (_, runs))| *runs) {
-            let sums = sums::read(session, root, &name).await?;
+            let sums = checksums::read(session, root, &name).await?;
             let at = sums.as_ref().map(|sums| number(sums.position));
             newest = at.filter(|at| at.wrapping_sub(newest) > 0).unwrap_or(newest);
             published.push((name, about, sums));
         }
         let mut answers = BTreeMap::new();
         for (name, about, sums) in published {
-            let lacking = about.trouble.filter(|_| !about.serving).map_or(ChecksumState::Working, ChecksumState::Failed);
+            let lacking = about
+                .trouble
+                .filter(|_| !about.serving)
+                .map_or(ChecksumState::Working, ChecksumState::Failed);
             let sums = sums.filter(|sums| number(sums.position) == newest);
             answers.insert(name, sums.map_or(lacking, |sums| sums.summed));
         }

@@ -13,9 +13,9 @@ use tokio_postgres::NoTls;
 
 use super::{CommandError, close, io, print_line, session};
 use crate::config::{connect_string, database_location};
-use crate::postgres::{Address, column};
 use crate::server::DatabaseLocation;
 use crate::server::servers::{About, list};
+use crate::storage::postgres::{Address, column};
 
 /// Copies the database of another server of the log, which keeps serving. Use it for a new server, or for one
 /// that was offline until requests that it needs were trimmed.
@@ -128,7 +128,8 @@ async fn expect_empty(target: &DatabaseLocation) -> Result<(), CommandError> {
             }
         }
         DatabaseLocation::Postgres(address) => {
-            if !query_column(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty() {
+            if !query_column(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty()
+            {
                 return Err(CommandError::Other(format!(
                     "the database {} is not empty: stop its server, rename or drop it, and create it again",
                     address.database
@@ -143,9 +144,11 @@ async fn expect_empty(target: &DatabaseLocation) -> Result<(), CommandError> {
 /// ordinary role may not even comment on them.
 async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, CommandError> {
     let all = "SELECT quote_ident(extname) FROM pg_extension";
-    let foreign =
-        query_column(target, &format!("{all} WHERE extname <> 'plpgsql' AND NOT pg_has_role(extowner, 'USAGE')"))
-            .await?;
+    let foreign = query_column(
+        target,
+        &format!("{all} WHERE extname <> 'plpgsql' AND NOT pg_has_role(extowner, 'USAGE')"),
+    )
+    .await?;
     if foreign.is_empty() {
         return Ok(Vec::new());
     }

@@ -6,8 +6,8 @@ use clap::Parser;
 
 use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
+use crate::server::checksums;
 use crate::server::servers::list;
-use crate::server::sums;
 
 /// Unregisters a server that is permanently gone, so that requests are no longer retained for it.
 #[derive(Parser, Clone, Debug)]
@@ -43,7 +43,7 @@ impl Forget {
                 ))),
                 Some((_, true)) => Err(CommandError::Other(format!("{} runs: stop it first", self.name))),
                 Some(_) => {
-                    session.delete(&sums::path(root, &self.name)).await?;
+                    session.delete(&checksums::path(root, &self.name)).await?;
                     Ok(session.delete(&format!("{root}/servers/{}", self.name)).await?)
                 }
             }

@@ -3,7 +3,6 @@
 mod check;
 mod compare;
 mod copy;
-mod dev;
 mod forget;
 mod new_log;
 mod skip;
@@ -21,14 +20,13 @@ use tokio::time::{Instant, timeout};
 pub use check::Check;
 pub use compare::Compare;
 pub use copy::Copy;
-pub use dev::Dev;
 pub use forget::Forget;
 pub use new_log::NewLog;
 pub use skip::Skip;
 pub use status::ShowStatus;
 
-use crate::postgres::ConnectError;
 use crate::server::ServerError;
+use crate::storage::postgres::ConnectError;
 
 /// The timeout for ZooKeeper operations.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +65,7 @@ pub enum CommandError {
     Other(String),
 }
 
-fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> CommandError {
+pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> CommandError {
     move |source| CommandError::Io { what: what.into(), source }
 }
 

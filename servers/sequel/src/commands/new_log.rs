@@ -7,11 +7,11 @@ use quorumkv_zookeeper::{OperationError, Session};
 
 use super::{CommandError, close, print_line, session};
 use crate::config::{connect_string, database_location};
-use crate::database::{Database, DatabaseError};
-use crate::postgres;
 use crate::server::DatabaseLocation;
 use crate::server::servers::list;
-use crate::sqlite;
+use crate::storage::postgres;
+use crate::storage::sqlite;
+use crate::storage::{Database, DatabaseError};
 
 /// Starts a new log from a database, after ZooKeeper has lost the old log or was restored to an older state.
 /// Choose the database with the highest position, and copy it to the other servers afterwards.

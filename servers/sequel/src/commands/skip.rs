@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::{CommandError, close, print_line, session};
 use crate::config::connect_string;
 use crate::core::Hold;
-use crate::request::{Batch, Work};
+use crate::core::request::{Batch, Work};
 use crate::server::log::{hold_path, number, request_path};
 use crate::server::records;
 use crate::server::servers::{About, list};

@@ -16,6 +16,7 @@ pub mod numbering;
 pub mod outcomes;
 pub mod ownership;
 mod reader;
+pub mod request;
 mod sequencer;
 mod steps;
 #[cfg(test)]
@@ -30,13 +31,13 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
-use crate::request::Request;
-pub use steps::{Done, Failure, Moment, DEDUPLICATION_WINDOW, Named, Outcome, Step};
+pub use steps::{DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Step};
 pub use transaction::ANYWHERE;
 
 use applier::Applier;
 use outcomes::Record;
 use reader::Reader;
+use request::Request;
 use sequencer::{AppendResult, Sequencer};
 
 /// Identifies a client's request until it is answered.

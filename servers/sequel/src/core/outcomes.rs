@@ -16,7 +16,7 @@ use quorumkv_mutants::mutant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Output, Reply};
-use crate::request::{Request, Work};
+use crate::core::request::{Request, Work};
 use crate::sql::{Tokens, stores_rows};
 use crate::wire::error_field;
 
@@ -247,7 +247,7 @@ impl Records {
 mod tests {
     use super::*;
     use crate::core::tests::completed;
-    use crate::request::Statement;
+    use crate::sql::Statement;
     use crate::wire::Message;
 
     fn request(texts: &[&str]) -> Request {

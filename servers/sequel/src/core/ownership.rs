@@ -7,7 +7,7 @@
 use bytes::BytesMut;
 
 use super::Reply;
-use crate::request::Request;
+use crate::core::request::Request;
 use crate::wire::Frame;
 
 /// The setting that carries the login of a named request.

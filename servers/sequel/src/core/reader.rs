@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
-use crate::request::{Batch, DecodeError};
+use crate::core::request::{Batch, DecodeError};
 
 /// The maximum number of reads in flight.
 const MAX_WINDOW: u64 = 64;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 
 use super::{Answer, OWN, Output, Ticket};
-use crate::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request};
+use crate::core::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request};
 
 /// The maximum number of unexecuted batches. At the limit, requests wait and form larger batches.
 const MAX_SENT: usize = 64;
@@ -231,7 +231,9 @@ impl Sequencer {
     /// Handles the removal of the batch at this position, and notifies its waiting clients if it was one of
     /// this server's.
     pub(super) fn removed(&mut self, position: u64, outputs: &mut Vec<Output>) {
-        let Some(sent) = self.sent.pop_front_if(|sent| sent.place == AppendState::At(position)) else { return };
+        let Some(sent) = self.sent.pop_front_if(|sent| sent.place == AppendState::At(position)) else {
+            return;
+        };
         let reason = "an operator has taken it out of the log".to_owned();
         // An interrupted attempt may have left a duplicate.
         let answer = if sent.in_doubt { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Reply, Standing};
-use crate::request::Request;
+use crate::core::request::Request;
 
 /// The deduplication window, in positions: within it, a request with the same name gets the first one's
 /// result.

@@ -3,7 +3,8 @@ mod outcomes;
 use std::sync::Arc;
 
 use super::*;
-use crate::request::{Batch, Statement, Work};
+use crate::core::request::{Batch, Work};
+use crate::sql::Statement;
 
 /// The sender id of the server under test.
 const ME: u64 = 7;

@@ -10,8 +10,8 @@ use super::ballot::Question;
 use super::outcomes::{self, Executed, REPEATED};
 use super::ownership::marked;
 use super::reader::Entry;
-use super::{Done, Moment, DEDUPLICATION_WINDOW, Named, Reply, Standing, Step};
-use crate::request::{Request, Work};
+use super::{DEDUPLICATION_WINDOW, Done, Moment, Named, Reply, Standing, Step};
+use crate::core::request::{Request, Work};
 
 /// A position that is not checked. Only a deliberate bug uses it.
 pub const ANYWHERE: u64 = u64::MAX;

@@ -31,7 +31,9 @@ impl Monitored for Admin {
             return Readiness::Ready;
         }
         Readiness::NotReady(
-            status.unavailable_reason().unwrap_or_else(|| format!("catching up, at position {}", status.position)),
+            status
+                .unavailable_reason()
+                .unwrap_or_else(|| format!("catching up, at position {}", status.position)),
         )
     }
 

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+use super::checksums::{self, ChecksumState, Checksums};
 use super::servers::list;
-use super::sums::{self, ChecksumState, Checksums};
 use super::{Event, Orderer};
+use crate::core::request::{Request, Work};
 use crate::core::verdict::{differences, is_outvoted};
-use crate::request::{Request, Work};
 
 /// The interval between polls for the other servers' checksums.
 const POLL: Duration = Duration::from_millis(500);
@@ -106,7 +106,7 @@ impl Auditor {
     /// Withdraws the unfinished checksums of an earlier process of this server, for which the others would
     /// wait.
     async fn withdraw(&self, session: &Session) -> Result<(), OperationError> {
-        match sums::read(session, &self.root, &self.name).await? {
+        match checksums::read(session, &self.root, &self.name).await? {
             Some(left) if left.summed == ChecksumState::Working => {
                 self.publish(session, &Checksums { summed: ChecksumState::Abandoned, ..left }).await
             }
@@ -115,7 +115,9 @@ impl Auditor {
     }
 
     async fn publish(&self, session: &Session, own: &Checksums) -> Result<(), OperationError> {
-        session.write(&sums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default()).await
+        session
+            .write(&checksums::path(&self.root, &self.name), &serde_json::to_vec(own).unwrap_or_default())
+            .await
     }
 
     /// Publishes this server's checksums, and compares them with those that the others have published.
@@ -128,7 +130,10 @@ impl Auditor {
         let servers = list(session, &self.root).await?;
         let (mut found, mut is_complete, mut is_in_progress) = (BTreeMap::new(), true, false);
         for (name, (_, runs)) in &servers {
-            match sums::read(session, &self.root, name).await?.filter(|sums| sums.position == own.position) {
+            match checksums::read(session, &self.root, name)
+                .await?
+                .filter(|sums| sums.position == own.position)
+            {
                 Some(Checksums { summed: ChecksumState::Working, .. }) => is_in_progress |= runs,
                 Some(Checksums { summed, took, .. }) => {
                     round.longest = round.longest.max(took);

@@ -8,18 +8,18 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::admission::{Admission, admit, connected, continues, found, trimmed};
 use super::ballots::consult;
-use super::begin::{Admission, admit, connected, continues, found, trimmed};
+use super::checksums::Checksummer;
 use super::log::hold;
 use super::owner::Run;
 use super::servers::{differing_installations, list};
-use super::sums::Checksummer;
 use super::{Event, Finding, Status};
 use crate::core::ballot::Question;
+use crate::core::request::Work;
 use crate::core::{Failure, Input, Outcome, Standing, Step};
-use crate::database::{Database, DatabaseError, Installation, Instance, Interrupter};
-use crate::postgres::Redefinitions;
-use crate::request::Work;
+use crate::storage::postgres::Redefinitions;
+use crate::storage::{Database, DatabaseError, Installation, Instance, Interrupter};
 
 /// Steps that take this long may be blocked, within a function, on a table that is being checksummed.
 const PREEMPT_AFTER: Duration = Duration::from_secs(2);
@@ -155,7 +155,8 @@ impl<D: Database> DatabaseTask<D> {
         let session = connected(&mut self.context.session).await?;
         // A restarted database is the same one if its log is. A different database may now have the address.
         if self.admitted.is_none() || self.admitted != identity.log {
-            match admit(&session, &self.context.root, &self.context.name, &identity, &self.context.about).await?
+            match admit(&session, &self.context.root, &self.context.name, &identity, &self.context.about)
+                .await?
             {
                 Admission::Member => self.admitted = identity.log,
                 Admission::New(log) => {

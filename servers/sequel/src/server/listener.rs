@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::front::Front;
+use crate::server::front::Front;
 
 /// Open files besides those of clients: ZooKeeper, the applier, comparisons, and health and metrics.
 const RESERVED_FILES: usize = 64;

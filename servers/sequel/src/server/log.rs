@@ -28,8 +28,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::append::Appender;
 use super::{Event, records};
 use crate::core::outcomes::Record;
+use crate::core::request::Batch;
 use crate::core::{Hold, Input};
-use crate::request::Batch;
 
 /// The parent znode of requests, and the prefix of their names.
 const REQUESTS: &str = "requests";
@@ -152,7 +152,7 @@ impl Log {
         Ok(match session.read(&request_path(root, seen.number)).await? {
             // An operator may have removed it.
             Some((data, _)) => xxh3_64(&data) == seen.hash || Batch::decode(&data).is_err(),
-            None => seen.number.wrapping_sub(number(super::begin::trimmed(session, root).await?)) < 0,
+            None => seen.number.wrapping_sub(number(super::admission::trimmed(session, root).await?)) < 0,
         })
     }
 
@@ -253,7 +253,7 @@ async fn explain(session: &Session, root: &str, number: i32) -> Result<Input, Op
         return Ok(Input::Found { number, data });
     }
     // A trimmed request is gone, whatever other children the parent has.
-    let trimmed = super::begin::trimmed(session, root).await?;
+    let trimmed = super::admission::trimmed(session, root).await?;
     if number.wrapping_sub(self::number(trimmed)) < 0 {
         return Ok(Input::Explained { number, foreign: false });
     }

@@ -1,19 +1,21 @@
 //! The IO around the core: the front end, the ZooKeeper log, the database task and background work.
 
+pub mod addresses;
 mod admin;
+mod admission;
 pub(crate) mod append;
 mod audit;
 mod ballots;
-mod begin;
+pub(crate) mod checksums;
 mod database;
+pub mod front;
 mod listener;
 pub(crate) mod log;
+mod maintenance;
 mod owner;
 pub(crate) mod records;
 mod roles;
 pub mod servers;
-pub(crate) mod sums;
-mod maintenance;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -28,22 +30,22 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::core::request::Request;
 use crate::core::{Answer, Hold, Input, Reply};
-use crate::database::Installation;
-use crate::front::{Backend, Front, Users};
-use crate::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
-use crate::request::Request;
-use crate::sqlite::{self, Sessions};
+use crate::server::front::{Backend, Front, Users};
+use crate::storage::Installation;
+use crate::storage::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
+use crate::storage::sqlite::{self, Sessions};
 
 use admin::Admin;
-use audit::Auditor;
 pub use audit::AuditResult;
+use audit::Auditor;
+use checksums::Checksummer;
 use database::{DatabaseTask, TaskContext};
 use listener::{accept, fit_clients};
 use log::Log;
-use owner::Owner;
-use sums::Checksummer;
 use maintenance::Maintenance;
+use owner::Owner;
 
 /// The capacity of the owner's event queue.
 const EVENTS: usize = 4_096;
@@ -164,7 +166,7 @@ impl Orderer {
     async fn check_roles(&self) -> Option<Answer> {
         let listed = async {
             let session =
-                begin::connected(&mut self.session.clone()).await.map_err(|error| error.to_string())?;
+                admission::connected(&mut self.session.clone()).await.map_err(|error| error.to_string())?;
             servers::list(&session, &self.root).await.map_err(|error| error.to_string())
         };
         match listed.await {
@@ -408,7 +410,9 @@ fn serve(
         permits: Arc::clone(&permits),
         database: match &config.database {
             DatabaseLocation::Postgres(address) => address.database.clone(),
-            DatabaseLocation::Sqlite(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            DatabaseLocation::Sqlite(path) => {
+                path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+            }
         },
         backend,
         orderer: orderer.clone(),

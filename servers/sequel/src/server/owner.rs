@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
 use super::log::Command;
-use super::{Event, AuditResult, Status};
+use super::{AuditResult, Event, Status};
 use crate::core::ballot::Question;
 use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 

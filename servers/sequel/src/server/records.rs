@@ -95,7 +95,7 @@ impl Fence {
         let (trimmed, version) = match cached {
             Some(cached) => cached,
             // Without the znode, nothing can be created.
-            None => super::begin::trimmed_with_version(session, root).await?.unwrap_or((u64::MAX, 0)),
+            None => super::admission::trimmed_with_version(session, root).await?.unwrap_or((u64::MAX, 0)),
         };
         if position < trimmed {
             return Ok(Err(trimmed));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use squawk_lexer::TokenKind;
 
 use super::servers::ServerInfo;
-use crate::request::{Request, Work};
+use crate::core::request::{Request, Work};
 use crate::sql::{Tokens, begins_with, block_body};
 use crate::wire::Message;
 
@@ -29,7 +29,8 @@ pub(super) fn changes_roles(request: &Request) -> bool {
 fn executable_text(sql: &str) -> String {
     let body = block_body(&Tokens::of(sql));
     let executes = |tokens: &Tokens<'_>| {
-        (0..tokens.len()).any(|at| tokens.is(at, "execute") || tokens.is(at, "do") && tokens.begins_statement(at))
+        (0..tokens.len())
+            .any(|at| tokens.is(at, "execute") || tokens.is(at, "do") && tokens.begins_statement(at))
     };
     match body.as_deref().map(Tokens::of).filter(|tokens| !executes(tokens)) {
         Some(tokens) => {
@@ -73,8 +74,8 @@ fn share_postgres((a, a_runs): &(ServerInfo, bool), (b, b_runs): &(ServerInfo, b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::database::Instance;
-    use crate::request::Statement;
+    use crate::sql::Statement;
+    use crate::storage::Instance;
 
     #[test]
     fn clones_of_one_data_directory_are_told_from_a_shared_postgresql() {

@@ -6,7 +6,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
 use crate::core::Hold;
-use crate::database::{Installation, Instance};
+use crate::storage::{Installation, Instance};
 
 /// The state that a server publishes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
@@ -72,7 +72,10 @@ pub fn differing_installations<'a>(
 /// # Errors
 ///
 /// ZooKeeper does not respond.
-pub async fn list(session: &Session, root: &str) -> Result<BTreeMap<String, (ServerInfo, bool)>, OperationError> {
+pub async fn list(
+    session: &Session,
+    root: &str,
+) -> Result<BTreeMap<String, (ServerInfo, bool)>, OperationError> {
     let up = session.children(&format!("{root}/up")).await?.unwrap_or_default();
     let mut servers = BTreeMap::new();
     for name in session.children(&format!("{root}/servers")).await?.unwrap_or_default() {

@@ -47,7 +47,10 @@ pub(super) fn bodies<'a>(tokens: &Tokens<'a>) -> Vec<(usize, Option<Body<'a>>)> 
                     || tokens.follows(at - 1, &["language"])
             }
     };
-    (0..tokens.len()).filter(is_body).map(|at| (at, body(tokens, at).filter(|_| !is_literal(at + 1)))).collect()
+    (0..tokens.len())
+        .filter(is_body)
+        .map(|at| (at, body(tokens, at).filter(|_| !is_literal(at + 1))))
+        .collect()
 }
 
 /// The body of a `DO`, unless it has escapes or a different language.

@@ -2,7 +2,7 @@
 //! them from every server, or into the schema `sequel`, which is in the search path of every write.
 
 use super::{Catalog, SideEffects, Tokens, begins_with};
-use crate::request::Statement;
+use crate::sql::Statement;
 use crate::wire::Message;
 
 /// The tables of the schema `sequel`.

@@ -13,7 +13,7 @@ use super::bodies::bodies;
 use super::boundaries::OWN_TABLES;
 use super::effects::{Code, Effects, Verb};
 use super::{SideEffects, Tokens, begins_with, name};
-use crate::request::Statement;
+use crate::sql::Statement;
 
 /// The definitions of one database. An empty catalog knows no table, so warnings rely on column names.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub struct Catalog {
     reserved_prefixes: Vec<String>,
 }
 
-/// The result of `postgres/catalog.sql`.
+/// The result of `storage/postgres/catalog.sql`.
 #[derive(Deserialize, Debug)]
 pub struct Definitions {
     tables: Vec<Table>,

@@ -82,7 +82,8 @@ impl Verb {
 /// depend on this, so the answer must be the same in all versions.
 #[must_use]
 pub fn stores_rows(tokens: &Tokens<'_>) -> bool {
-    tokens.is(0, "create") || (0..tokens.len()).any(|at| tokens.is(at, "into") || Verb::at(tokens, at).is_some())
+    tokens.is(0, "create")
+        || (0..tokens.len()).any(|at| tokens.is(at, "into") || Verb::at(tokens, at).is_some())
 }
 
 impl Effects {
@@ -105,8 +106,11 @@ impl From<Source> for Code {
 
 impl Code {
     pub(super) fn of(tokens: &Tokens<'_>, has_own_path: bool) -> Self {
-        let effects =
-            Effects { differs: non_deterministic(tokens), side: SideEffects::of(tokens), ..Effects::default() };
+        let effects = Effects {
+            differs: non_deterministic(tokens),
+            side: SideEffects::of(tokens),
+            ..Effects::default()
+        };
         let mut code = Self { effects, ..Self::default() };
         let (mut assigns, mut depth) = (false, 0_usize);
         for at in 0..tokens.len() {

@@ -4,7 +4,7 @@ use squawk_lexer::TokenKind;
 
 use super::writes::edited;
 use super::{Catalog, Dialect, Tokens};
-use crate::request::Statement;
+use crate::sql::Statement;
 
 /// The first OID of user-defined types, whose OIDs differ between databases.
 const FIRST_USER_OID: u32 = 16_384;

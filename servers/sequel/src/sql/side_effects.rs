@@ -216,7 +216,9 @@ pub fn with_bound_setting_names(sql: &str, values: &[Option<Vec<u8>>]) -> Option
 /// The name of a setting, if the argument at this token is a literal.
 fn literal_name(tokens: &Tokens<'_>, at: usize) -> String {
     let is_whole = matches!(tokens.text(at + 1), "," | ")")
-        || tokens.is(at + 3, "text") && tokens.text(at + 1) == ":" && matches!(tokens.text(at + 4), "," | ")");
+        || tokens.is(at + 3, "text")
+            && tokens.text(at + 1) == ":"
+            && matches!(tokens.text(at + 4), "," | ")");
     body(tokens, at)
         .filter(|_| is_whole)
         .map_or_else(|| COMPUTED.to_owned(), |name| name.text.to_ascii_lowercase())

@@ -120,8 +120,10 @@ fn replace(
         edits.extend([(tokens.range(at), format!("sequel.now()::{kind}")), (behind(next), alias)]);
     } else if is_in_column && may_name_column(tokens, at) {
         // A subquery passes its name on as the keyword does.
-        edits
-            .extend([(tokens.range(at), format!("(SELECT sequel.now()::{kind}")), (end, format!("{alias})"))]);
+        edits.extend([
+            (tokens.range(at), format!("(SELECT sequel.now()::{kind}")),
+            (end, format!("{alias})")),
+        ]);
     } else {
         edits.push((tokens.range(at), format!("sequel.now()::{kind}")));
     }

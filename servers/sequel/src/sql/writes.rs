@@ -200,14 +200,17 @@ pub(super) fn non_deterministic(tokens: &Tokens<'_>) -> Option<String> {
         let is_table = tokens.follows(first, &["exists", "into", "references", "table", "view"])
             || tokens.is(0, "drop")
             || tokens.follows(first, &["on"]) && (tokens.is(1, "index") || tokens.is(2, "index"));
-        let differs = tokens.is_named(at, NON_DETERMINISTIC) || tokens.begins_with_one_of(at, NON_DETERMINISTIC_PREFIXES);
+        let differs = tokens.is_named(at, NON_DETERMINISTIC)
+            || tokens.begins_with_one_of(at, NON_DETERMINISTIC_PREFIXES);
         (differs && !is_table).then(|| format!("{word}()"))
     })
 }
 
 /// Rejects non-deterministic features.
 fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
-    if tokens.is(0, "declare") && (1..tokens.len()).any(|at| tokens.is(at - 1, "with") && tokens.is(at, "hold")) {
+    if tokens.is(0, "declare")
+        && (1..tokens.len()).any(|at| tokens.is(at - 1, "with") && tokens.is(at, "hold"))
+    {
         return Err(Message::error("0A000", "a cursor WITH HOLD cannot be part of a write")
             .hint("Declare it in a message of its own."));
     }
@@ -274,7 +277,10 @@ fn rewritten(sql: &str, tokens: &Tokens<'_>, depth: usize) -> String {
     edits.extend((0..tokens.len()).filter_map(|at| function_of_request(tokens, at, depth > 0)));
     for (at, body) in bodies(tokens).into_iter().filter(|_| depth < MAX_BODY_DEPTH) {
         let Some(body) = body else { continue };
-        edits.push((tokens.range(at), body.quoted(&rewritten(&body.text, &Tokens::of(&body.text), depth + 1))));
+        edits.push((
+            tokens.range(at),
+            body.quoted(&rewritten(&body.text, &Tokens::of(&body.text), depth + 1)),
+        ));
     }
     if depth > 0 {
         edits.extend(nested_definitions(sql, tokens, depth));
@@ -314,7 +320,8 @@ fn function_of_request(tokens: &Tokens<'_>, at: usize, is_body: bool) -> Option<
         tokens.is_named(first, &["pg_catalog"]) || is_body && tokens.is_named(first, &["current_setting"]);
     if tokens.is_call(at, SESSION_FUNCTIONS) && is_own && !is_defined {
         let is_replaced = !tokens.is_named(at, &["age"]) || has_one_argument(tokens, at);
-        return is_replaced.then(|| (tokens.range(first).start..tokens.range(at).start, "sequel.".to_owned()));
+        return is_replaced
+            .then(|| (tokens.range(first).start..tokens.range(at).start, "sequel.".to_owned()));
     }
     if !tokens.is_call(at, REQUEST_FUNCTIONS) || tokens.text(at + 2) != ")" || is_defined {
         return None;

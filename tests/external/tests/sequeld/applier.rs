@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
+use quorumkv_sequel::core::request::{Request, Work};
 use quorumkv_sequel::core::{Done, Failure, Moment, Outcome, Standing, Step};
-use quorumkv_sequel::database::{Database, DatabaseError};
-use quorumkv_sequel::postgres::{Address, Applier};
-use quorumkv_sequel::request::{Request, Statement, Work};
+use quorumkv_sequel::sql::Statement;
+use quorumkv_sequel::storage::postgres::{Address, Applier};
+use quorumkv_sequel::storage::{Database, DatabaseError};
 use quorumkv_tests::postgres::Postgres;
 
 fn execute(position: u64, sql: &str) -> Step {

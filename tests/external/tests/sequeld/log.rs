@@ -5,8 +5,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_sequel::request::{Batch, Request, Statement, Work};
+use quorumkv_sequel::core::request::{Batch, Request, Work};
 use quorumkv_sequel::server::servers::ServerInfo;
+use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, directly, sequeld, text, until};

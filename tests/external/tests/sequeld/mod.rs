@@ -6,6 +6,7 @@ mod clients;
 mod clients_sqlx;
 mod clients_together;
 mod copies;
+mod determinism;
 mod differences;
 mod differential;
 mod edges;
@@ -14,7 +15,6 @@ mod log;
 mod long_writes;
 #[path = "../../../../servers/sequel/tests/sqlite/operator.rs"]
 mod operator;
-mod sameness;
 mod spellings;
 mod transactions;
 mod warnings;

@@ -4,7 +4,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_sequel::request::{Batch, Request, Statement, Work};
+use quorumkv_sequel::core::request::{Batch, Request, Work};
+use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, sequeld, status, text, until};

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quorumkv_sequel::core::request::{Request, Work};
 use quorumkv_sequel::core::{Answer, Input, Ticket};
-use quorumkv_sequel::request::{Request, Statement, Work};
+use quorumkv_sequel::sql::Statement;
 
 use super::content::COUNTERS;
 use super::world::{Event, World};

@@ -4,11 +4,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
+use quorumkv_sequel::core::request::{Request, Work};
 use quorumkv_sequel::core::{ANYWHERE, Done, Failure, Moment, Outcome, Reply, Step};
-use quorumkv_sequel::request::{Request, Work};
 use quorumkv_sequel::wire::command_complete;
 
-use super::content::{Changes, Content, CommitMetadata, Ran};
+use super::content::{Changes, CommitMetadata, Content, Ran};
 
 /// How far a sequence may jump ahead in a crash, as PostgreSQL's do.
 const JUMP: i64 = 32;

@@ -20,7 +20,7 @@ use super::reader::Entry;
 use super::sequencer::Sequencer;
 use super::transaction::Transaction;
 use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
-use crate::request::{Batch, MAX_REQUESTS};
+use crate::core::request::{Batch, MAX_REQUESTS};
 
 /// The capacity of the apply queue. Further entries wait in the reader, which applies backpressure.
 const MAX_QUEUED_ENTRIES: usize = 256;

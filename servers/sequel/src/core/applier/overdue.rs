@@ -68,8 +68,7 @@ impl Applier {
 
     /// The batch has to be queued, so that no read of it is in flight when it is replaced.
     pub(in crate::core) fn held(&self) -> Option<Hold> {
-        self.hold
-            .filter(|_| self.holds(self.standing.position) && self.is_idle() && !self.queue.is_empty())
+        self.hold.filter(|_| self.holds(self.standing.position) && self.is_idle() && !self.queue.is_empty())
     }
 
     /// Whether the database is open, and has no transaction.

@@ -137,7 +137,10 @@ fn name_warning(context: &Context<'_>, at: usize) -> Option<String> {
             )
         } else if tokens.is(at, "query_canceled") {
             "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
-        } else if tokens.is(at, "rule") && tokens.is(0, "create") && tokens.follows(at, &["create", "replace"]) {
+        } else if tokens.is(at, "rule")
+            && tokens.is(0, "create")
+            && tokens.follows(at, &["create", "replace"])
+        {
             "what a rule makes of later writes cannot be checked, and may differ on every server: write a trigger".to_owned()
         } else if tokens.is(at, "tablesample") {
             "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
@@ -164,7 +167,7 @@ fn call_warning(context: &Context<'_>, at: usize) -> Option<String> {
     if tokens.is(at, "current_setting")
         && tokens.is_constant(at + 2)
         && !setting.contains(['.', '$'])
-        && !crate::postgres::DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(setting))
+        && !crate::sql::DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(setting))
     {
         return Some(format!(
             "current_setting('{setting}') is a setting of each server, and may differ between them"

@@ -14,9 +14,7 @@ const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers 
 impl Level {
     /// `is_last` means that this is the last statement of the text.
     pub(in crate::sql::warnings) fn warning(&self, context: &Context<'_>, is_last: bool) -> Option<String> {
-        self.query_warning(context, is_last)
-            .map(ToOwned::to_owned)
-            .or_else(|| self.write_warning(context))
+        self.query_warning(context, is_last).map(ToOwned::to_owned).or_else(|| self.write_warning(context))
     }
 
     fn query_warning(&self, context: &Context<'_>, is_last: bool) -> Option<&'static str> {

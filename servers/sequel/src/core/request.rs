@@ -1,0 +1,194 @@
+//! The entries of the log: batches of requests.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::sql::{Statement, begins_with};
+
+/// The maximum size of a batch. ZooKeeper's limit is 1 MiB, including paths and ACLs.
+pub const MAX_BATCH: usize = 900 * 1024;
+
+/// The maximum number of requests in a batch, all of which share a transaction.
+pub const MAX_REQUESTS: usize = 128;
+
+/// The prefix of every batch. A znode without it is foreign.
+const MAGIC: &[u8] = b"sequel";
+const FORMAT: u8 = 2;
+
+/// Statements that leave state in their transaction which a later request could observe: an enum value that
+/// is not yet usable, a savepoint, a cursor, or a notification, since PostgreSQL merges identical ones.
+const NEED_OWN_TRANSACTION: &[&str] =
+    &["alter", "create", "declare", "do", "drop", "notify", "release", "rollback", "savepoint"];
+
+/// Requests that one server has ordered together.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// The id of the process that created it.
+    pub sender: u64,
+    /// The sender's sequence number, from 1. A batch that is in the log twice is executed once.
+    pub number: u64,
+    /// The sender's clock, in microseconds since 1970: `now()` for these requests.
+    pub time: i64,
+    /// The seed of random values.
+    pub seed: u64,
+    /// The requests, in their order.
+    pub requests: Vec<Arc<Request>>,
+}
+
+/// A client's request. It is executed atomically.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
+pub struct Request {
+    /// The client's idempotency key.
+    pub name: Option<String>,
+    /// The session's settings that differ from the defaults.
+    pub settings: Vec<(String, String)>,
+    /// Its work.
+    pub work: Work,
+}
+
+/// The work of a request.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
+pub enum Work {
+    /// A barrier: once it is applied, so is everything before it.
+    #[default]
+    Nothing,
+    /// These statements, in one transaction.
+    Statements(Vec<Statement>),
+    /// Every server publishes the checksums of its tables at this position.
+    Compare,
+    /// A periodic comparison. A replaying server skips it, since another will follow.
+    Audit,
+}
+
+/// Why a znode does not decode as a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum DecodeError {
+    /// It was not written by sequeld.
+    #[error("somebody else's")]
+    Foreign,
+    /// A later version has written it.
+    #[error("the format {0} is newer than this program; install the version that the other servers have")]
+    Newer(u8),
+}
+
+impl Request {
+    /// A request that does nothing.
+    #[must_use]
+    pub fn barrier() -> Self {
+        Self::default()
+    }
+
+    /// Its approximate encoded size.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let texts = |pair: &(String, String)| pair.0.len() + pair.1.len() + 8;
+        let statement = |statement: &Statement| {
+            let values = statement.values.iter().map(|value| value.as_ref().map_or(0, Vec::len) + 8);
+            statement.sql.len() + 8 * statement.types.len() + values.sum::<usize>() + 16
+        };
+        let work = match &self.work {
+            Work::Statements(statements) => statements.iter().map(statement).sum(),
+            Work::Nothing | Work::Compare | Work::Audit => 0,
+        };
+        self.settings.iter().map(texts).sum::<usize>() + work + 32
+    }
+
+    /// Whether it changes nothing.
+    #[must_use]
+    pub const fn is_barrier(&self) -> bool {
+        matches!(self.work, Work::Nothing)
+    }
+
+    /// Whether it is likely to change the schema, or to lock a whole table.
+    #[must_use]
+    pub fn redefines(&self) -> bool {
+        let Work::Statements(statements) = &self.work else { return false };
+        statements.iter().any(Statement::redefines)
+    }
+
+    /// Whether it needs its own transaction. Servers group requests into transactions differently, so no
+    /// request may observe the others.
+    #[must_use]
+    pub fn needs_own_transaction(&self) -> bool {
+        match &self.work {
+            Work::Nothing => false,
+            Work::Compare | Work::Audit => true,
+            Work::Statements(statements) => statements.iter().any(|statement| {
+                begins_with(&statement.sql, NEED_OWN_TRANSACTION) || statement.sql.contains("pg_notify")
+            }),
+        }
+    }
+}
+
+impl Statement {
+    /// Whether it is likely to change the schema, or to lock a whole table.
+    #[must_use]
+    pub fn redefines(&self) -> bool {
+        begins_with(&self.sql, &["alter", "create", "do", "drop", "import", "lock", "truncate"])
+    }
+}
+
+impl Batch {
+    /// Whether it has a write of a client, and so a recorded outcome.
+    #[must_use]
+    pub fn has_writes(&self) -> bool {
+        self.requests.iter().any(|request| matches!(request.work, Work::Statements(_)))
+    }
+
+    /// Encodes it for a znode.
+    ///
+    /// # Panics
+    ///
+    /// Never: every field is serializable.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        bytes.push(FORMAT);
+        postcard::to_extend(self, bytes).expect("memory takes everything")
+    }
+
+    /// Decodes a batch.
+    ///
+    /// # Errors
+    ///
+    /// [`DecodeError`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let (&format, rest) =
+            bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(DecodeError::Foreign)?;
+        if format > FORMAT {
+            return Err(DecodeError::Newer(format));
+        }
+        postcard::from_bytes(rest).map_err(|_| DecodeError::Foreign)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_what_it_was_and_nothing_else_is_one() {
+        let statement = Statement {
+            sql: "INSERT INTO t VALUES ($1, $2)".to_owned(),
+            types: vec![23, 0],
+            formats: vec![1],
+            values: vec![Some(vec![0, 0, 0, 7]), None],
+            results: vec![0],
+            describe: true,
+        };
+        let request = Request {
+            name: Some("order 7".to_owned()),
+            settings: vec![("TimeZone".to_owned(), "Asia/Tokyo".to_owned())],
+            work: Work::Statements(vec![statement]),
+        };
+        let batch = Batch { sender: 1, number: 2, time: -3, seed: 4, requests: vec![Arc::new(request)] };
+        let bytes = batch.encode();
+        assert_eq!(Batch::decode(&bytes), Ok(batch));
+        assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b""), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b"sequel"), Err(DecodeError::Foreign));
+        assert_eq!(Batch::decode(b"sequel\x03..."), Err(DecodeError::Newer(3)));
+    }
+}

@@ -1,0 +1,353 @@
+//! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to
+//! a `Sync` or a `Flush`.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::answers::{interactive_write, rolled_back};
+use super::handover::Handover;
+use super::statements::{Bound, PendingParse, Prepared, Statements};
+use crate::sql::{Dialect, Kind};
+use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
+
+/// The response to one client message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Item {
+    /// These frames.
+    Frames(Bytes),
+    /// The result of the next statement.
+    Result,
+}
+
+/// How the client terminates a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum End {
+    /// It waits for `ReadyForQuery`.
+    Ready,
+    /// It wants the responses so far.
+    Flush,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    /// The frames to send if the group goes to the database.
+    pub(super) frames: Vec<Frame>,
+    /// The response to each message if the group goes to the log.
+    pub(super) items: Vec<Item>,
+    /// The statements that are executed, in order.
+    pub(super) executed: Vec<Bound>,
+    pub(super) end: End,
+    /// Whether it is a `Query`.
+    pub(super) simple: bool,
+    /// The statements that the database prepares when it receives the group.
+    pub(super) pending_parses: Vec<PendingParse>,
+    /// Whether the client requests a statement description, which only the database can provide.
+    needs_description: bool,
+    /// Why the log cannot execute its portals.
+    portal_error: Option<Message>,
+    /// The number of leading statements that are re-executed, and whose results the client already has.
+    pub(super) repeated: usize,
+    /// The number of the next statement's notices that the client has already.
+    pub(super) notices: usize,
+    /// The statement that names its request.
+    pub(super) naming: Option<Bound>,
+    /// The statements to run in the client's own session after the log has executed the rest.
+    pub(super) after: Vec<Bound>,
+    /// The statements that the client wants described, in order.
+    pub(super) described: Vec<Option<Arc<Prepared>>>,
+    /// Whether it calls a function that hides its write from a read-only transaction, once that is known.
+    pub(super) hides_write: Option<bool>,
+    /// Whether the session has fetched the current catalog for it.
+    pub(super) has_catalog: bool,
+    /// Whether the database was asked if its prepared statements still return the same columns.
+    pub(super) is_revalidated: bool,
+    /// The indexes of the statements that reset settings, which the request rewrites.
+    pub(super) resets: Vec<usize>,
+    /// Whether the database was asked for the values of those.
+    pub(super) has_reset_values: bool,
+    /// The settings that its request may change for the session.
+    pub(super) handover: Option<Handover>,
+}
+
+impl Group {
+    fn new(simple: bool, end: End) -> Self {
+        Self {
+            frames: Vec::new(),
+            items: Vec::new(),
+            executed: Vec::new(),
+            end,
+            simple,
+            pending_parses: Vec::new(),
+            needs_description: false,
+            portal_error: None,
+            naming: None,
+            repeated: 0,
+            notices: 0,
+            after: Vec::new(),
+            described: Vec::new(),
+            hides_write: None,
+            has_catalog: false,
+            is_revalidated: false,
+            resets: Vec::new(),
+            has_reset_values: false,
+            handover: None,
+        }
+    }
+
+    /// The statements of a `Query`.
+    pub(super) fn simple(message: Frame, statements: &mut Statements) -> Result<Self, WireError> {
+        let sql = Body(message.body()).text()?;
+        let mut group = Self::new(true, End::Ready);
+        group.executed = statements.simple(sql);
+        group.items = vec![Item::Result; group.executed.len()];
+        // A statement may have been rewritten, so that it cannot write locally.
+        let changed = group.executed.iter().any(|bound| !sql.contains(&bound.statement.sql));
+        group.frames = if changed {
+            let texts: Vec<&str> = group.executed.iter().map(|bound| bound.statement.sql.as_str()).collect();
+            vec![query(&texts.join(";"))]
+        } else {
+            vec![message]
+        };
+        Ok(group)
+    }
+
+    /// Messages of the extended protocol, the last of which is a `Sync` or a `Flush`.
+    pub(super) fn extended(messages: Vec<Frame>, statements: &mut Statements) -> Result<Self, WireError> {
+        let mut group = Self::new(false, End::Flush);
+        let mut described: Option<String> = None;
+        for message in messages {
+            let mut body = Body(message.body());
+            match message.tag() {
+                b'P' => {
+                    statements.parse(message.body())?;
+                    group.items.push(Item::Frames(complete(b'1')));
+                    // The rewritten statement may have a different text.
+                    group.ensure_prepared(body.text()?, statements, false);
+                    continue;
+                }
+                b'B' => {
+                    let _portal = body.text()?;
+                    group.ensure_prepared(body.text()?, statements, true);
+                    statements.bind(&message)?;
+                    group.items.push(Item::Frames(complete(b'2')));
+                }
+                b'D' => match (body.byte()?, body.text()?) {
+                    (b'S', name) => {
+                        group.ensure_prepared(name, statements, true);
+                        group.described.push(statements.named(name));
+                        group.needs_description = true;
+                    }
+                    (_, portal) => described = Some(portal.to_owned()),
+                },
+                b'E' => {
+                    let portal = body.text()?;
+                    if let Some((bound, was_executed)) = statements.execute(portal) {
+                        let describe = described.take().is_some_and(|described| described == portal);
+                        group.executed.push(Bound { describe, ..bound.clone() });
+                        group.items.push(Item::Result);
+                        // The log executes a portal to completion, so only the database can resume one.
+                        if was_executed {
+                            let error = Message::error(
+                                "0A000",
+                                "a batch that writes cannot fetch rows in parts; nothing was executed",
+                            );
+                            group.portal_error = Some(error.hint("Execute each portal once."));
+                        }
+                    } else {
+                        group.portal_error = Some(Message::error(
+                            "34000",
+                            format!("portal {portal:?} does not exist, or its statement does not"),
+                        ));
+                    }
+                }
+                b'C' => {
+                    statements.close(message.body())?;
+                    group.items.push(Item::Frames(complete(b'3')));
+                }
+                b'S' => group.end = End::Ready,
+                _ => {}
+            }
+            group.frames.push(message);
+        }
+        Ok(group)
+    }
+
+    fn ensure_prepared(&mut self, statement: &str, statements: &mut Statements, is_injected: bool) {
+        if let Some(parse) = statements.ensure_prepared(statement) {
+            self.frames.push(parse);
+            self.pending_parses.push(PendingParse { name: statement.to_owned(), is_injected });
+        }
+    }
+
+    /// How many transactions it begins and does not end.
+    pub(super) fn open(&self) -> i32 {
+        self.executed.iter().fold(0, |open, bound| match bound.statement.kind {
+            Kind::Begin => open + 1,
+            Kind::Commit | Kind::Rollback => open - 1,
+            _ => open,
+        })
+    }
+
+    /// Whether it can be ordered: it writes, and ends each transaction that it begins.
+    pub(super) fn is_orderable(&self) -> bool {
+        let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
+        let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
+        self.open() == 0 && !self.needs_description && writes && !self.copies()
+    }
+
+    /// Its statements that are classified as reads, and call functions.
+    pub(super) fn calls(&self) -> impl Iterator<Item = &Prepared> {
+        let statements = self.executed.iter().map(|bound| bound.statement.as_ref());
+        statements.filter(|statement| matches!(statement.kind, Kind::Read | Kind::Copy) && statement.may_set)
+    }
+
+    /// The error, if it cannot be one atomic request.
+    pub(super) fn not_one_transaction(&self) -> Option<Message> {
+        if self.portal_error.is_some() {
+            return self.portal_error.clone();
+        }
+        let (mut has_work, mut has_committed, mut is_open) = (false, false, false);
+        for Bound { statement, .. } in &self.executed {
+            match statement.kind {
+                Kind::Rollback => return Some(rolled_back()),
+                Kind::Begin => is_open = true,
+                Kind::Commit => (has_committed, is_open) = (has_work, statement.chains()),
+                Kind::Read | Kind::Write | Kind::Setting if has_committed => {
+                    let error = Message::error(
+                        "0A000",
+                        "a batch that writes has several transactions; nothing was executed",
+                    );
+                    return Some(error.hint("Send each transaction by itself."));
+                }
+                Kind::Read | Kind::Write => has_work = true,
+                Kind::Setting | Kind::Session | Kind::Copy | Kind::Refused(_) => {}
+            }
+        }
+        is_open.then(interactive_write)
+    }
+
+    /// Whether it rolls back a transaction.
+    pub(super) fn rolls_back(&self) -> bool {
+        self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Rollback))
+    }
+
+    /// Whether it depends on the database's state. Even a `Parse` needs all its tables to exist.
+    pub(super) fn depends_on_state(&self) -> bool {
+        let is_for_session = |bound: &Bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session);
+        !self.executed.iter().all(is_for_session) || self.frames.iter().any(|frame| frame.tag() == b'P')
+    }
+
+    /// Whether it begins a transaction.
+    pub(super) fn begins(&self) -> bool {
+        self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Begin))
+    }
+
+    /// Whether it is read-only, given the session's default `default`.
+    pub(super) fn read_only(&self, default: bool) -> bool {
+        let wishes = self.executed.iter().filter_map(|bound| bound.statement.access_mode);
+        wishes.last().map_or(default, |access_mode| access_mode.read_only)
+    }
+
+    /// Whether a statement of it sends rows as `COPY` does.
+    pub(super) fn copies(&self) -> bool {
+        self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Copy))
+    }
+
+    /// The error for a group that cannot be executed at all.
+    pub(super) fn refusal(&self) -> Option<&Message> {
+        self.executed.iter().find_map(|bound| match &bound.statement.kind {
+            Kind::Refused(message) => Some(message.as_ref()),
+            _ => None,
+        })
+    }
+
+    /// The number of responses that precede `ReadyForQuery`.
+    pub(super) fn answers(&self) -> usize {
+        self.frames.iter().filter(|frame| matches!(frame.tag(), b'P' | b'B' | b'D' | b'E' | b'C')).count()
+    }
+
+    /// The remainder of the group from statement `first` on. The client may already have that statement's
+    /// description and some of its notices.
+    ///
+    /// The database has rolled back the earlier statements, so their settings are reapplied.
+    pub(super) fn from(mut self, first: usize, described: bool, notices: usize) -> Self {
+        let results = self.items.iter().enumerate().filter(|(_, item)| **item == Item::Result);
+        let at = results.map(|(at, _)| at).nth(first).unwrap_or(self.items.len());
+        self.items.drain(..at);
+        let rest = self.executed.split_off(first);
+        self.executed.retain(|bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session));
+        self.repeated = self.executed.len();
+        self.executed.extend(rest);
+        self.notices = notices;
+        if let Some(bound) = self.executed.get_mut(self.repeated).filter(|_| described) {
+            bound.describe = false;
+        }
+        self
+    }
+
+    /// Removes what is not part of a request: transaction control, since a request is a transaction itself,
+    /// and session-level statements, which run in the client's own session afterwards.
+    pub(super) fn for_log(mut self, dialect: Dialect) -> Self {
+        let (mut tags, mut kept, mut repeated) = (Vec::new(), Vec::new(), 0);
+        for (at, bound) in std::mem::take(&mut self.executed).into_iter().enumerate() {
+            let statement = &bound.statement;
+            let (stays, is_for_session) = match statement.kind {
+                Kind::Begin | Kind::Commit => (false, false),
+                Kind::Session => (false, true),
+                Kind::Setting => match statement.own_setting().as_deref() {
+                    Some("request") => {
+                        self.naming = Some(bound.clone());
+                        (false, false)
+                    }
+                    Some(_) => (false, !statement.is_local()),
+                    // SQLite has no settings that a request could need.
+                    None => (dialect == Dialect::Postgres && !statement.is_limit(), !statement.is_local()),
+                },
+                _ => (true, false),
+            };
+            if is_for_session {
+                self.after.push(bound.clone());
+            }
+            if at >= self.repeated {
+                tags.push((!stays).then(|| done(&bound, self.simple)));
+            } else {
+                repeated += usize::from(stays);
+            }
+            if stays {
+                kept.push(bound);
+            }
+        }
+        let results = self.items.iter_mut().filter(|item| **item == Item::Result);
+        for (item, tag) in results.zip(tags) {
+            if let Some(frames) = tag {
+                *item = Item::Frames(frames);
+            }
+        }
+        (self.executed, self.repeated) = (kept, repeated);
+        self
+    }
+}
+
+/// A `Query`.
+pub(super) fn query(sql: &str) -> Frame {
+    let mut out = BytesMut::new();
+    frame(&mut out, b'Q', |out| put_text(out, sql));
+    Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"))
+}
+
+/// The synthesized response to a statement without rows that has not been executed yet.
+pub(super) fn done(bound: &Bound, simple: bool) -> Bytes {
+    let mut out = BytesMut::new();
+    if bound.describe && !simple {
+        empty(&mut out, b'n');
+    }
+    command_complete(&mut out, &bound.statement.tag());
+    out.freeze()
+}
+
+fn complete(tag: u8) -> Bytes {
+    let mut out = BytesMut::new();
+    empty(&mut out, tag);
+    out.freeze()
+}

@@ -1,0 +1,311 @@
+//! Turns a client's write into a request for the log, and the result into the client's answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::BufMut;
+
+use super::answers::{self, is_notices, put_result, refusal};
+use super::group::{Group, Item, done, query};
+use super::handover::Handover;
+use super::resets;
+use super::session::{Session, State};
+use super::settings::sent_value;
+use super::statements::Bound;
+use crate::core::ownership::{LOGIN, belongs_to_other_login};
+use crate::core::request::{MAX_BATCH, Request, Work};
+use crate::core::{Answer, Reply};
+use crate::sql::{
+    Catalog, Dialect, Kind, SideEffects, Statement, Write, boundary_checks, check_boundaries, check_counters,
+    check_escaped_quotes, parameter_warning,
+};
+use crate::wire::{Message, empty, frame, put_text};
+
+/// The longest name of a request.
+const MAX_NAME: usize = 200;
+
+impl Session {
+    /// Submits a group to the log, once everything that it needs is known.
+    pub(super) fn prepare(&mut self, mut group: Group) {
+        if self.unsynced {
+            empty(&mut self.to_database, b'S');
+            self.state = State::Closing(group);
+            return;
+        }
+        if let Some(refusal) = group.not_one_transaction() {
+            return self.fail(&group, &refusal.bytes());
+        }
+        // Reject an oversized text before analysing it.
+        if let Err(refusal) = check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum()) {
+            return self.fail(&group, &refusal.bytes());
+        }
+        if let Some(catalog) = self.catalog.clone() {
+            let needs_catalog = |bound: &Bound| {
+                matches!(bound.statement.kind, Kind::Read | Kind::Write) && bound.statement.needs_catalog
+            };
+            if !group.has_catalog && group.executed.iter().any(needs_catalog) {
+                self.state = State::AwaitingCatalog(group);
+                return;
+            }
+            self.learn_settings(&group, &catalog);
+            if !std::mem::replace(&mut group.is_revalidated, true) && self.revalidate(&group, &catalog) {
+                self.state = State::Querying(group, None);
+                return;
+            }
+        }
+        let after_reset = !std::mem::replace(&mut group.has_reset_values, true) && self.learn_resets(&group);
+        if (after_reset || self.settings.non_default.is_none()) && self.dialect == Dialect::Postgres {
+            self.settings.settings_query(after_reset, &mut self.to_database);
+            self.statements.mark_unnamed_unprepared();
+            self.state = State::Querying(group, None);
+            return;
+        }
+        self.submit(group.for_log(self.dialect));
+    }
+
+    /// Registers with the session all settings that a write may read.
+    fn learn_settings(&mut self, group: &Group, catalog: &Arc<Catalog>) {
+        self.settings.learn_from(catalog);
+        for Bound { statement, .. } in &group.executed {
+            if ["current_setting", "CURRENT_SETTING"].iter().any(|name| statement.sql.contains(name)) {
+                let read = catalog.side_effects(&statement.tokens()).read_settings;
+                read.iter().for_each(|name| self.settings.learn(name, catalog));
+            }
+        }
+    }
+
+    /// Whether a group resets settings. Then the session has to know those that the group sets.
+    fn learn_resets(&mut self, group: &Group) -> bool {
+        let settings =
+            || group.executed.iter().map(|bound| &bound.statement).filter(|own| own.kind == Kind::Setting);
+        let has_reset = settings().any(|statement| resets::target(&statement.tokens()).is_some());
+        if let Some(catalog) = self.catalog.as_ref().filter(|_| has_reset) {
+            for effects in settings().map(|statement| catalog.side_effects(&statement.tokens())) {
+                let names = effects.session_settings.union(&effects.local_settings);
+                names.for_each(|name| self.settings.learn(name, catalog));
+            }
+        }
+        has_reset
+    }
+
+    /// Asks the database to describe again the prepared statements whose definitions may have changed. It
+    /// rejects one whose columns have changed, with an error that drivers handle. Returns whether a query was
+    /// sent.
+    fn revalidate(&mut self, group: &Group, catalog: &Arc<Catalog>) -> bool {
+        // The database has not seen what such a statement changes for those after it.
+        let changes_meaning =
+            |bound: &Bound| bound.statement.kind == Kind::Setting || !bound.statement.needs_catalog;
+        let stale = group.executed.iter().take_while(|bound| !changes_meaning(bound));
+        let stale: BTreeSet<&str> =
+            stale.filter_map(|bound| self.statements.stale(&bound.statement, catalog)).collect();
+        for name in &stale {
+            frame(&mut self.to_database, b'D', |out| {
+                out.put_u8(b'S');
+                put_text(out, name);
+            });
+        }
+        if !stale.is_empty() {
+            empty(&mut self.to_database, b'S');
+        }
+        !stale.is_empty()
+    }
+
+    /// Whether a message waits for [`Self::on_catalog`].
+    pub(super) const fn awaits_catalog(&self) -> bool {
+        matches!(self.state, State::AwaitingCatalog(_) | State::Classifying(_))
+    }
+
+    /// Whether that message is classified as a read so far.
+    pub(super) const fn is_classifying(&self) -> bool {
+        matches!(self.state, State::Classifying(_))
+    }
+
+    /// Handles the arrival of the current catalog.
+    pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
+        let catalog = self.catalog.insert(catalog);
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::Classifying(mut group) => {
+                let hides_write = catalog.has_hidden_writes()
+                    && group.calls().any(|statement| catalog.hides_write(&statement.executed_tokens()));
+                group.hides_write = Some(hides_write);
+                self.begin(group);
+            }
+            State::AwaitingCatalog(mut group) => {
+                group.has_catalog = true;
+                self.prepare(group);
+            }
+            other => self.state = other,
+        }
+    }
+
+    fn submit(&mut self, mut group: Group) {
+        match self.request(&mut group) {
+            Ok(request) => {
+                self.order = Some(request);
+                self.state = State::Ordered(group);
+            }
+            Err(message) => self.fail(&group, &message.bytes()),
+        }
+    }
+
+    /// The statements of a group for the log, and their side effects. The client gets their warnings.
+    fn checked(
+        &mut self,
+        group: &Group,
+        catalog: &Arc<Catalog>,
+    ) -> Result<(Vec<Statement>, SideEffects), Message> {
+        if self.dialect == Dialect::Sqlite {
+            check_counters(group.executed.iter().map(|bound| bound.statement.tokens()))?;
+        }
+        let mut statements = Vec::with_capacity(group.executed.len());
+        let mut effects = SideEffects::default();
+        for bound in &group.executed {
+            let (statement, Write { warning, effects: own, .. }) = bound.order(catalog)?;
+            effects.add(&own);
+            let is_refused = warning.is_some() && self.settings.is_strict();
+            // A parameter value is never rejected, since it may be arbitrary user input.
+            let of_value = parameter_warning(&statement.types, &statement.values)
+                .filter(|_| self.dialect == Dialect::Postgres);
+            if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
+                if is_refused {
+                    return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
+                }
+                answers::warning(message).put(&mut self.to_client);
+            }
+            statements.push(statement);
+        }
+        Ok((statements, effects))
+    }
+
+    fn request(&mut self, group: &mut Group) -> Result<Request, Message> {
+        let catalog = self.catalog.clone().unwrap_or_default();
+        let (mut statements, mut effects) = self.checked(group, &catalog)?;
+        let settings = self.settings.non_default.clone().unwrap_or_default();
+        if self.dialect == Dialect::Postgres {
+            for (at, bound) in group.executed.iter().enumerate() {
+                if bound.statement.kind == Kind::Setting
+                    && let Some(target) = resets::target(&bound.statement.tokens())
+                    && let Some(sql) = resets::replacement(&target, &self.settings.reset_values)
+                {
+                    statements[at] = Statement { sql, ..Statement::default() };
+                    group.resets.push(at);
+                }
+            }
+            if sent_value(&settings, "standard_conforming_strings") == "off" {
+                statements.iter().try_for_each(|statement| check_escaped_quotes(&statement.sql))?;
+            }
+            effects.add(&catalog.side_effects_of_new_functions(&statements));
+            check_boundaries(&effects, &statements, &catalog, &sent_value(&settings, "search_path"))?;
+            let has_own_path = settings.iter().any(|(name, _)| name == "search_path");
+            statements.extend(boundary_checks(&effects, &statements, &catalog, has_own_path));
+            group.handover = Handover::plan(&effects, &settings, &mut statements)?;
+        }
+        group.naming.iter().for_each(|bound| self.changes(bound));
+        let name = self.settings.request.take();
+        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
+            return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
+        }
+        let mut request = Request { name, settings, work: Work::Statements(statements) };
+        if self.settings.is_strict() && request.redefines() {
+            request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
+        }
+        if let Some(login) = self.settings.login.as_ref().filter(|_| request.name.is_some()) {
+            request.settings.push((LOGIN.to_owned(), login.clone()));
+            self.is_named = true;
+        }
+        check_size(request.size())?;
+        Ok(request)
+    }
+
+    /// Handles the log's answer.
+    pub(super) fn on_answer(&mut self, answer: Answer) {
+        let is_named = std::mem::take(&mut self.is_named);
+        let login = self.settings.login.as_ref().filter(|_| is_named);
+        let is_taken = matches!((&answer, login), (Answer::Reply(reply), Some(login)) if belongs_to_other_login(reply, login));
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::Ordered(group) if is_taken => {
+                let error = Message::error(
+                    "42710",
+                    "another login has used this sequel.request; nothing was executed",
+                );
+                self.fail(&group, &error.hint("Choose names that are unique among all logins.").bytes());
+            }
+            State::Ordered(group) => match answer {
+                Answer::Reply(reply) => {
+                    self.put_reply(&group, &reply);
+                    if reply.failed {
+                        self.fail(&group, &[]);
+                    } else {
+                        self.repeat(group, &reply);
+                    }
+                }
+                other => self.fail(&group, &refusal(other).bytes()),
+            },
+            State::Syncing(group) => match answer {
+                Answer::Reply(_) => self.relay(group),
+                other => self.fail(&group, &refusal(other).bytes()),
+            },
+            other => self.state = other,
+        }
+    }
+
+    /// Forwards the results of statements, and the final error if there is one.
+    fn put_reply(&mut self, group: &Group, reply: &Reply) {
+        let (results, error) = match reply.frames.split_last() {
+            Some((error, results)) if reply.failed => (results, Some(error)),
+            _ => (&reply.frames[..], None),
+        };
+        let mut results = results.iter().enumerate().skip(group.repeated);
+        let mut notices = group.notices;
+        for item in &group.items {
+            match item {
+                // A deferred constraint fails after the last statement.
+                Item::Frames(frames) if reply.failed && frames.ends_with(b"COMMIT\0") => break,
+                Item::Frames(frames) => self.to_client.put_slice(frames),
+                Item::Result => match results.next() {
+                    Some((at, _)) if group.resets.contains(&at) => {
+                        self.to_client.put_slice(&done(&group.executed[at], group.simple));
+                    }
+                    Some((_, frames)) => put_result(frames, group.simple, &mut notices, &mut self.to_client),
+                    None => break,
+                },
+            }
+        }
+        // Warnings about the whole request come after its statements.
+        results
+            .map(|(_, frames)| frames)
+            .filter(|frames| is_notices(frames))
+            .for_each(|frames| self.to_client.put_slice(frames));
+        if let Some(error) = error {
+            put_result(error, group.simple, &mut notices, &mut self.to_client);
+        }
+    }
+
+    /// Runs the session-level statements in the client's own session.
+    fn repeat(&mut self, mut group: Group, reply: &Reply) {
+        // A repeated `SET` may overwrite a value that the request has restored.
+        if let Some(sql) =
+            group.handover.as_ref().and_then(|handover| handover.query(reply, !group.after.is_empty()))
+        {
+            group.after.extend(self.statements.simple(&sql));
+        }
+        self.has_flushed_write = true;
+        group.after.iter().for_each(|bound| self.changes(bound));
+        if group.after.is_empty() {
+            self.finish(group.end);
+        } else {
+            let texts: Vec<&str> = group.after.iter().map(|bound| bound.statement.sql.as_str()).collect();
+            self.to_database.put_slice(query(&texts.join(";")).bytes());
+            self.statements.mark_unnamed_unprepared();
+            self.state = State::Repeating(group);
+        }
+    }
+}
+
+fn check_size(bytes: usize) -> Result<(), Message> {
+    if bytes > MAX_BATCH {
+        let message = format!("a write of {bytes} bytes: the most are {MAX_BATCH}");
+        return Err(Message::error("54000", message).hint("Send it in parts."));
+    }
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! Relays the answers of a client's local database.
+
+use bytes::BufMut;
+
+use super::answers::{interactive_write, rolled_back, warning};
+use super::group::{End, Group};
+use super::session::{Session, State};
+use crate::sql::Dialect;
+use crate::wire::{Frame, Message, empty, error_field, parameter_status};
+
+/// The SQLSTATE for a write in a read-only transaction.
+const READ_ONLY: &str = "25006";
+
+/// A group that the database answers.
+#[derive(Debug)]
+pub(super) struct Relay {
+    group: Group,
+    /// The number of outstanding responses, if no `ReadyForQuery` follows.
+    awaited: usize,
+    /// Whether it can go into the log if the database refuses it.
+    orderable: bool,
+    /// Whether the client requested read-only mode.
+    read_only: bool,
+    /// `Parse` messages that are answered.
+    parsed: usize,
+    /// Statements whose parameters are described, and whether the columns of the last one come next.
+    descriptions: usize,
+    awaits_columns: bool,
+    /// The number of completed statements.
+    done: usize,
+    /// What the client has received of the next statement's response: description, rows, and the number of
+    /// notices.
+    described: bool,
+    rows: bool,
+    notices: usize,
+    /// Whether the database reports that the next statement writes.
+    writes: bool,
+}
+
+impl Relay {
+    /// `outside` means that no transaction is open, and `read_only` that the client requested read-only
+    /// mode.
+    pub(super) fn new(group: Group, outside: bool, read_only: bool) -> Self {
+        Self {
+            awaited: group.answers(),
+            orderable: outside && !read_only && !group.begins() && !group.copies(),
+            read_only,
+            group,
+            parsed: 0,
+            descriptions: 0,
+            awaits_columns: false,
+            done: 0,
+            described: false,
+            rows: false,
+            notices: 0,
+            writes: false,
+        }
+    }
+
+    /// Whether the group can be ordered instead of returning this error.
+    fn can_be_ordered(&self, code: Option<&str>) -> bool {
+        code == Some(READ_ONLY) && self.orderable && !self.rows && self.done < self.group.executed.len()
+    }
+
+    /// Records that this message is forwarded to the client.
+    fn pass(&mut self, message: &Frame) {
+        let tag = message.tag();
+        self.descriptions += usize::from(tag == b't');
+        let follows_parameters = std::mem::replace(&mut self.awaits_columns, tag == b't');
+        if (tag == b't' || tag == b'T' && follows_parameters)
+            && let Some(Some(statement)) = self.group.described.get(self.descriptions - 1)
+        {
+            statement.on_description(message);
+        }
+        match tag {
+            b'T' | b'n' => self.described = true,
+            b'D' => self.rows = true,
+            b'N' => self.notices += 1,
+            b'C' | b'I' | b's' => {
+                self.done += 1;
+                (self.described, self.rows, self.notices) = (false, false, 0);
+            }
+            _ => {}
+        }
+    }
+
+    /// A replacement for a PostgreSQL error that would be misleading behind sequeld.
+    fn explain(&self, error: &Frame) -> Option<Message> {
+        let field = |field| error_field(error.body(), field);
+        match field(b'C')? {
+            // The PostgreSQL routine that raised the error.
+            "55000" if matches!(field(b'R'), Some("lastval" | "currval_oid")) => {
+                let message = field(b'M').unwrap_or_default();
+                Some(Message::error("55000", message).hint(
+                    "Another session writes for all clients. Use INSERT … RETURNING, or send both statements in one message.",
+                ))
+            }
+            READ_ONLY if self.read_only => None,
+            READ_ONLY if self.group.copies() => Some(
+                Message::error("0A000", "COPY … TO cannot write, nor stand in one message with what writes")
+                    .hint("Write first, or use INSERT, UPDATE or DELETE with RETURNING."),
+            ),
+            READ_ONLY if self.orderable => {
+                Some(Message::error("0A000", "the statement has returned rows before it writes").hint(
+                    "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), CALL or DO.",
+                ))
+            }
+            READ_ONLY if self.group.rolls_back() => Some(rolled_back()),
+            READ_ONLY => Some(interactive_write()),
+            _ => None,
+        }
+    }
+}
+
+impl Session {
+    /// Handles a message from the database.
+    pub(super) fn on_database(&mut self, message: &Frame) {
+        if message.tag() == b'Z' {
+            self.transaction = message.body().first().copied().unwrap_or(b'I');
+            (self.unsynced, self.skipping) = (false, false);
+            if self.transaction == b'I' {
+                self.statements.end_portals();
+                self.read_only = None;
+            }
+        }
+        if message.tag() == b'S' {
+            self.on_parameter(message);
+            return;
+        }
+        match std::mem::replace(&mut self.state, State::Idle) {
+            State::Relaying(relay) => self.on_relayed(relay, message),
+            State::Closing(group) if message.tag() == b'Z' => self.prepare(group),
+            State::Querying(group, error) => self.on_settings(group, error, message),
+            State::Repeating(group) if message.tag() == b'Z' => self.finish(group.end),
+            State::Repeating(group) if message.tag() == b'E' => {
+                let reason = error_field(message.body(), b'M').unwrap_or_default();
+                let text =
+                    format!("the write is committed, and what concerns the session has failed: {reason}");
+                warning(text).put(&mut self.to_client);
+                self.statements.not_executed(&group.after);
+                self.state = State::Repeating(group);
+            }
+            other => {
+                let is_expected = matches!(other, State::Closing(_) | State::Repeating(_));
+                if matches!(message.tag(), b'A' | b'N' | b'E') && !is_expected {
+                    self.to_client.put_slice(message.bytes());
+                }
+                self.state = other;
+            }
+        }
+    }
+
+    /// The local session is read-only. That is hidden from the client, which can still write through the log.
+    fn on_parameter(&mut self, message: &Frame) {
+        self.settings.non_default = None;
+        if self.dialect == Dialect::Postgres && message.body() == b"default_transaction_read_only\0off\0" {
+            let error = Message::error("0A000", "a session that writes to its own database only is ended")
+                .hint("Write without changing default_transaction_read_only: sequeld gives every write its place in the order.");
+            Message { severity: "FATAL", ..error }.put(&mut self.to_client);
+            self.end();
+        } else if message.body().starts_with(b"default_transaction_read_only\0") {
+            parameter_status(&mut self.to_client, "default_transaction_read_only", "off");
+        } else {
+            self.to_client.put_slice(message.bytes());
+        }
+    }
+
+    /// Handles the settings that a write has to carry. If the client has cancelled the query for them,
+    /// nothing is written.
+    fn on_settings(&mut self, group: Group, error: Option<Frame>, message: &Frame) {
+        let error = match message.tag() {
+            b'E' => Some(message.clone()),
+            b'A' => {
+                self.to_client.put_slice(message.bytes());
+                error
+            }
+            b'D' => {
+                self.settings.answer(message);
+                error
+            }
+            b'Z' => {
+                match error {
+                    Some(error) => self.fail(&group, error.bytes()),
+                    None => self.prepare(group),
+                }
+                return;
+            }
+            _ => error,
+        };
+        self.state = State::Querying(group, error);
+    }
+
+    fn on_relayed(&mut self, mut relay: Relay, message: &Frame) {
+        let mut is_last = false;
+        match message.tag() {
+            b'Z' if relay.writes => {
+                let Relay { group, done, described, notices, .. } = relay;
+                self.prepare(group.from(done, described, notices));
+                return;
+            }
+            b'Z' => {
+                self.put_ready();
+                return;
+            }
+            b'A' => self.to_client.put_slice(message.bytes()),
+            _ if relay.writes => {}
+            b'E' => {
+                // The database does not know the statements that it has not reached.
+                let unknown = relay.group.pending_parses.get(relay.parsed..).unwrap_or_default();
+                self.statements.mark_unprepared(unknown);
+                let code = error_field(message.body(), b'C');
+                if relay.can_be_ordered(code) {
+                    relay.writes = true;
+                    if relay.group.end == End::Flush {
+                        empty(&mut self.to_database, b'S');
+                    }
+                } else {
+                    match relay.explain(message) {
+                        Some(error) => error.put(&mut self.to_client),
+                        None => self.to_client.put_slice(message.bytes()),
+                    }
+                    self.statements.not_executed(relay.group.executed.get(relay.done..).unwrap_or_default());
+                    self.on_error();
+                    self.skipping = !relay.group.simple;
+                    is_last = true;
+                }
+            }
+            tag => {
+                let is_own = tag == b'1'
+                    && relay
+                        .group
+                        .pending_parses
+                        .get(relay.parsed)
+                        .is_some_and(|pending_parses| pending_parses.is_injected);
+                relay.parsed += usize::from(tag == b'1');
+                if !is_own {
+                    self.to_client.put_slice(message.bytes());
+                    relay.pass(message);
+                }
+            }
+        }
+        if matches!(message.tag(), b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's') {
+            relay.awaited = relay.awaited.saturating_sub(1);
+            is_last |= relay.awaited == 0;
+        }
+        if relay.group.end == End::Flush && is_last && !relay.writes {
+            return;
+        }
+        self.state = State::Relaying(relay);
+    }
+}

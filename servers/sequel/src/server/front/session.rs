@@ -1,0 +1,330 @@
+//! The sans-IO state of a client session, which routes each message to the local database or to the log.
+//!
+//! Local transactions are read-only. A statement that is likely to write is ordered immediately. One that the
+//! database rejects as a write is ordered then, transparently to the client.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+
+use super::answers::{hidden_write, interactive_write, malformed_message, warning};
+use super::group::{End, Group, query};
+use super::relay::Relay;
+use super::settings::{Reads, Settings};
+use super::statements::{Bound, Statements};
+use crate::core::request::Request;
+use crate::sql::{Catalog, Dialect, Kind, transactions};
+use crate::wire::{Bind, Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) dialect: Dialect,
+    pub(super) statements: Statements,
+    pub(super) settings: Settings,
+    /// The catalog against which the last write was checked; `None` if the backend provides none.
+    pub(super) catalog: Option<Arc<Catalog>>,
+    /// `I` outside of transactions, `T` in one, `E` in one that has failed.
+    pub(super) transaction: u8,
+    /// Whether the open transaction is read-only, if the client has specified it.
+    pub(super) read_only: Option<bool>,
+    /// Messages of the extended protocol since the last `Sync` or `Flush`.
+    messages: Vec<Frame>,
+    /// Their total size in bytes.
+    waiting: usize,
+    /// A `Query` that arrived after such messages.
+    held: Option<Frame>,
+    /// The rest of a `Query` that has several transactions. Each is a request of its own, and an error ends
+    /// them.
+    pub(super) later_transactions: VecDeque<Frame>,
+    pub(super) state: State,
+    /// Whether the database has got messages of the extended protocol and no `Sync` after them.
+    pub(super) unsynced: bool,
+    /// Whether the database skips everything up to the next `Sync`, because of an error.
+    pub(super) skipping: bool,
+    /// Whether this session does the same, because the log returned an error.
+    discarding: bool,
+    /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next
+    /// `Sync`.
+    pub(super) has_flushed_write: bool,
+    pub(super) order: Option<Request>,
+    /// Whether the request in the log has a name and a login.
+    pub(super) is_named: bool,
+    ended: bool,
+    pub(super) to_client: BytesMut,
+    pub(super) to_database: BytesMut,
+}
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// Ready for the client's next messages.
+    Idle,
+    /// Relaying the database's response.
+    Relaying(Relay),
+    /// The database finishes its pending work before this group is ordered.
+    Closing(Group),
+    /// The database is queried for the settings or prepared statements that this group needs. It may return
+    /// an error.
+    Querying(Group, Option<Frame>),
+    /// Waiting for the catalog, to decide whether this group is a read.
+    Classifying(Group),
+    /// Waiting for the catalog, to check this write.
+    AwaitingCatalog(Group),
+    /// Waiting for the log's answer.
+    Ordered(Group),
+    /// Waiting for a read barrier.
+    Syncing(Group),
+    /// The database runs the session-level statements, after the log has executed the rest.
+    Repeating(Group),
+}
+
+impl Session {
+    pub(super) fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            statements: Statements::new(dialect),
+            settings: Settings::default(),
+            catalog: None,
+            transaction: b'I',
+            read_only: None,
+            messages: Vec::new(),
+            waiting: 0,
+            held: None,
+            later_transactions: VecDeque::new(),
+            state: State::Idle,
+            unsynced: false,
+            skipping: false,
+            discarding: false,
+            has_flushed_write: false,
+            order: None,
+            is_named: false,
+            ended: false,
+            to_client: BytesMut::new(),
+            to_database: BytesMut::new(),
+        }
+    }
+
+    /// Whether the session is ready for the client's next message.
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    /// Whether no transaction is open, so that a pause is invisible to the client.
+    pub(super) const fn is_between_transactions(&self) -> bool {
+        self.is_idle() && self.transaction == b'I' && !self.unsynced
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        self.ended
+    }
+
+    /// Ends the session once the pending output is sent.
+    pub(super) const fn end(&mut self) {
+        self.ended = true;
+    }
+
+    /// Takes the request that is to be ordered.
+    pub(super) const fn take_order(&mut self) -> Option<Request> {
+        self.order.take()
+    }
+
+    /// Takes a client message that was waiting for its predecessors to finish.
+    pub(super) fn take_held(&mut self) -> Option<Frame> {
+        self.held.take().or_else(|| self.later_transactions.pop_front())
+    }
+
+    /// Applies the client's startup parameters.
+    pub(super) fn on_startup(&mut self, settings: &[(String, String)]) {
+        self.settings.on_startup(settings);
+        self.statements.read_only = self.settings.read_only;
+    }
+
+    /// Handles a message from the client.
+    pub(super) fn on_client(&mut self, message: Frame) {
+        if self.discarding && !matches!(message.tag(), b'S' | b'X') {
+            return;
+        }
+        self.discarding = false;
+        match message.tag() {
+            b'Q' if !self.messages.is_empty() => {
+                let mut flush = BytesMut::new();
+                empty(&mut flush, b'H');
+                self.held = Some(message);
+                if let Ok(Some(flush)) = Frame::take(&mut flush) {
+                    self.on_end(flush);
+                }
+            }
+            b'Q' => self.on_query(message),
+            b'P' | b'B' | b'D' | b'E' | b'C' => {
+                self.waiting += message.bytes().len();
+                if self.waiting > MAX_FRAME {
+                    let length = i64::try_from(self.waiting).unwrap_or(i64::MAX);
+                    self.on_unreadable(message.tag(), WireError::Length(length));
+                } else {
+                    self.messages.push(message);
+                }
+            }
+            b'S' | b'H' => self.on_end(message),
+            b'X' => self.ended = true,
+            // Unsolicited `COPY` data.
+            b'd' | b'c' | b'f' => {}
+            _ => {
+                Message::error("0A000", "sequeld does not know this message of the protocol")
+                    .put(&mut self.to_client);
+                ready(&mut self.to_client, self.transaction);
+            }
+        }
+    }
+
+    fn on_query(&mut self, message: Frame) {
+        let parts = transactions(self.dialect, Body(message.body()).text().unwrap_or_default());
+        self.later_transactions.extend(parts.iter().skip(1).map(|part| query(part)));
+        let first = parts.first().map(|part| query(part));
+        match Group::simple(first.unwrap_or(message), &mut self.statements) {
+            Ok(group) => self.begin(group),
+            Err(error) => self.on_unreadable(b'Q', error),
+        }
+    }
+
+    /// Handles a malformed message of this type, or a malformed predecessor.
+    pub(super) fn on_unreadable(&mut self, tag: u8, error: WireError) {
+        if self.discarding {
+            return;
+        }
+        malformed_message(error).put(&mut self.to_client);
+        if tag == b'Q' {
+            ready(&mut self.to_client, self.transaction);
+        } else {
+            self.messages.clear();
+            self.waiting = 0;
+            self.discarding = true;
+        }
+    }
+
+    /// Handles the message that completes a group of the extended protocol.
+    fn on_end(&mut self, message: Frame) {
+        let mut messages = std::mem::take(&mut self.messages);
+        self.waiting = 0;
+        messages.push(message.clone());
+        match Group::extended(messages, &mut self.statements) {
+            Ok(group) => self.begin(group),
+            Err(error) => {
+                self.on_unreadable(message.tag(), error);
+                if message.tag() == b'S' {
+                    self.on_client(message);
+                }
+            }
+        }
+    }
+
+    pub(super) fn begin(&mut self, group: Group) {
+        let outside = self.transaction == b'I' && !self.skipping;
+        let may_hide_write = self.catalog.is_some() && !self.skipping && group.calls().next().is_some();
+        let read_only = || group.read_only(self.read_only.unwrap_or(self.settings.read_only));
+        if may_hide_write && group.hides_write.is_none() && !read_only() {
+            self.state = State::Classifying(group);
+        } else if let Some(message) = group.refusal().filter(|_| outside) {
+            let error = message.bytes();
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.fail(&group, &error);
+        } else if self.has_flushed_write && group.rolls_back() {
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.fail(
+                &group,
+                &Message::error("0A000", "ROLLBACK cannot undo a write whose result was fetched").bytes(),
+            );
+        } else if outside && group.is_orderable() && !group.read_only(self.settings.read_only) {
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.prepare(group);
+        } else if !self.skipping && group.executed.iter().any(|bound| bound.statement.bypasses_read_only) {
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.fail(&group, &interactive_write().bytes());
+        } else if group.hides_write == Some(true) {
+            self.statements.mark_unprepared(&group.pending_parses);
+            self.fail(&group, &hidden_write().bytes());
+        } else if outside && self.settings.reads == Reads::Synced && group.depends_on_state() {
+            self.order = Some(Request::barrier());
+            self.state = State::Syncing(group);
+        } else {
+            self.relay(group);
+        }
+    }
+
+    /// Sends a group to the local database.
+    pub(super) fn relay(&mut self, group: Group) {
+        group.executed.iter().for_each(|bound| self.changes(bound));
+        for frame in &group.frames {
+            self.to_database.put_slice(frame.bytes());
+        }
+        let outside = self.transaction == b'I';
+        self.unsynced = group.end == End::Flush;
+        if self.unsynced && group.open() > 0 {
+            // The database confirms this at the next `Sync`.
+            self.transaction = b'T';
+        }
+        if self.unsynced && (self.skipping || group.answers() == 0) {
+            return;
+        }
+        let read_only = self.read_only.unwrap_or(self.settings.read_only);
+        self.state = State::Relaying(Relay::new(group, outside, read_only));
+    }
+
+    /// Tracks a statement's changes to the session.
+    pub(super) fn changes(&mut self, bound: &Bound) {
+        let is_setting = matches!(bound.statement.kind, Kind::Setting | Kind::Session);
+        if is_setting || bound.statement.may_set {
+            let bind = bound.bind.as_ref().and_then(|bind| Bind::read(bind.body()).ok());
+            self.settings.changed(
+                &bound.statement.executed_tokens(),
+                &bind.map(|bind| bind.values).unwrap_or_default(),
+            );
+        }
+        if let Some(access_mode) = bound.statement.access_mode {
+            let place = if access_mode.of_session {
+                &mut self.settings.read_only
+            } else {
+                self.read_only.get_or_insert_default()
+            };
+            *place = access_mode.read_only;
+        }
+        self.statements.read_only = self.read_only.unwrap_or(self.settings.read_only);
+        if is_setting && matches!(bound.statement.tag().as_str(), "DISCARD ALL" | "DEALLOCATE ALL") {
+            self.statements.forget();
+        }
+    }
+
+    /// Ends a group with an error.
+    pub(super) fn fail(&mut self, group: &Group, error: &[u8]) {
+        self.to_client.put_slice(error);
+        self.statements.not_executed(&group.executed);
+        self.statements.not_executed(&group.after);
+        self.on_error();
+        self.discarding = group.end == End::Flush;
+        self.finish(group.end);
+    }
+
+    /// Handles an error sent to the client, which in PostgreSQL rolls back everything since the last `Sync`.
+    pub(super) fn on_error(&mut self) {
+        self.later_transactions.clear();
+        if std::mem::take(&mut self.has_flushed_write) {
+            let text = "the writes whose results were fetched before this error stay committed";
+            warning(text.to_owned()).put(&mut self.to_client);
+        }
+    }
+
+    /// Completes a group.
+    pub(super) fn finish(&mut self, end: End) {
+        if end == End::Ready {
+            self.put_ready();
+        }
+        self.statements.end_portals();
+    }
+
+    /// Sends `ReadyForQuery`, unless more of the message remains.
+    pub(super) fn put_ready(&mut self) {
+        self.has_flushed_write = false;
+        if self.later_transactions.is_empty() {
+            ready(&mut self.to_client, self.transaction);
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! The settings of a client session: those that a write carries, and sequeld's own.
+
+use std::sync::{Arc, Weak};
+
+use bytes::BytesMut;
+
+use super::access_mode::is_on;
+use crate::sql::{Catalog, DEFAULT_SETTINGS, Tokens, name};
+use crate::storage::postgres::search_path;
+use crate::wire::{Body, Frame, frame, put_text};
+
+/// Settings that affect results, and whose default depends on the installation. A write carries one if its
+/// session or a definition names it.
+const ON_DEMAND: &[&str] = &[
+    "backslash_quote",
+    "gin_fuzzy_search_limit",
+    "lc_monetary",
+    "lc_numeric",
+    "lc_time",
+    "quote_all_identifiers",
+    "row_security",
+    "timezone_abbreviations",
+    "transform_null_equals",
+    "xmlbinary",
+];
+
+/// The prefixes of extension settings that affect results, and that every role may set.
+const EXTENSION_PREFIXES: &[&str] = &["hnsw.", "isn.", "ivfflat.", "pg_trgm.", "plpgsql.check_asserts"];
+
+/// The maximum number of settings that a session queries because definitions name them. A query has at most
+/// 1,664 columns.
+const MAX_LEARNED: usize = 1_000;
+
+/// The consistency level of reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Reads {
+    /// Read the local database immediately.
+    #[default]
+    Local,
+    /// Read the local database after it has applied all earlier writes.
+    Synced,
+}
+
+/// The client's settings.
+#[derive(Debug, Default)]
+pub(super) struct Settings {
+    pub(super) reads: Reads,
+    /// The name of the next request.
+    pub(super) request: Option<String>,
+    /// The user that has logged in, if there are logins.
+    pub(super) login: Option<String>,
+    /// Whether transactions are read-only by default.
+    pub(super) read_only: bool,
+    /// Whether warnings about writes become errors: the client's choice, and the server's default.
+    strict: Option<bool>,
+    pub(super) strict_by_default: bool,
+    /// The values of `reads`, `read_only` and `strict` with which the client connected.
+    initial: (Reads, bool, Option<bool>),
+    /// Names with a dot, which PostgreSQL lists nowhere, and those of [`ON_DEMAND`].
+    custom: Vec<String>,
+    /// Those that a write carries even if they are empty: the applier's session may have started after an
+    /// `ALTER DATABASE … SET` that this one has not seen.
+    presets: Vec<String>,
+    /// The catalog whose names are among them.
+    learned: Weak<Catalog>,
+    /// Those that a write has to carry, if they were queried since the last change.
+    pub(super) non_default: Option<Vec<(String, String)>>,
+    /// The values after a `RESET`, and whether the last query was for those.
+    pub(super) reset_values: Vec<(String, String)>,
+    queries_reset_values: bool,
+}
+
+impl Settings {
+    /// Applies the client's startup parameters, given by name or as `options=-c name=value`.
+    pub(super) fn on_startup(&mut self, settings: &[(String, String)]) {
+        for (name, value) in settings {
+            self.set(name, value.clone());
+            for option in value.split_whitespace().filter(|_| name == "options") {
+                let option =
+                    option.strip_prefix("-c").or_else(|| option.strip_prefix("--")).unwrap_or(option);
+                if let Some((name, value)) = option.split_once('=') {
+                    self.set(name, value.to_owned());
+                }
+            }
+        }
+        self.initial = (self.reads, self.read_only, self.strict);
+    }
+
+    /// Tracks a statement that may change settings.
+    pub(super) fn changed(&mut self, tokens: &Tokens<'_>, values: &[Option<&[u8]>]) {
+        match tokens.text(0).to_ascii_lowercase().as_str() {
+            "reset" | "discard" if tokens.is(1, "all") => {
+                (self.reads, self.read_only, self.strict) = self.initial;
+                self.request = None;
+            }
+            "set" | "reset" => {
+                let first = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+                let (name, end) = setting(tokens, first);
+                self.set(&name, text(tokens, end + 1, values));
+            }
+            _ => {
+                if tokens.call(&["set_limit"]).is_some() {
+                    self.set("pg_trgm.similarity_threshold", String::new());
+                }
+                for at in (0..tokens.len()).filter(|&at| tokens.is(at, "set_config")) {
+                    self.set(&text(tokens, at + 2, values), text(tokens, at + 4, values));
+                }
+            }
+        }
+        self.non_default = None;
+    }
+
+    fn set(&mut self, name: &str, value: String) {
+        let name = name.to_ascii_lowercase();
+        match name.as_str() {
+            "sequel.reads" => {
+                // A misspelt value must not weaken reads.
+                let is_local = value.is_empty() || value.eq_ignore_ascii_case("local");
+                self.reads = if is_local { Reads::Local } else { Reads::Synced };
+            }
+            "sequel.strict" => {
+                // A misspelt value must not switch it off.
+                let is = |tokens: &[&str]| tokens.iter().any(|word| value.eq_ignore_ascii_case(word));
+                self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
+            }
+            "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
+            "default_transaction_read_only" => self.read_only = is_on(&value),
+            _ if name.starts_with("sequel.") => {}
+            _ if (name.contains('.') || ON_DEMAND.contains(&name.as_str()))
+                && !self.custom.contains(&name) =>
+            {
+                self.custom.push(name);
+            }
+            _ => {}
+        }
+    }
+
+    /// Registers the settings that definitions use. A function may have set them unnoticed.
+    pub(super) fn learn_from(&mut self, catalog: &Arc<Catalog>) {
+        if self.learned.as_ptr() != Arc::as_ptr(catalog) {
+            self.learned = Arc::downgrade(catalog);
+            catalog.settings().for_each(|name| self.learn(name, catalog));
+        }
+    }
+
+    /// Registers a setting that a write may read.
+    pub(super) fn learn(&mut self, name: &str, catalog: &Catalog) {
+        let is_reserved = catalog.is_reserved(name) && !is_extension_setting(name);
+        if !is_on_demand(name) || is_reserved || self.custom.len() >= MAX_LEARNED {
+            return;
+        }
+        for (names, belongs) in [(&mut self.custom, true), (&mut self.presets, catalog.is_preset(name))] {
+            if belongs && !names.iter().any(|known| known == name) {
+                names.push(name.to_owned());
+                self.non_default = None;
+            }
+        }
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.strict.unwrap_or(self.strict_by_default)
+    }
+
+    /// Writes the query for the settings that a write has to carry, now or after a `RESET`.
+    pub(super) fn settings_query(&mut self, after_reset: bool, out: &mut BytesMut) {
+        self.queries_reset_values = after_reset;
+        let names =
+            DEFAULT_SETTINGS.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
+        let asked: Vec<String> = names
+            .map(|name| format!("coalesce(current_setting('{}', true), '')", name.replace('\'', "''")))
+            .collect();
+        let query = format!("SELECT {}", asked.join(", "));
+        let query = if after_reset { format!("RESET ROLE; RESET ALL; {query}; ROLLBACK") } else { query };
+        frame(out, b'Q', |out| put_text(out, &query));
+    }
+
+    /// Handles the result of that query.
+    pub(super) fn answer(&mut self, row: &Frame) {
+        let mut body = Body(row.body());
+        let values = body.list(Body::value).unwrap_or_default();
+        let values =
+            values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()).into_owned());
+        let default = DEFAULT_SETTINGS.iter().map(|&(name, default)| (name.to_owned(), default));
+        let names = default.chain(self.custom.iter().map(|name| (name.clone(), "")));
+        let is_needed = |((name, default), value): &((String, &str), String)| {
+            // The setting of an extension has a type, and is empty only until its library is loaded.
+            let may_be_empty =
+                (self.queries_reset_values || self.presets.contains(name)) && !is_extension_setting(name);
+            default != value || may_be_empty
+        };
+        let needed = names.zip(values).filter(is_needed).map(|((name, _), value)| {
+            let value = if name == "search_path" { search_path(&value) } else { value };
+            (name, value)
+        });
+        if self.queries_reset_values {
+            self.reset_values = needed.collect();
+        } else {
+            self.non_default = Some(needed.collect());
+        }
+    }
+}
+
+/// Whether writes carry the setting with this lowercase name.
+pub(super) fn is_propagated(name: &str) -> bool {
+    is_on_demand(name) || DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(name))
+}
+
+fn is_extension_setting(name: &str) -> bool {
+    EXTENSION_PREFIXES.iter().any(|start| name.starts_with(start))
+}
+
+fn is_on_demand(name: &str) -> bool {
+    let is_part = |part: &str| {
+        part.starts_with(|c: char| c.is_alphabetic() || c == '_')
+            && part.chars().all(|c| c.is_alphanumeric() || c == '_')
+    };
+    ON_DEMAND.contains(&name)
+        || name.contains('.') && !name.starts_with("sequel.") && name.split('.').all(is_part)
+}
+
+/// The value of a setting at the start of a request that carries `sent`.
+pub(super) fn sent_value(sent: &[(String, String)], name: &str) -> String {
+    if let Some((_, value)) = sent.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name)) {
+        return value.clone();
+    }
+    let default = DEFAULT_SETTINGS.iter().find(|(default, _)| default.eq_ignore_ascii_case(name));
+    let default = default.map_or("", |(_, value)| value);
+    if name == "search_path" { search_path(default) } else { default.to_owned() }
+}
+
+/// The name of the setting that begins at this token, and the index of the token after it.
+pub(super) fn setting(tokens: &Tokens<'_>, first: usize) -> (String, usize) {
+    let (mut found, mut at) = (name(tokens.text(first)), first + 1);
+    while tokens.text(at) == "." {
+        found = format!("{found}.{}", name(tokens.text(at + 1)));
+        at += 2;
+    }
+    (found, at)
+}
+
+/// A string literal of a statement, or the value of one of its parameters.
+fn text(tokens: &Tokens<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
+    let word = tokens.text(at);
+    let parameter = word.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
+    match parameter.and_then(|number| values.get(number.wrapping_sub(1))) {
+        Some(value) => String::from_utf8_lossy(value.unwrap_or_default()).into_owned(),
+        None => unquoted(word),
+    }
+}
+
+/// `SET search_path`, which must not hide the functions of sequeld from a request.
+pub(super) fn with_own_functions(sql: &str) -> String {
+    let tokens = Tokens::of(sql);
+    let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+    let is_path = tokens.is(0, "set") && tokens.is(at, "search_path") && tokens.len() > at + 2;
+    if !is_path || tokens.is(at + 2, "default") {
+        return sql.to_owned();
+    }
+    let (start, end) = (tokens.range(at + 2).start, tokens.range(tokens.len() - 1).end);
+    let path = if &sql[start..end] == "''" { "" } else { &sql[start..end] };
+    format!("{}{}", &sql[..start], search_path(path))
+}
+
+/// The value of a text in quotes, or of a token without them.
+pub(super) fn unquoted(text: &str) -> String {
+    let inner = text.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
+    inner.map_or_else(|| text.to_owned(), |inner| inner.replace("''", "'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_this_program_are_understood() {
+        let mut settings = Settings::default();
+        settings.changed(&Tokens::of("SET sequel.reads = 'sync'"), &[]);
+        assert_eq!(settings.reads, Reads::Synced);
+        settings.changed(&Tokens::of("set session sequel.reads to local"), &[]);
+        assert_eq!(settings.reads, Reads::Local);
+        settings.changed(&Tokens::of("SET sequel.request = 'order ''7'''"), &[]);
+        assert_eq!(settings.request.as_deref(), Some("order '7'"));
+        settings.changed(&Tokens::of("SELECT set_config('sequel.reads', $1, false)"), &[Some(b"sync")]);
+        assert_eq!(settings.reads, Reads::Synced);
+        settings.changed(&Tokens::of("RESET ALL"), &[]);
+        assert_eq!((settings.reads, settings.request), (Reads::Local, None));
+        let mut settings = Settings::default();
+        settings.on_startup(&[("options".to_owned(), "-c sequel.reads=sync".to_owned())]);
+        settings.changed(&Tokens::of("DISCARD ALL"), &[]);
+        assert_eq!(settings.reads, Reads::Synced);
+    }
+
+    #[test]
+    fn settings_that_postgresql_lists_nowhere_are_remembered() {
+        let mut settings = Settings::default();
+        settings.on_startup(&[
+            ("application_name".to_owned(), "a.b".to_owned()),
+            ("options".to_owned(), "-c app.first=1 --app.second=2".to_owned()),
+        ]);
+        settings.changed(&Tokens::of("SET LOCAL app.\"User\" = 7"), &[]);
+        let sql = "SELECT set_config('app.role', 'x', false), set_config($2, $1, true)";
+        settings.changed(&Tokens::of(sql), &[None, Some(b"app.b.c")]);
+        settings.changed(&Tokens::of("SET TIME ZONE 'a.b'"), &[]);
+        assert_eq!(settings.custom, ["app.first", "app.second", "app.user", "app.role", "app.b.c"]);
+    }
+
+    #[test]
+    fn a_request_finds_its_functions_in_every_path() {
+        for (sql, expected) in [
+            ("SET search_path TO a, b", "SET search_path TO a, b, sequel, pg_catalog"),
+            ("set local search_path = ''", "set local search_path = sequel, pg_catalog"),
+            ("SET search_path TO DEFAULT", "SET search_path TO DEFAULT"),
+            ("SET TimeZone = 'UTC'", "SET TimeZone = 'UTC'"),
+        ] {
+            assert_eq!(with_own_functions(sql), expected);
+        }
+    }
+}

@@ -1,0 +1,432 @@
+//! A client's prepared statements and portals.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+
+use bytes::{BufMut, BytesMut};
+
+use crate::sql::{
+    COMPUTED, Catalog, Dialect, Kind, Statement, Template, Tokens, Write, bypasses_read_only, kind, name,
+    needs_catalog, pin_types, split, unescaped, with_bound_setting_names, write,
+};
+use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
+
+use super::access_mode::{AccessMode, without_writing};
+use super::settings::with_own_functions;
+
+/// A statement that a client has sent.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    dialect: Dialect,
+    name: String,
+    pub(super) sql: String,
+    pub(super) types: Vec<u32>,
+    /// The types of all parameters, if the database has described them to the client.
+    described: OnceLock<Vec<u32>>,
+    /// Whether the database has described its columns to the client.
+    has_columns: AtomicBool,
+    pub(super) kind: Kind,
+    pub(super) access_mode: Option<AccessMode>,
+    /// Whether it calls a function that may change settings of the session.
+    pub(super) may_set: bool,
+    /// Whether its warnings need the current catalog.
+    pub(super) needs_catalog: bool,
+    /// Whether a read-only transaction would still perform its write.
+    pub(super) bypasses_read_only: bool,
+    /// The name that it has given to a template, if it is a `PREPARE`.
+    defines: Option<String>,
+    /// Its expansion for the log: an `EXECUTE` names a statement that only this session knows.
+    filled: Option<String>,
+    /// The rewritten text for the log, cached because prepared statements are reused.
+    written: Mutex<Option<Written>>,
+    /// The message that prepares it in the database.
+    parse: Frame,
+}
+
+#[derive(Debug)]
+struct Written {
+    /// The catalog with which it was checked.
+    catalog: Weak<Catalog>,
+    write: Result<Write, Message>,
+}
+
+/// A statement with its values.
+#[derive(Clone, Debug)]
+pub(super) struct Bound {
+    pub(super) statement: Arc<Prepared>,
+    /// The `Bind`; `None` in the simple protocol.
+    pub(super) bind: Option<Frame>,
+    /// Whether the client wants its columns described.
+    pub(super) describe: bool,
+}
+
+/// A `Parse` in flight to the database.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct PendingParse {
+    pub(super) name: String,
+    /// Whether it is injected, so that the client expects no response.
+    pub(super) is_injected: bool,
+}
+
+/// The statements and portals of a client, by name.
+#[derive(Debug)]
+pub(super) struct Statements {
+    dialect: Dialect,
+    /// Each with whether the database knows it.
+    prepared: HashMap<String, (Arc<Prepared>, bool)>,
+    /// Each with whether it was executed.
+    portals: HashMap<String, (Bound, bool)>,
+    /// Those of `PREPARE`.
+    templates: HashMap<String, Template>,
+    /// Whether the client's transactions are read-only.
+    pub(super) read_only: bool,
+}
+
+impl Prepared {
+    fn new(dialect: Dialect, kind: Kind, name: &str, sql: String, types: Vec<u32>) -> Self {
+        let mut out = BytesMut::new();
+        frame(&mut out, b'P', |out| {
+            put_text(out, name);
+            put_text(out, &sql);
+            out.put_u16(u16::try_from(types.len()).unwrap_or(u16::MAX));
+            types.iter().for_each(|&kind| out.put_u32(kind));
+        });
+        let parse =
+            Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"));
+        Self {
+            dialect,
+            sql,
+            name: name.to_owned(),
+            types,
+            described: OnceLock::new(),
+            has_columns: AtomicBool::new(false),
+            kind,
+            access_mode: None,
+            may_set: false,
+            needs_catalog: false,
+            bypasses_read_only: false,
+            defines: None,
+            filled: None,
+            written: Mutex::default(),
+            parse,
+        }
+    }
+
+    pub(super) fn tokens(&self) -> Tokens<'_> {
+        Tokens::in_dialect(self.dialect, &self.sql)
+    }
+
+    /// The same, with the statement that an `EXECUTE` names in its place.
+    pub(super) fn executed_tokens(&self) -> Tokens<'_> {
+        Tokens::in_dialect(self.dialect, self.filled.as_ref().unwrap_or(&self.sql))
+    }
+
+    fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        written.take_if(|written| written.catalog.as_ptr() != Arc::as_ptr(catalog));
+        let written = written.get_or_insert_with(|| Written {
+            catalog: Arc::downgrade(catalog),
+            write: write(self.dialect, self.filled.as_ref().unwrap_or(&self.sql), catalog),
+        });
+        written.write.clone()
+    }
+
+    /// Records a part of the description that is sent to the client.
+    pub(super) fn on_description(&self, message: &Frame) {
+        if message.tag() == b'T' {
+            self.has_columns.store(true, Ordering::Relaxed);
+        } else if let Ok(types) = Body(message.body()).list(|body| body.i32().map(i32::cast_unsigned)) {
+            self.described.get_or_init(|| types);
+        }
+    }
+
+    /// Whether it changes a setting for a transaction only.
+    pub(super) fn is_local(&self) -> bool {
+        self.tokens().is(1, "local")
+    }
+
+    /// The setting of sequeld that it sets, if any.
+    pub(super) fn own_setting(&self) -> Option<String> {
+        let tokens = self.tokens();
+        let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        (tokens.is(at, "sequel") && tokens.text(at + 1) == ".").then(|| name(tokens.text(at + 2)))
+    }
+
+    /// Whether it is a `COMMIT AND CHAIN`, which begins another transaction.
+    pub(super) fn chains(&self) -> bool {
+        let tokens = self.tokens();
+        tokens.have(&["chain"]) && !tokens.have(&["no"])
+    }
+
+    /// Whether it sets a timeout or a transaction mode. A request has neither: a timeout would fire only on
+    /// the slower servers, and requests run serially in shared transactions.
+    pub(super) fn is_limit(&self) -> bool {
+        let tokens = self.tokens();
+        let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
+        tokens.is_one_of(at, &["exit_on_error", "transaction"])
+            || (name(tokens.text(at)).ends_with("_timeout") && tokens.text(at + 1) != ".")
+    }
+
+    /// PostgreSQL's command tag for it, if it returns no rows.
+    pub(super) fn tag(&self) -> String {
+        let tokens = self.tokens();
+        let first = tokens.text(0).to_ascii_uppercase();
+        match first.as_str() {
+            "START" => "START TRANSACTION".to_owned(),
+            "END" => "COMMIT".to_owned(),
+            "DISCARD" | "DEALLOCATE" if tokens.is(1, "all") => format!("{first} ALL"),
+            _ => first,
+        }
+    }
+}
+
+/// Functions that are called often, and change no settings.
+const HARMLESS_FUNCTIONS: &[&str] = &[
+    "abs",
+    "array_agg",
+    "avg",
+    "cast",
+    "coalesce",
+    "concat",
+    "count",
+    "current_database",
+    "current_schema",
+    "current_setting",
+    "date_part",
+    "date_trunc",
+    "exists",
+    "extract",
+    "filter",
+    "format",
+    "greatest",
+    "in",
+    "json_agg",
+    "jsonb_agg",
+    "jsonb_build_object",
+    "least",
+    "left",
+    "length",
+    "lower",
+    "max",
+    "min",
+    "now",
+    "nullif",
+    "over",
+    "pg_sleep",
+    "position",
+    "replace",
+    "right",
+    "round",
+    "row_number",
+    "string_agg",
+    "substring",
+    "sum",
+    "to_char",
+    "trim",
+    "unnest",
+    "upper",
+    "values",
+    "version",
+];
+
+/// Whether any other function may be called. A word before a parenthesis is not always a function, which
+/// costs only an extra query.
+fn calls_unknown(tokens: &Tokens<'_>) -> bool {
+    (0..tokens.len()).any(|at| {
+        tokens.text(at + 1) == "(" && tokens.is_name(at) && !tokens.is_one_of(at, HARMLESS_FUNCTIONS)
+    })
+}
+
+impl Bound {
+    /// The statement for the log, and what is known of it.
+    pub(super) fn order(&self, catalog: &Arc<Catalog>) -> Result<(Statement, Write), Message> {
+        let mut write = self.statement.write(catalog)?;
+        if self.statement.kind == Kind::Setting {
+            write.sql = with_own_functions(&write.sql);
+            // The session's local database repeats the statement.
+            write.effects.session_settings.clear();
+        }
+        let mut statement = Statement {
+            sql: std::mem::take(&mut write.sql),
+            types: self.statement.types.clone(),
+            describe: self.describe,
+            ..Statement::default()
+        };
+        if let Some(bind) = &self.bind {
+            let bind = Bind::read(bind.body()).map_err(|error| Message::error("08P01", error.to_string()))?;
+            statement.formats = bind.formats;
+            statement.values = bind.values.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect();
+            statement.results = bind.results;
+        }
+        if write.effects.session_settings.contains(COMPUTED)
+            && let Some(sql) = with_bound_setting_names(&statement.sql, &statement.values)
+        {
+            let bound = catalog.side_effects(&Tokens::of(&sql));
+            write.effects.session_settings = bound.session_settings;
+            write.effects.local_settings = bound.local_settings;
+        }
+        let described = self.statement.described.get().map_or(&[][..], Vec::as_slice);
+        pin_types(self.statement.dialect, &mut statement, described, catalog);
+        Ok((statement, write))
+    }
+}
+
+impl Statements {
+    pub(super) fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            prepared: HashMap::new(),
+            portals: HashMap::new(),
+            templates: HashMap::new(),
+            read_only: false,
+        }
+    }
+
+    /// The statements of a `Query`.
+    pub(super) fn simple(&mut self, sql: &str) -> Vec<Bound> {
+        let statements = split(self.dialect, sql);
+        let bound =
+            |sql| Bound { statement: Arc::new(self.define("", sql, Vec::new())), bind: None, describe: true };
+        statements.into_iter().map(bound).collect()
+    }
+
+    /// A `Parse`.
+    pub(super) fn parse(&mut self, body: &[u8]) -> Result<(), WireError> {
+        let parse = Parse::read(body)?;
+        let prepared = self.define(parse.statement, parse.sql, parse.types);
+        self.prepared.insert(parse.statement.to_owned(), (Arc::new(prepared), false));
+        Ok(())
+    }
+
+    fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
+        let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
+        let tokens = Tokens::in_dialect(self.dialect, sql);
+        let its_kind = kind(self.dialect, &tokens);
+        let access_mode = AccessMode::of(&its_kind, &tokens);
+        let changed = without_writing(&its_kind, sql, &tokens, self.read_only);
+        let text = changed.unwrap_or_else(|| sql.to_owned());
+        let mut prepared = Prepared {
+            access_mode,
+            may_set: calls_unknown(&tokens),
+            needs_catalog: needs_catalog(&tokens),
+            bypasses_read_only: its_kind == Kind::Write && bypasses_read_only(&tokens),
+            ..Prepared::new(self.dialect, its_kind, called, text, types)
+        };
+        if let Some((name, template)) = Template::of(sql, &tokens) {
+            // The database rejects a duplicate name.
+            if let Entry::Vacant(free) = self.templates.entry(name) {
+                prepared.defines = Some(free.key().clone());
+                free.insert(template);
+            }
+        } else if tokens.is(0, "execute")
+            && let Some(template) = self.templates.get(&name(tokens.text(1)))
+        {
+            let own = Tokens::of(template.sql());
+            prepared.kind = kind(self.dialect, &own);
+            prepared.bypasses_read_only = prepared.kind == Kind::Write && bypasses_read_only(&own);
+            prepared.may_set |= calls_unknown(&own);
+            prepared.filled = Some(template.fill(sql, &tokens));
+        } else if tokens.is(0, "deallocate") {
+            let name = name(tokens.text(if tokens.is(1, "prepare") { 2 } else { 1 }));
+            self.templates.remove(&name);
+            // The database would report an unknown statement.
+            if matches!(self.prepared.remove(&name), Some((_, false))) {
+                let nothing = "SET sequel.ignored = ''".to_owned();
+                return Prepared::new(self.dialect, Kind::Session, called, nothing, Vec::new());
+            }
+        }
+        prepared
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<Arc<Prepared>> {
+        self.prepared.get(name).map(|(prepared, _)| Arc::clone(prepared))
+    }
+
+    /// The database's name for a statement whose columns may have changed since they were described.
+    pub(super) fn stale<'a>(&self, statement: &'a Arc<Prepared>, catalog: &Arc<Catalog>) -> Option<&'a str> {
+        if !statement.has_columns.load(Ordering::Relaxed) || statement.name.is_empty() {
+            return None;
+        }
+        let (prepared, is_known) = self.prepared.get(&statement.name)?;
+        let written = statement.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current =
+            written.as_ref().is_some_and(|written| written.catalog.as_ptr() == Arc::as_ptr(catalog));
+        (*is_known && Arc::ptr_eq(prepared, statement) && !is_current).then_some(statement.name.as_str())
+    }
+
+    /// A `Bind`.
+    pub(super) fn bind(&mut self, frame: &Frame) -> Result<(), WireError> {
+        let mut body = Body(frame.body());
+        let (portal, statement) = (body.text()?, body.text()?);
+        match self.prepared.get(statement) {
+            Some((prepared, _)) => {
+                let bound =
+                    Bound { statement: Arc::clone(prepared), bind: Some(frame.clone()), describe: false };
+                self.portals.insert(portal.to_owned(), (bound, false));
+            }
+            // The database reports the missing statement.
+            None => drop(self.portals.remove(portal)),
+        }
+        Ok(())
+    }
+
+    /// A `Close`.
+    pub(super) fn close(&mut self, body: &[u8]) -> Result<(), WireError> {
+        let mut body = Body(body);
+        match (body.byte()?, body.text()?) {
+            (b'S', name) => drop(self.prepared.remove(name)),
+            (_, name) => drop(self.portals.remove(name)),
+        }
+        Ok(())
+    }
+
+    /// An `Execute`. Returns the portal, and whether it was executed before.
+    pub(super) fn execute(&mut self, name: &str) -> Option<(&Bound, bool)> {
+        let (bound, is_executed) = self.portals.get_mut(name)?;
+        Some((bound, std::mem::replace(is_executed, true)))
+    }
+
+    /// The `Parse` to inject before the database can use a statement, if it is not prepared there yet. Marks
+    /// it as prepared.
+    pub(super) fn ensure_prepared(&mut self, name: &str) -> Option<Frame> {
+        let (prepared, known) = self.prepared.get_mut(name)?;
+        (!std::mem::replace(known, true)).then(|| prepared.parse.clone())
+    }
+
+    /// Marks these statements as not prepared in the database after all.
+    pub(super) fn mark_unprepared(&mut self, pending_parses: &[PendingParse]) {
+        for PendingParse { name, .. } in pending_parses {
+            if let Some((_, known)) = self.prepared.get_mut(name) {
+                *known = false;
+            }
+        }
+    }
+
+    /// Forgets what these statements prepare, since the database has not executed them.
+    pub(super) fn not_executed(&mut self, statements: &[Bound]) {
+        for name in statements.iter().filter_map(|bound| bound.statement.defines.as_ref()) {
+            self.templates.remove(name);
+        }
+    }
+
+    /// Marks the unnamed statement as lost in the database.
+    pub(super) fn mark_unnamed_unprepared(&mut self) {
+        if let Some((_, known)) = self.prepared.get_mut("") {
+            *known = false;
+        }
+    }
+
+    /// Marks all statements as lost in the database.
+    pub(super) fn forget(&mut self) {
+        self.prepared.clear();
+        self.portals.clear();
+        self.templates.clear();
+    }
+
+    /// Closes all portals at the end of a transaction.
+    pub(super) fn end_portals(&mut self) {
+        self.portals.clear();
+    }
+}

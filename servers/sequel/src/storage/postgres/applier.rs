@@ -1,0 +1,392 @@
+//! The connection that executes requests.
+
+mod results;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+
+use super::catalog::Redefinitions;
+use super::connect::{Address, cancel};
+use super::history::History;
+use super::lock;
+use super::pipeline::{Answers, Capture, Link, Pipeline, PipelineError};
+use super::plans::plan_cache_mode;
+use super::prepared::Prepared;
+use super::schema::{EDITION, SCHEMA, edition, functions};
+use super::session::{open, prepare_own};
+use super::values::{array, explain, hex, time_text};
+use crate::core::request::{Request, Work};
+use crate::core::{DEDUPLICATION_WINDOW, Failure, Moment, Named, Outcome, Reply, Standing, Step};
+use crate::sql::begins_with;
+use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Instance, Interrupter, remember};
+
+const HAS_DEFERRED: &str = "SELECT sequel.has_deferred()";
+
+/// Executes requests on a PostgreSQL server.
+#[derive(Debug)]
+pub struct Applier {
+    address: Address,
+    /// The name that PostgreSQL shows as the application.
+    name: String,
+    link: Option<Link>,
+    has_logged_in: bool,
+    /// The message that cancels the statement of the current session.
+    cancel: watch::Sender<Bytes>,
+    history: History,
+    redefinitions: Redefinitions,
+    /// Whether the database has sequeld's schema.
+    has_schema: bool,
+    prepared: Prepared,
+    /// Whether there are deferred constraints.
+    deferred: bool,
+    /// Whether a commit has failed since the last successful one. A request may have violated a constraint
+    /// that it created itself.
+    has_failed_late: bool,
+    /// Whether a statement was cancelled. A request may have set a timeout, which is then cleared after each
+    /// of its statements.
+    was_cancelled: bool,
+    /// Whether a prepared statement was missing since the last commit: a request may have run `DEALLOCATE`.
+    has_lost_prepared: bool,
+    durable: bool,
+    /// Whether each request of the transaction has a savepoint.
+    savepoints: bool,
+}
+
+impl Applier {
+    /// Creates an applier for this address, without connecting.
+    #[must_use]
+    pub fn new(address: Address, name: String) -> Self {
+        Self {
+            address,
+            name,
+            link: None,
+            has_logged_in: false,
+            cancel: watch::Sender::default(),
+            history: History::default(),
+            redefinitions: Redefinitions::default(),
+            has_schema: false,
+            prepared: Prepared::default(),
+            deferred: false,
+            has_failed_late: false,
+            was_cancelled: false,
+            has_lost_prepared: false,
+            durable: false,
+            savepoints: true,
+        }
+    }
+
+    /// Counts schema-changing transactions in this counter.
+    #[must_use]
+    pub fn with_redefinitions(self, redefinitions: Redefinitions) -> Self {
+        Self { redefinitions, ..self }
+    }
+
+    /// Executes internal statements, and returns the first column of each one's rows.
+    async fn query_values(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
+        Ok(self.link()?.query_values(statements).await?)
+    }
+
+    fn link(&mut self) -> Result<&mut Link, DatabaseError> {
+        self.link.as_mut().ok_or_else(|| DatabaseError::Unavailable("not connected".to_owned()))
+    }
+
+    /// Switches to a new session, which has no history. If none can be opened, for example because of
+    /// `max_connections`, the current one is kept, so that clients are served during the first retries.
+    async fn renew(&mut self) -> Result<(), Failure> {
+        let new = open(&self.address, &self.name).await.map_err(|error| Failure::Error {
+            code: "08004".to_owned(),
+            message: format!("cannot open the new session that follows a change of definitions: {error}"),
+            reply: Reply::default(),
+        })?;
+        self.switch_to(new).await.map_err(|error| {
+            self.link = None;
+            Failure::Lost(error.to_string())
+        })
+    }
+
+    async fn switch_to(&mut self, mut new: Link) -> Result<(), DatabaseError> {
+        prepare_own(&mut new).await?;
+        lock::transfer(self.link()?, &mut new).await?;
+        self.begin_session(new);
+        self.deferred = self.query_values(&[HAS_DEFERRED]).await?[0] == [Some("t".to_owned())];
+        Ok(())
+    }
+
+    fn begin_session(&mut self, link: Link) {
+        self.cancel.send_replace(link.cancel.clone());
+        (self.link, self.prepared, self.history) = (Some(link), Prepared::default(), History::default());
+    }
+
+    /// Adds a step to the pipeline.
+    fn add(&mut self, pipeline: &mut Pipeline, step: &Step) {
+        match step {
+            Step::Begin { durable, restore, savepoints } => {
+                (self.durable, self.savepoints) = (*durable, *savepoints);
+                self.history.begin();
+                pipeline.execute("begin", &[], Capture::Nothing);
+                if *restore {
+                    pipeline.execute("restore", &[], Capture::Nothing);
+                }
+            }
+            Step::Recall { name, since } => {
+                pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Capture::Rows);
+            }
+            Step::Execute { request, moment, wanted } => self.execute(pipeline, request, *moment, *wanted),
+            Step::Undo => {
+                pipeline.execute("undo", &[], Capture::Nothing);
+                pipeline.execute("release", &[], Capture::Nothing);
+                self.replan(pipeline);
+            }
+            Step::Finish { previous, standing, named } => {
+                // The last request may have changed the role.
+                pipeline.execute("owner", &[], Capture::Nothing);
+                let may_redefine = if self.history.may_redefine() { "t" } else { "f" };
+                pipeline.execute("redefined", &[Some(may_redefine)], Capture::Rows);
+                if self.prepared.redefined || self.history.began_fresh() || self.durable {
+                    pipeline.execute("forget", &[], Capture::Nothing);
+                }
+                for Named { name, position, reply } in named {
+                    let since = position.saturating_sub(DEDUPLICATION_WINDOW).to_string();
+                    let (position, reply) = (position.to_string(), hex(&remember(reply)));
+                    let values = [name, &position, &reply, &since].map(|value| Some(value.as_str()));
+                    pipeline.execute("name", &values, Capture::Nothing);
+                }
+                let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
+                let senders =
+                    array(standing.senders.keys().map(|sender| sender.cast_signed().to_string()).collect());
+                let numbers = array(standing.senders.values().map(ToString::to_string).collect());
+                let (previous, next) = (previous.to_string(), standing.position.to_string());
+                let time = standing.time.to_string();
+                let values = [&previous, &next, &time, &senders, &numbers].map(|value| Some(value.as_str()));
+                pipeline.execute("finish", &values, Capture::Nothing);
+            }
+            Step::Commit => {
+                if self.durable {
+                    pipeline.execute("synced", &[], Capture::Nothing);
+                }
+                pipeline.execute("commit", &[], Capture::Nothing);
+            }
+            Step::Rollback => {
+                pipeline.execute("rollback", &[], Capture::Nothing);
+                pipeline.execute("redefined", &[Some("t")], Capture::Rows);
+                self.replan(pipeline);
+            }
+        }
+    }
+
+    /// Discards plans that depend on rolled-back definitions.
+    fn replan(&self, pipeline: &mut Pipeline) {
+        if self.prepared.redefined {
+            pipeline.execute("replan", &[], Capture::Nothing);
+        }
+    }
+
+    fn execute(&mut self, pipeline: &mut Pipeline, request: &Request, moment: Moment, wanted: bool) {
+        if self.savepoints {
+            pipeline.execute("savepoint", &[], Capture::Nothing);
+        }
+        let time = time_text(moment.time);
+        // A number from 0 to 1, taken from the upper bits.
+        let seed = ((moment.seed >> 11) as f64 / (1_u64 << 53) as f64).to_string();
+        let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let settings = plan_cache_mode(request).into_iter().chain(settings);
+        let names = array(settings.clone().map(|(name, _)| name));
+        let values = array(settings.map(|(_, value)| value));
+        self.history.execute(request, moment.position);
+        // Only such a transaction can make deferrable constraints that are not known yet.
+        let has_deferred = self.deferred || self.history.began_fresh();
+        pipeline.execute(
+            "request",
+            &[Some(&time), Some(&seed), Some(&names), Some(&values)],
+            Capture::Nothing,
+        );
+        if has_deferred {
+            pipeline.execute("defer", &[], Capture::Nothing);
+        }
+        let capture = if wanted || request.name.is_some() { Capture::Rows } else { Capture::Tag };
+        match &request.work {
+            Work::Nothing | Work::Compare | Work::Audit => {}
+            Work::Statements(statements) => {
+                let redefines = request.redefines();
+                if redefines {
+                    pipeline.execute("note", &[], Capture::Nothing);
+                }
+                for statement in statements {
+                    self.prepared.execute(pipeline, statement, &request.settings, capture);
+                    if statement.redefines() {
+                        // PL/pgSQL keeps the types of NEW's fields in its plans, on servers that have run it.
+                        pipeline.execute("replan", &[], Capture::Nothing);
+                    }
+                    if begins_with(&statement.sql, &["reset"]) {
+                        pipeline.execute("clock", &[Some(&time)], Capture::Nothing);
+                    }
+                    if self.was_cancelled {
+                        pipeline.execute("unlimited", &[], Capture::Nothing);
+                    }
+                }
+                if redefines {
+                    pipeline.execute("warn", &[], Capture::Notices);
+                }
+            }
+        }
+        if has_deferred || self.has_failed_late {
+            pipeline.execute("immediate", &[], Capture::Nothing);
+        }
+        if self.savepoints {
+            // If the next request fails, the session waits with the settings of this one.
+            pipeline.execute("no idle limit", &[], Capture::Nothing);
+            pipeline.execute("release", &[], Capture::Nothing);
+        }
+    }
+}
+
+impl Database for Applier {
+    async fn connect(&mut self) -> Result<Identity, DatabaseError> {
+        self.link = None;
+        let link = open(&self.address, &self.name).await.map_err(|error| match error {
+            // A write may have altered the role on all servers. An operator can revert that.
+            DatabaseError::Refused(reason) if self.has_logged_in => DatabaseError::Unavailable(reason),
+            error => error,
+        })?;
+        self.has_logged_in = true;
+        self.begin_session(link);
+        lock::acquire(self.link()?).await?;
+        let asked = [
+            "SELECT to_regclass('sequel.applied') IS NOT NULL",
+            "SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
+             WHERE c.relkind IN ('r', 'p', 'S', 'v', 'm') AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel'))",
+        ];
+        let answers = self.query_values(&asked).await?;
+        let installation = super::hazards::installation(self.link()?).await?;
+        let empty = answers[1] == [Some("t".to_owned())];
+        self.has_schema = answers[0] == [Some("t".to_owned())];
+        let log = if self.has_schema {
+            let mut log = self.query_values(&["SELECT log FROM sequel.applied"]).await?;
+            log.swap_remove(0).into_iter().next().flatten()
+        } else {
+            None
+        };
+        Ok(Identity { log, empty, kind: "PostgreSQL", installation })
+    }
+
+    async fn adopt(&mut self, log: &str) -> Result<(), DatabaseError> {
+        let log = log.replace('\'', "''");
+        let schema = if self.has_schema { "" } else { SCHEMA };
+        let functions = functions();
+        let sql = format!(
+            "BEGIN; {schema} {functions} TRUNCATE sequel.applied, sequel.senders, sequel.named, sequel.sequences; \
+             INSERT INTO sequel.applied VALUES ('{log}', 0, 0); SELECT sequel.save(seqrelid) FROM pg_catalog.pg_sequence; \
+             SET LOCAL synchronous_commit = on; COMMIT;"
+        );
+        self.history.note(true);
+        let link = self.link()?;
+        match link.query(&sql).await {
+            None => Ok(()),
+            Some(PipelineError::Refused(frame)) => Err(DatabaseError::Refused(format!(
+                "sequeld cannot make its schema in this database: {}",
+                explain(&frame)
+            ))),
+            Some(PipelineError::Lost(reason)) => Err(DatabaseError::Unavailable(reason)),
+        }
+    }
+
+    async fn leave(&mut self) -> Result<(), DatabaseError> {
+        if self.has_schema {
+            self.query_values(&["DELETE FROM sequel.applied"]).await?;
+        }
+        Ok(())
+    }
+
+    async fn standing(&mut self) -> Result<Standing, DatabaseError> {
+        let link = self.link()?;
+        // DDL fires this database's event triggers, so the functions are replaced only if they have changed.
+        let is_current = link.query_values(&[EDITION]).await?.concat() == [Some(edition())];
+        if !is_current && let Some(failure) = link.query(&functions()).await {
+            return Err(failure.into());
+        }
+        prepare_own(link).await?;
+        let asked = [
+            "SELECT position FROM sequel.applied",
+            "SELECT time FROM sequel.applied",
+            "SELECT sender FROM sequel.senders ORDER BY sender",
+            "SELECT number FROM sequel.senders ORDER BY sender",
+            HAS_DEFERRED,
+        ];
+        let answers = self.query_values(&asked).await?;
+        let numbers = |at: usize| -> Vec<i64> {
+            answers[at].iter().flatten().filter_map(|text| text.parse().ok()).collect()
+        };
+        self.deferred = answers[4] == [Some("t".to_owned())];
+        let senders = numbers(2).into_iter().zip(numbers(3));
+        Ok(Standing {
+            position: numbers(0).first().copied().unwrap_or(0).cast_unsigned(),
+            time: numbers(1).first().copied().unwrap_or(0),
+            senders: senders
+                .map(|(sender, number)| (sender.cast_unsigned(), number.cast_unsigned()))
+                .collect(),
+        })
+    }
+
+    async fn instance(&mut self) -> Result<Option<Instance>, DatabaseError> {
+        lock::instance(self.link()?).await
+    }
+
+    async fn lost(&mut self) -> String {
+        let Some(link) = &mut self.link else { return std::future::pending().await };
+        let reason = link.broken().await;
+        self.link = None;
+        reason
+    }
+
+    async fn snapshot(&mut self) -> Result<ChecksumFuture, DatabaseError> {
+        super::compare::snapshot(&self.address, &self.name).await
+    }
+
+    fn interrupter(&self) -> Option<Interrupter> {
+        self.link.as_ref()?;
+        let (address, request) = (self.address.clone(), self.cancel.subscribe());
+        Some(Box::new(move || {
+            let (address, request) = (address.clone(), request.borrow().clone());
+            Box::pin(async move {
+                if let Err(error) = cancel(&address, &request).await {
+                    tracing::warn!(%error, "cannot interrupt a write");
+                }
+            })
+        }))
+    }
+
+    async fn run(&mut self, steps: Vec<Step>) -> Outcome {
+        if self.history.needs_new_session(&steps)
+            && let Err(failure) = self.renew().await
+        {
+            return Outcome { steps: 0, results: Vec::new(), failure: Some(failure) };
+        }
+        let mut pipeline = Pipeline::default();
+        pipeline.unprepared = self.has_lost_prepared;
+        self.prepared.clean(&mut pipeline);
+        if self.prepared.redefined
+            && matches!(steps.first(), Some(Step::Begin { .. }))
+            && let Ok(answer) = self.query_values(&[HAS_DEFERRED]).await
+        {
+            self.deferred = answer[0] == [Some("t".to_owned())];
+            self.prepared.redefined = false;
+        }
+        let mut owners = Vec::new();
+        for (index, step) in steps.iter().enumerate() {
+            self.add(&mut pipeline, step);
+            if index + 1 == steps.len() && matches!(step, Step::Execute { .. }) && !self.savepoints {
+                pipeline.execute("no idle limit", &[], Capture::Nothing);
+            }
+            owners.resize(pipeline.len(), index);
+        }
+        let answers = match &mut self.link {
+            Some(link) => link.exchange(pipeline).await,
+            None => Answers {
+                done: Vec::new(),
+                begun: Bytes::new(),
+                failure: Some(PipelineError::Lost("not connected".to_owned())),
+            },
+        };
+        self.outcome(&steps, &owners, answers)
+    }
+}

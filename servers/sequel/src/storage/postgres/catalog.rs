@@ -1,0 +1,143 @@
+//! Caches the catalog for all sessions, and reloads it for the first write after a schema change.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::connect::Address;
+use super::pipeline::Link;
+use super::session::open;
+use crate::sql::Catalog;
+use crate::storage::DatabaseError;
+
+const QUERY: &str = include_str!("catalog.sql");
+
+/// The lifetime of a cached catalog. Definitions can also be changed in the database directly.
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// How long writes wait for a catalog.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the last catalog is reused after a failed reload.
+const RETRY_AFTER: Duration = Duration::from_secs(20);
+
+/// Counts the transactions that may have changed definitions. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct Redefinitions(Arc<AtomicU64>);
+
+/// The newest catalog of a database, and a connection that reads it.
+#[derive(Debug)]
+pub struct CatalogCache {
+    address: Address,
+    redefinitions: Redefinitions,
+    known: RwLock<Known>,
+    link: Mutex<Option<Link>>,
+}
+
+#[derive(Debug)]
+struct Known {
+    catalog: Arc<Catalog>,
+    /// Whether the catalog was ever read.
+    is_read: bool,
+    redefinitions: u64,
+    expires: Instant,
+}
+
+impl Redefinitions {
+    /// Counts one transaction, which must already be committed.
+    pub fn add(&self) {
+        self.0.fetch_add(1, Ordering::Release);
+    }
+
+    fn count(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+impl CatalogCache {
+    /// Creates an empty cache, without connecting.
+    #[must_use]
+    pub fn new(address: Address, redefinitions: Redefinitions) -> Self {
+        let known =
+            Known { catalog: Arc::default(), is_read: false, redefinitions: 0, expires: Instant::now() };
+        Self { address, redefinitions, known: RwLock::new(known), link: Mutex::default() }
+    }
+
+    /// The current catalog. If it cannot be read, writes continue with the last one.
+    pub async fn current(&self) -> Arc<Catalog> {
+        if let Some(catalog) = self.unchanged() {
+            return catalog;
+        }
+        let mut link = self.link.lock().await;
+        if let Some(catalog) = self.unchanged() {
+            return catalog;
+        }
+        let redefinitions = self.redefinitions.count();
+        let read = timeout(READ_TIMEOUT, self.read(&mut link)).await;
+        let read = read.unwrap_or_else(|_| {
+            Err(DatabaseError::Unavailable(format!("no answer within {READ_TIMEOUT:?}")))
+        });
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        known.redefinitions = redefinitions;
+        match read {
+            Ok(catalog) => {
+                (known.catalog, known.expires) = (Arc::new(catalog), Instant::now() + MAX_AGE);
+                known.is_read = true;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the definitions; warnings go by older ones for now");
+                known.expires = Instant::now() + RETRY_AFTER;
+            }
+        }
+        Arc::clone(&known.catalog)
+    }
+
+    /// A catalog that knows which functions hide their writes. Unless the database has one already, only a change
+    /// of definitions makes reads wait for a new catalog.
+    pub async fn for_reads(&self) -> Arc<Catalog> {
+        let last = {
+            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+            let is_current = known.is_read && known.redefinitions == self.redefinitions.count();
+            (is_current && !known.catalog.has_hidden_writes()).then(|| Arc::clone(&known.catalog))
+        };
+        match last {
+            Some(catalog) => catalog,
+            None => self.current().await,
+        }
+    }
+
+    fn unchanged(&self) -> Option<Arc<Catalog>> {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = known.redefinitions == self.redefinitions.count() && Instant::now() < known.expires;
+        counts.then(|| Arc::clone(&known.catalog))
+    }
+
+    /// A connection is reused only if it has responded.
+    async fn read(&self, capture: &mut Option<Link>) -> Result<Catalog, DatabaseError> {
+        let mut old = capture.take();
+        // The connection may predate a restart of the database.
+        if let Some(link) = &mut old
+            && link.query("").await.is_some()
+        {
+            old = None;
+        }
+        let mut link = match old {
+            Some(link) => link,
+            None => open(&self.address, "sequeld definitions").await?,
+        };
+        // The text of a default needs a lock on its table, and all writes of this server wait meanwhile.
+        link.query_values(&["SET lock_timeout = '500ms'"]).await?;
+        let catalog = read(&mut link).await?;
+        *capture = Some(link);
+        Ok(catalog)
+    }
+}
+
+pub(super) async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
+    let mut answers = link.query_values(&["SET search_path = pg_catalog", QUERY]).await?;
+    let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
+    serde_json::from_str(&json).map(Catalog::new).map_err(|error| DatabaseError::Refused(error.to_string()))
+}

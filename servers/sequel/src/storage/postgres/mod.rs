@@ -1,0 +1,26 @@
+//! The PostgreSQL backend.
+//!
+//! [`connect()`] opens a connection whose frames can be relayed unchanged. [`Applier`] is the only connection
+//! that writes; each client has its own read-only connection.
+
+mod applier;
+mod budget;
+mod catalog;
+mod compare;
+mod connect;
+mod conninfo;
+pub(crate) mod hazards;
+mod history;
+mod lock;
+mod pipeline;
+mod plans;
+mod prepared;
+mod schema;
+mod session;
+mod values;
+
+pub use applier::Applier;
+pub use budget::Budget;
+pub use catalog::{CatalogCache, Redefinitions};
+pub use connect::{Address, ConnectError, Connected, cancel, connect};
+pub(crate) use session::{column, search_path};

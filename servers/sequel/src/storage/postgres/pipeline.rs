@@ -1,0 +1,352 @@
+//! Pipelines statements to PostgreSQL, and reads the responses up to `ReadyForQuery`.
+
+use std::io;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::connect::Connected;
+use super::session::own_text;
+use super::values::{explain, first_column};
+use crate::sql::Statement;
+use crate::storage::DatabaseError;
+use crate::storage::stream::Stream;
+use crate::wire::{Frame, Message, WireError, empty, error_field, frame, put_text};
+
+/// The maximum number of bytes of rows that are kept for a client until the commit.
+const MAX_ROWS: usize = 64 << 20;
+
+/// The length and the code of a `CancelRequest`. The key of the session follows.
+const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
+
+/// Statements that are sent together, followed by a `Sync`. If one fails, PostgreSQL skips the rest.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    out: BytesMut,
+    /// For each statement, whether the frames that it returns are kept.
+    capture: Vec<Capture>,
+    /// Whether every statement is sent with its text, because a request deallocates the prepared ones.
+    pub(super) unprepared: bool,
+}
+
+/// The part of an answer that is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Capture {
+    /// Nothing.
+    Nothing,
+    /// Warnings and other notices.
+    Notices,
+    /// The command tag.
+    Tag,
+    /// Everything.
+    Rows,
+}
+
+/// The answers to a pipeline.
+#[derive(Debug)]
+pub(super) struct Answers {
+    /// One for each statement that was executed.
+    pub(super) done: Vec<Bytes>,
+    /// The messages that the failed statement sent before its error, such as notices.
+    pub(super) begun: Bytes,
+    /// Why the remaining statements were not executed.
+    pub(super) failure: Option<PipelineError>,
+}
+
+#[derive(Debug)]
+pub(super) enum PipelineError {
+    /// An `ErrorResponse`.
+    Refused(Frame),
+    /// The connection is gone. Whether the next statement was executed is not known.
+    Lost(String),
+}
+
+impl From<PipelineError> for DatabaseError {
+    fn from(error: PipelineError) -> Self {
+        match error {
+            PipelineError::Refused(frame) => {
+                match error_field(frame.body(), b'C').and_then(|code| code.get(..2)) {
+                    // Conflicts, resource shortages, locks and operator interventions are transient.
+                    Some("40" | "53" | "55" | "57") => Self::Unavailable(explain(&frame)),
+                    _ => Self::Refused(explain(&frame)),
+                }
+            }
+            PipelineError::Lost(reason) => Self::Unavailable(reason),
+        }
+    }
+}
+
+/// How a statement is named in a pipeline.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Source<'a> {
+    /// It is already prepared under this name.
+    Prepared(&'a str),
+    /// It is parsed under this name, which may be empty.
+    New(&'a str),
+}
+
+impl Pipeline {
+    /// The number of statements.
+    pub(super) const fn len(&self) -> usize {
+        self.capture.len()
+    }
+
+    /// Prepares an internal statement under a name.
+    pub(super) fn prepare(&mut self, name: &str, sql: &str) {
+        self.parse(name, sql, &[]);
+    }
+
+    /// Closes a prepared statement.
+    pub(super) fn forget(&mut self, name: &str) {
+        frame(&mut self.out, b'C', |out| {
+            out.put_u8(b'S');
+            put_text(out, name);
+        });
+    }
+
+    fn parse(&mut self, name: &str, sql: &str, types: &[u32]) {
+        frame(&mut self.out, b'P', |out| {
+            put_text(out, name);
+            put_text(out, sql);
+            put_count(out, types.len());
+            types.iter().for_each(|&kind| out.put_u32(kind));
+        });
+    }
+
+    /// Executes an internal statement with values in text form. Rows come back in binary form.
+    pub(super) fn execute(&mut self, name: &str, values: &[Option<&str>], capture: Capture) {
+        let text = self.unprepared.then(|| own_text(name)).flatten();
+        if let Some(sql) = text {
+            self.prepare("", sql);
+        }
+        self.execute_in(if text.is_some() { "" } else { name }, values, &[1], capture);
+    }
+
+    /// The same with a choice of formats for the rows.
+    pub(super) fn execute_in(
+        &mut self,
+        name: &str,
+        values: &[Option<&str>],
+        results: &[i16],
+        capture: Capture,
+    ) {
+        let values = values.iter().map(|value| value.map(str::as_bytes));
+        self.bind(name, &[], values, results);
+        self.finish(false, capture);
+    }
+
+    /// Executes a client's statement.
+    pub(super) fn execute_for_client(&mut self, source: Source<'_>, statement: &Statement, capture: Capture) {
+        let name = match source {
+            Source::Prepared(name) => name,
+            Source::New(name) => {
+                self.parse(name, &statement.sql, &statement.types);
+                name
+            }
+        };
+        self.bind(
+            name,
+            &statement.formats,
+            statement.values.iter().map(Option::as_deref),
+            &statement.results,
+        );
+        self.finish(statement.describe, capture);
+    }
+
+    fn bind<'a>(
+        &mut self,
+        name: &str,
+        formats: &[i16],
+        values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
+        results: &[i16],
+    ) {
+        frame(&mut self.out, b'B', |out| {
+            put_text(out, "");
+            put_text(out, name);
+            put_count(out, formats.len());
+            formats.iter().for_each(|&format| out.put_i16(format));
+            put_count(out, values.len());
+            for value in values {
+                match value {
+                    Some(value) => {
+                        // A request is far below 2 GiB.
+                        out.put_i32(i32::try_from(value.len()).unwrap_or(i32::MAX));
+                        out.put_slice(value);
+                    }
+                    None => out.put_i32(-1),
+                }
+            }
+            put_count(out, results.len());
+            results.iter().for_each(|&format| out.put_i16(format));
+        });
+    }
+
+    fn finish(&mut self, describe: bool, capture: Capture) {
+        if describe {
+            frame(&mut self.out, b'D', |out| {
+                out.put_u8(b'P');
+                put_text(out, "");
+            });
+        }
+        frame(&mut self.out, b'E', |out| {
+            put_text(out, "");
+            out.put_i32(0);
+        });
+        self.capture.push(capture);
+    }
+}
+
+/// PostgreSQL permits 65535 parameters.
+fn put_count(out: &mut BytesMut, count: usize) {
+    out.put_u16(u16::try_from(count).unwrap_or(u16::MAX));
+}
+
+/// The connection of the applier.
+#[derive(Debug)]
+pub(super) struct Link {
+    stream: Stream,
+    buffer: BytesMut,
+    /// The message that cancels what this session does.
+    pub(super) cancel: Bytes,
+}
+
+impl Link {
+    pub(super) fn new(Connected { stream, greeting }: Connected) -> Self {
+        let key = greeting.iter().find(|frame| frame.tag() == b'K').map_or(&[][..], Frame::body);
+        Self { stream, buffer: BytesMut::with_capacity(64 * 1024), cancel: [CANCEL, key].concat().into() }
+    }
+
+    /// Sends a pipeline, and waits until PostgreSQL is ready again.
+    pub(super) async fn exchange(&mut self, pipeline: Pipeline) -> Answers {
+        let Pipeline { mut out, capture, .. } = pipeline;
+        empty(&mut out, b'S');
+        self.send(out, capture).await
+    }
+
+    /// Executes internal statements, and returns the first column of each one's rows.
+    pub(super) async fn query_values(
+        &mut self,
+        statements: &[&str],
+    ) -> Result<Vec<Vec<Option<String>>>, PipelineError> {
+        let mut pipeline = Pipeline::default();
+        for sql in statements {
+            pipeline.prepare("", sql);
+            pipeline.execute_in("", &[], &[], Capture::Rows);
+        }
+        let Answers { done, failure, .. } = self.exchange(pipeline).await;
+        failure.map_or_else(|| Ok(done.iter().map(first_column).collect()), Err)
+    }
+
+    /// Executes a multi-statement text, and returns its error, if any.
+    pub(super) async fn query(&mut self, sql: &str) -> Option<PipelineError> {
+        let mut out = BytesMut::new();
+        frame(&mut out, b'Q', |out| put_text(out, sql));
+        self.send(out, Vec::new()).await.failure
+    }
+
+    /// Ends the session.
+    pub(super) async fn close(&mut self) {
+        // Without this message, PostgreSQL ends it when the connection is dropped.
+        let _ = self.stream.write.write_all(b"X\0\0\0\x04").await;
+    }
+
+    /// Returns when the connection breaks. Messages that arrive meanwhile are kept.
+    pub(super) async fn broken(&mut self) -> String {
+        loop {
+            match self.stream.read.read_buf(&mut self.buffer).await {
+                Ok(0) => return "PostgreSQL has closed the connection".to_owned(),
+                Ok(_) => {}
+                Err(error) => return format!("the connection to PostgreSQL broke: {error}"),
+            }
+        }
+    }
+
+    async fn send(&mut self, mut out: BytesMut, capture: Vec<Capture>) -> Answers {
+        let mut reading =
+            Reading { capture, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
+        // The remaining bytes of an oversized message. Every server receives it, so it must not break the
+        // connection.
+        let mut unwanted = 0_usize;
+        loop {
+            loop {
+                let skipped = unwanted.min(self.buffer.len());
+                self.buffer.advance(skipped);
+                unwanted -= skipped;
+                match Frame::take(&mut self.buffer) {
+                    Ok(Some(frame)) if frame.tag() == b'Z' => {
+                        let failure = reading.refused.map(PipelineError::Refused);
+                        return Answers { done: reading.done, begun: reading.current.freeze(), failure };
+                    }
+                    Ok(Some(frame)) => reading.take(frame),
+                    Ok(None) => break,
+                    Err(WireError::Length(length)) if length > 4 && matches!(self.buffer[0], b'D' | b'N') => {
+                        reading.too_many |= self.buffer[0] == b'D';
+                        unwanted = usize::try_from(length + 1).unwrap_or(usize::MAX);
+                    }
+                    Err(error) => return reading.lost(error.to_string()),
+                }
+            }
+            // PostgreSQL may have to send responses before it can read more.
+            let step = tokio::select! {
+                read = self.stream.read.read_buf(&mut self.buffer) => match read {
+                    Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+                    other => other.map(|_| ()),
+                },
+                written = self.stream.write.write_buf(&mut out), if out.has_remaining() => written.map(|_| ()),
+            };
+            if let Err(error) = step {
+                return reading.lost(format!("the connection to PostgreSQL broke: {error}"));
+            }
+        }
+    }
+}
+
+/// The answers so far.
+struct Reading {
+    capture: Vec<Capture>,
+    done: Vec<Bytes>,
+    current: BytesMut,
+    too_many: bool,
+    refused: Option<Frame>,
+}
+
+impl Reading {
+    fn take(&mut self, frame: Frame) {
+        let capture = self.capture.get(self.done.len()).copied().unwrap_or(Capture::Nothing);
+        match frame.tag() {
+            b'E' => self.refused = Some(frame),
+            b'D' if capture == Capture::Rows && self.current.len() + frame.bytes().len() > MAX_ROWS => {
+                self.too_many = true;
+                self.current.clear();
+            }
+            b'D' if capture != Capture::Rows || self.too_many => {}
+            b'C' | b'I' => {
+                if std::mem::take(&mut self.too_many) {
+                    self.current.clear();
+                    let message = "the statement was executed, and its rows are too many to return";
+                    Message::error("54000", message).hint("SELECT them.").put(&mut self.current);
+                }
+                // It also follows that error, which ends the client's answer: servers compare it.
+                if matches!(capture, Capture::Tag | Capture::Rows) {
+                    self.current.put_slice(frame.bytes());
+                }
+                self.done.push(self.current.split().freeze());
+            }
+            b'N' if self.current.len() > MAX_ROWS => {}
+            b'T' | b'n' | b'D' | b'N' if matches!(capture, Capture::Notices | Capture::Rows) => {
+                self.current.put_slice(frame.bytes());
+            }
+            _ => {}
+        }
+    }
+
+    fn lost(self, reason: String) -> Answers {
+        // The server may say why before it closes the connection.
+        let reason = self
+            .refused
+            .as_ref()
+            .and_then(|frame| error_field(frame.body(), b'M'))
+            .map_or(reason, ToOwned::to_owned);
+        Answers { done: self.done, begun: Bytes::new(), failure: Some(PipelineError::Lost(reason)) }
+    }
+}

@@ -1,0 +1,98 @@
+//! Functions whose results come from the request, so that they are the same in every database.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rusqlite::Connection;
+use rusqlite::functions::FunctionFlags;
+
+use super::guard::Reason;
+use super::{clock, times, values};
+use crate::core::Moment;
+
+/// The largest value that SQLite has.
+const MAX_VALUE_BYTES: i64 = 1_000_000_000;
+
+/// The functions' view of the request that is being executed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RequestContext(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// Microseconds since 1970.
+    pub(super) time: i64,
+    /// The state of the generator of random values.
+    random: u64,
+    /// The rows that the request has changed up to this statement.
+    pub(super) changes: i64,
+}
+
+impl RequestContext {
+    /// A request begins.
+    pub(super) fn begin(&self, moment: Moment) {
+        *self.lock() = State { time: moment.time, random: moment.seed, changes: 0 };
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// The next random number: SplitMix64, which is the same in all versions of sequeld.
+    fn draw(&mut self) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    fn bytes(&mut self, length: usize) -> Vec<u8> {
+        let mut bytes: Vec<u8> = (0..length.div_ceil(8)).flat_map(|_| self.draw().to_be_bytes()).collect();
+        bytes.truncate(length);
+        bytes
+    }
+
+    /// A random UUID, version 4.
+    fn uuid(&mut self) -> String {
+        let mut bytes = (u128::from(self.draw()) << 64 | u128::from(self.draw())).to_be_bytes();
+        bytes[6] = bytes[6] & 0x0f | 0x40;
+        bytes[8] = bytes[8] & 0x3f | 0x80;
+        values::uuid_text(&bytes)
+    }
+}
+
+/// Like SQLite's own volatile functions, they are allowed in defaults, checks and triggers, but not in
+/// indexes.
+pub(super) const VOLATILE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
+
+/// Adds PostgreSQL's functions that SQLite lacks.
+pub(super) fn add(connection: &Connection, present: &RequestContext) -> rusqlite::Result<()> {
+    let state = present.clone();
+    connection.create_scalar_function("gen_random_uuid", 0, VOLATILE, move |_| Ok(state.lock().uuid()))?;
+    let state = present.clone();
+    connection
+        .create_scalar_function("now", 0, VOLATILE, move |_| Ok(times::timestamp_text(state.lock().time)))
+}
+
+/// Overrides SQLite's functions that depend on the clock, randomness or the connection.
+pub(super) fn replace(
+    connection: &Connection,
+    present: &RequestContext,
+    reason: &Reason,
+) -> rusqlite::Result<()> {
+    let state = present.clone();
+    connection
+        .create_scalar_function("random", 0, VOLATILE, move |_| Ok(state.lock().draw().cast_signed()))?;
+    let state = present.clone();
+    connection.create_scalar_function("randomblob", 1, VOLATILE, move |context| {
+        // SQLite treats a length below 1 as 1.
+        let length = context.get::<Option<i64>>(0).unwrap_or_default().unwrap_or_default().max(1);
+        match usize::try_from(length) {
+            Ok(bytes) if length <= MAX_VALUE_BYTES => Ok(state.lock().bytes(bytes)),
+            _ => Err(rusqlite::Error::UserFunctionError("string or blob too big".into())),
+        }
+    })?;
+    let state = present.clone();
+    connection.create_scalar_function("total_changes", 0, VOLATILE, move |_| Ok(state.lock().changes))?;
+    clock::replace(connection, present, reason)
+}

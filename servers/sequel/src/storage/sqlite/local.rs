@@ -1,0 +1,128 @@
+//! The connection of one client's session, and PostgreSQL's functions that clients call when they connect.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rusqlite::config::DbConfig;
+use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::types::Value;
+use rusqlite::{Connection, OpenFlags};
+
+use super::functions::{self, RequestContext, VOLATILE};
+use super::guard::{Guard, Purpose, Reason};
+use super::settings::{Settings, server_version};
+use crate::sql::{COUNTERS, unknown_counter};
+use crate::wire::Message;
+
+/// The number of SQLite instructions between two checks of a trial run's budget.
+const INSTRUCTIONS: i32 = 1_000;
+
+/// The state that a session shares with its functions.
+#[derive(Clone, Debug)]
+pub(super) struct Shared {
+    settings: Arc<Mutex<Settings>>,
+    pub(super) present: RequestContext,
+    pub(super) guard: Guard,
+    /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
+    pub(super) effort: Arc<AtomicI64>,
+}
+
+impl Shared {
+    pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Opens a database for reading.
+pub(super) fn open(path: &Path, process: i32) -> rusqlite::Result<(Connection, Shared)> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let mut connection = Connection::open_with_flags(path, flags)?;
+    connection.busy_timeout(Duration::from_secs(5))?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
+    let guard = Guard::install(&mut connection, Purpose::Local)?;
+    let effort = Arc::new(AtomicI64::new(i64::MAX));
+    let left = Arc::clone(&effort);
+    let is_spent = move || {
+        let before = left.load(Ordering::Relaxed);
+        before != i64::MAX && left.fetch_sub(1, Ordering::Relaxed) <= 0
+    };
+    connection.progress_handler(INSTRUCTIONS, Some(is_spent))?;
+    let shared = Shared {
+        settings: Arc::new(Mutex::new(Settings::new())),
+        present: RequestContext::default(),
+        guard,
+        effort,
+    };
+    functions::add(&connection, &shared.present)?;
+    add(&connection, path, process, &shared)?;
+    Ok((connection, shared))
+}
+
+/// Adds the functions.
+fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> rusqlite::Result<()> {
+    let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    let version = format!("PostgreSQL {}", server_version());
+    let texts = [
+        ("version", version.as_str()),
+        ("current_database", &name),
+        ("current_catalog", &name),
+        ("current_schema", "main"),
+        ("current_user", "sequel"),
+        ("session_user", "sequel"),
+        ("current_role", "sequel"),
+        ("user", "sequel"),
+    ];
+    for (name, text) in texts {
+        let text = text.to_owned();
+        connection.create_scalar_function(name, 0, VOLATILE, move |_| Ok(text.clone()))?;
+    }
+    connection.create_scalar_function("current_schemas", 1, VOLATILE, |_| Ok("{main}"))?;
+    connection.create_scalar_function("pg_backend_pid", 0, VOLATILE, move |_| Ok(process))?;
+    connection.create_scalar_function("pg_is_in_recovery", 0, VOLATILE, |_| Ok(false))?;
+    // asyncpg's pool calls it each time that it takes a connection back.
+    connection.create_scalar_function("pg_advisory_unlock_all", 0, VOLATILE, |_| Ok(Value::Null))?;
+    for &name in COUNTERS {
+        let (reason, effort) = (shared.guard.reason(), Arc::clone(&shared.effort));
+        connection.create_scalar_function(name, 0, VOLATILE, move |_| {
+            // A trial only asks for the type, and the statement may then follow a write in its batch.
+            let is_trial = effort.load(Ordering::Relaxed) != i64::MAX;
+            if is_trial { Ok(0_i64) } else { Err(refuse(&reason, unknown_counter(name))) }
+        })?;
+    }
+    settings(connection, shared)
+}
+
+fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
+    for arguments in [1, 2] {
+        let (settings, reason) = (Arc::clone(&shared.settings), shared.guard.reason());
+        connection.create_scalar_function("current_setting", arguments, VOLATILE, move |context| {
+            let name = context.get::<String>(0)?;
+            let missing_ok = context.len() > 1 && context.get::<bool>(1)?;
+            match settings.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {
+                Some(value) => Ok(Value::Text(value.to_owned())),
+                None if missing_ok => Ok(Value::Null),
+                None => {
+                    let message = format!("unrecognized configuration parameter \"{name}\"");
+                    Err(refuse(&reason, Message::error("42704", message)))
+                }
+            }
+        })?;
+    }
+    let (settings, reason) = (Arc::clone(&shared.settings), shared.guard.reason());
+    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DIRECTONLY;
+    connection.create_scalar_function("set_config", 3, flags, move |context: &mut Context<'_>| {
+        let (name, value) =
+            (context.get::<String>(0)?, context.get::<Option<String>>(1)?.unwrap_or_default());
+        let local = context.get::<bool>(2)?;
+        let mut settings = settings.lock().unwrap_or_else(PoisonError::into_inner);
+        settings.set(&name, &value, local).map_err(|message| refuse(&reason, message))
+    })
+}
+
+fn refuse(reason: &Reason, message: Message) -> rusqlite::Error {
+    let text = message.message.clone();
+    reason.keep_first(message);
+    rusqlite::Error::UserFunctionError(text.into())
+}

@@ -1,0 +1,398 @@
+//! Executes requests on the one connection that writes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rusqlite::{Connection, OptionalExtension as _, Params, Statement, params};
+
+use super::casts;
+use super::deferred::{self, CommitGuard};
+use super::functions::RequestContext;
+use super::guard::{Guard, check_pragma};
+use super::parameters::Parameters;
+use super::rows::{Columns, Known, values};
+use super::tags::Tag;
+use crate::core::request::{Request, Work};
+use crate::core::{
+    ANYWHERE, DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Reply, Standing, Step,
+};
+use crate::sql;
+use crate::storage::{recall, remember};
+use crate::wire::{Message, command_complete, empty};
+
+/// The maximum number of bytes of rows that a client gets back from a write.
+const MAX_RESULT_BYTES: usize = 64 << 20;
+
+/// The capacity of the statement cache.
+const MAX_PREPARED: usize = 256;
+
+/// How long another program may lock the database before that counts as a fault.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This statement sets a request's savepoint.
+const SAVEPOINT: &str = "SAVEPOINT _sequel_request";
+const RELEASE: &str = "RELEASE _sequel_request";
+const UNDO: &str = "ROLLBACK TO _sequel_request";
+
+pub(super) struct Writer<'c> {
+    connection: &'c Connection,
+    guard: Guard,
+    present: RequestContext,
+    commit_guard: CommitGuard<'c>,
+    /// The cached internal and client statements.
+    own: HashMap<&'static str, Statement<'c>>,
+    prepared: HashMap<String, Prepared<'c>>,
+    /// Whether commits wait for the disk.
+    durable: Option<bool>,
+    /// Whether there are constraints that only a commit checks.
+    deferred: bool,
+    /// Whether the transaction has changed the schema.
+    redefined: bool,
+    /// The requests that the transaction has executed so far.
+    done: Vec<(Arc<Request>, Moment)>,
+}
+
+/// A cached client statement.
+struct Prepared<'c> {
+    /// The text translated for SQLite.
+    sql: String,
+    statement: Statement<'c>,
+    /// The types that the client specified, and the resolved parameters.
+    named: Vec<u32>,
+    parameters: Parameters,
+    known: Known,
+    tag: Tag,
+}
+
+impl<'c> Writer<'c> {
+    pub(super) fn new(
+        connection: &'c Connection,
+        commit_guard: CommitGuard<'c>,
+        guard: Guard,
+        present: RequestContext,
+    ) -> rusqlite::Result<Self> {
+        Ok(Self {
+            connection,
+            guard,
+            present,
+            commit_guard,
+            own: HashMap::new(),
+            prepared: HashMap::new(),
+            durable: None,
+            deferred: deferred::exist(connection)?,
+            redefined: false,
+            done: Vec::new(),
+        })
+    }
+
+    /// Executes steps up to the first that fails.
+    pub(super) fn run(&mut self, steps: Vec<Step>) -> Outcome {
+        let (mut results, count) = (Vec::new(), steps.len());
+        for (index, step) in steps.into_iter().enumerate() {
+            match self.step(step) {
+                Ok(done) => results.extend(done),
+                Err(failure) => return Outcome { steps: index, results, failure: Some(failure) },
+            }
+        }
+        Outcome { steps: count, results, failure: None }
+    }
+
+    fn step(&mut self, step: Step) -> Result<Option<Done>, Failure> {
+        let done = match step {
+            Step::Begin { durable, .. } => self.begin(durable),
+            Step::Recall { name, since } => {
+                return self
+                    .recall(&name, since)
+                    .map(|known| Some(Done::Recalled(known)))
+                    .map_err(|error| self.fail(&error));
+            }
+            Step::Execute { request, moment, wanted } => {
+                return self.execute(request, moment, wanted).map(|reply| Some(Done::Executed(reply)));
+            }
+            Step::Undo => self.undo(),
+            Step::Finish { previous, standing, named } => match self.finish(previous, &standing, &named) {
+                Ok(false) => return Err(Failure::Misplaced),
+                done => done.map(drop),
+            },
+            Step::Commit => {
+                self.commit_guard.release();
+                self.own("COMMIT", []).map(drop)
+            }
+            Step::Rollback if self.connection.is_autocommit() => Ok(()),
+            Step::Rollback => self.own("ROLLBACK", []).map(drop),
+        };
+        done.map(|()| None).map_err(|error| self.fail(&error))
+    }
+
+    fn fail(&self, error: &rusqlite::Error) -> Failure {
+        failure(self.guard.explain(error))
+    }
+
+    /// Executes an internal statement.
+    fn own(&mut self, sql: &'static str, values: impl Params) -> rusqlite::Result<usize> {
+        if !self.own.contains_key(sql) {
+            self.own.insert(sql, self.connection.prepare(sql)?);
+        }
+        self.own.get_mut(sql).expect("it is there now").execute(values)
+    }
+
+    fn begin(&mut self, durable: bool) -> rusqlite::Result<()> {
+        if self.durable != Some(durable) {
+            self.connection.pragma_update(None, "synchronous", if durable { "FULL" } else { "NORMAL" })?;
+            self.durable = Some(durable);
+        }
+        self.done.clear();
+        // The last transaction may have been rolled back.
+        self.refresh_schema()?;
+        self.redefined = false;
+        self.open()
+    }
+
+    fn open(&mut self) -> rusqlite::Result<()> {
+        // An uncommitted transaction may still hold the commit guard.
+        self.commit_guard.release();
+        self.commit_guard.hold()?;
+        self.connection.busy_timeout(BUSY_TIMEOUT)?;
+        self.own("BEGIN IMMEDIATE", []).map(drop)
+    }
+
+    fn recall(&self, name: &str, since: u64) -> rusqlite::Result<Option<Reply>> {
+        let known: Option<Vec<u8>> = self
+            .connection
+            .query_row(
+                "SELECT reply FROM _sequel_named WHERE name = ? AND position >= ?",
+                params![name, since.cast_signed()],
+                |row| row.get(0),
+            )
+            .optional()?;
+        Ok(known.and_then(|bytes| recall(&bytes)))
+    }
+
+    fn execute(&mut self, request: Arc<Request>, moment: Moment, wanted: bool) -> Result<Reply, Failure> {
+        let keep = wanted || request.name.is_some();
+        let result = self.perform(&request, moment, keep);
+        self.guard.watch(false);
+        match result {
+            Ok(frames) => {
+                self.done.push((request, moment));
+                Ok(Reply { failed: false, frames })
+            }
+            Err(message) => {
+                if self.connection.is_autocommit() && crate::core::errors::is_result(&message.code) {
+                    self.repeat().map_err(failure)?;
+                }
+                Err(failure(message))
+            }
+        }
+    }
+
+    /// Re-executes the requests that a later one has rolled back: `ON CONFLICT ROLLBACK` and
+    /// `RAISE(ROLLBACK)` abort the whole transaction, not only their request.
+    fn repeat(&mut self) -> Result<(), Message> {
+        let explain = |error| super::errors::message(&error);
+        self.open().map_err(explain)?;
+        for (request, moment) in std::mem::take(&mut self.done) {
+            let result = self.perform(&request, moment, false);
+            self.guard.watch(false);
+            result?;
+            self.done.push((request, moment));
+        }
+        self.own(SAVEPOINT, []).map(drop).map_err(explain)
+    }
+
+    /// Executes a request within a savepoint. If it fails, the savepoint stays.
+    fn perform(&mut self, request: &Request, moment: Moment, keep: bool) -> Result<Vec<Bytes>, Message> {
+        let explain = |error| super::errors::message(&error);
+        self.own(SAVEPOINT, []).map_err(explain)?;
+        self.forget_changes().map_err(explain)?;
+        self.present.begin(moment);
+        let frames = match &request.work {
+            Work::Nothing | Work::Compare | Work::Audit => Vec::new(),
+            Work::Statements(statements) => {
+                let before = self.connection.total_changes();
+                let mut frames = Vec::with_capacity(statements.len());
+                for statement in statements {
+                    let changes = self.connection.total_changes() - before;
+                    self.present.lock().changes = changes.cast_signed();
+                    frames.push(self.statement(statement, keep)?);
+                }
+                frames
+            }
+        };
+        self.guard.watch(false);
+        if self.deferred {
+            self.connection.busy_timeout(Duration::ZERO).map_err(explain)?;
+            let committed = self.own("COMMIT", []);
+            deferred::check(committed).map_err(explain)?;
+        }
+        self.own(RELEASE, []).map_err(explain)?;
+        Ok(frames)
+    }
+
+    /// Resets `last_insert_rowid()` and `changes()` to 0, as on a new connection, which other servers may
+    /// have.
+    fn forget_changes(&mut self) -> rusqlite::Result<()> {
+        self.own("INSERT OR REPLACE INTO temp._sequel_none VALUES (0)", [])?;
+        self.own("UPDATE temp._sequel_none SET id = 0 WHERE id = 1", []).map(drop)
+    }
+
+    /// Executes a statement of a client.
+    fn statement(&mut self, statement: &sql::Statement, keep: bool) -> Result<Bytes, Message> {
+        self.guard.watch(true);
+        let mut out = BytesMut::new();
+        let Some(mut prepared) = self.prepare(statement)? else {
+            empty(&mut out, b'I');
+            return Ok(out.freeze());
+        };
+        prepared.parameters.bind(&mut prepared.statement, &statement.formats, &statement.values)?;
+        let changed = self.connection.total_changes();
+        let (kept, rows) = rows(&mut prepared.statement, keep).map_err(|error| self.guard.explain(&error))?;
+        let is_change = self.connection.total_changes() > changed;
+        let changes = if is_change { self.connection.changes() } else { 0 };
+        if keep {
+            self.answer(&mut out, &prepared, statement, kept);
+        }
+        command_complete(&mut out, &prepared.tag.text(rows, changes));
+        if let Tag::Definition(_) = prepared.tag {
+            self.redefined = true;
+            drop(prepared);
+            self.refresh_schema().map_err(|error| super::errors::message(&error))?;
+        } else if !self.redefined {
+            if self.prepared.len() >= MAX_PREPARED {
+                self.prepared.clear();
+            }
+            self.prepared.insert(statement.sql.clone(), prepared);
+        }
+        Ok(out.freeze())
+    }
+
+    /// Invalidates everything derived from a changed schema. Statements prepared before the DDL commits are
+    /// not cached, since a rollback would make them stale.
+    fn refresh_schema(&mut self) -> rusqlite::Result<()> {
+        if self.redefined {
+            self.prepared.clear();
+            self.deferred = deferred::exist(self.connection)?;
+        }
+        Ok(())
+    }
+
+    /// Prepares a statement, unless it is prepared already. There is none in a text without words.
+    fn prepare(&mut self, statement: &sql::Statement) -> Result<Option<Prepared<'c>>, Message> {
+        if let Some(prepared) = self.prepared.remove(&statement.sql)
+            && prepared.named == statement.types
+        {
+            return Ok(Some(prepared));
+        }
+        check_pragma(&statement.sql)?;
+        let sql = casts::translate(&statement.sql);
+        let prepared = match self.connection.prepare(&sql) {
+            Err(rusqlite::Error::Empty) => return Ok(None),
+            prepared => prepared.map_err(|error| self.guard.explain(&error))?,
+        };
+        let named = statement.types.clone();
+        let parameters = Parameters::of(self.connection, &prepared, &sql, &named)?;
+        Ok(Some(Prepared {
+            statement: prepared,
+            named,
+            parameters,
+            known: Known::default(),
+            tag: Tag::of(&sql),
+            sql: sql.into_owned(),
+        }))
+    }
+
+    /// Writes what comes before `CommandComplete`. The statement is done even if its rows cannot be written.
+    fn answer(
+        &self,
+        out: &mut BytesMut,
+        prepared: &Prepared<'_>,
+        statement: &sql::Statement,
+        kept: CapturedRows,
+    ) {
+        let Some(rows) = kept else {
+            let message = "the statement is done, and its rows are more than 64 MiB";
+            Message::error("54000", message).hint("SELECT them.").put(out);
+            return;
+        };
+        // A client that requests no description now has received the declared types earlier.
+        let known = prepared.known.of(self.connection, &prepared.statement, &prepared.sql);
+        let columns = Columns::of(&prepared.statement, known, if statement.describe { &rows } else { &[] });
+        if statement.describe {
+            columns.describe(out, &statement.results);
+        }
+        let start = out.len();
+        for row in &rows {
+            if let Err(message) = columns.put(out, &statement.results, row.iter().map(Into::into)) {
+                out.truncate(start);
+                let message = Message { detail: Some("The statement is done.".to_owned()), ..message };
+                message.put(out);
+                return;
+            }
+        }
+    }
+
+    fn undo(&mut self) -> rusqlite::Result<()> {
+        self.own(UNDO, [])?;
+        self.own(RELEASE, [])?;
+        self.refresh_schema()
+    }
+
+    /// Stores the progress. Returns false if the database is not at the expected position.
+    fn finish(&mut self, previous: u64, standing: &Standing, named: &[Named]) -> rusqlite::Result<bool> {
+        let moved = self.own(
+            "UPDATE _sequel_log SET position = ?1, time = ?2 WHERE position = ?3 OR ?4",
+            params![
+                standing.position.cast_signed(),
+                standing.time,
+                previous.cast_signed(),
+                previous == ANYWHERE
+            ],
+        )?;
+        for (sender, number) in &standing.senders {
+            self.own(
+                "INSERT OR REPLACE INTO _sequel_senders VALUES (?, ?)",
+                [sender.cast_signed(), number.cast_signed()],
+            )?;
+        }
+        for Named { name, position, reply } in named {
+            let since = position.saturating_sub(DEDUPLICATION_WINDOW);
+            self.own("DELETE FROM _sequel_named WHERE position < ?", [since.cast_signed()])?;
+            self.own(
+                "INSERT INTO _sequel_named (name, position, reply) VALUES (?, ?, ?)",
+                params![name, position.cast_signed(), remember(reply)],
+            )?;
+        }
+        Ok(moved == 1)
+    }
+}
+
+fn failure(message: Message) -> Failure {
+    let reply = Reply { failed: true, frames: vec![message.bytes()] };
+    Failure::Error { code: message.code, message: message.message, reply }
+}
+
+/// The rows for a client; `None` if they exceed the limit.
+type CapturedRows = Option<Vec<Vec<rusqlite::types::Value>>>;
+
+/// Executes a statement to its end. Returns its rows, and how many there were.
+fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(CapturedRows, u64)> {
+    let (mut kept, mut size, mut count) = (Some(Vec::new()), 0, 0);
+    let mut rows = statement.raw_query();
+    while let Some(row) = rows.next()? {
+        count += 1;
+        if !keep {
+            continue;
+        }
+        if let Some(rows) = &mut kept {
+            let row = values(row);
+            size += row.iter().map(super::rows::size).sum::<usize>();
+            rows.push(row);
+        }
+        if size > MAX_RESULT_BYTES {
+            kept = None;
+        }
+    }
+    Ok((kept, count))
+}
