@@ -71,18 +71,18 @@ impl ServerFlags for Flags {
 }
 
 const EXAMPLE: &str = "Examples:\n  \
-    sequeld dev                                    three servers with SQLite, to try things out\n  \
+    sequeld dev                                    three servers with SQLite, for development\n  \
     sequeld --database postgres://localhost/shop --zookeeper zoo1:2181,zoo2:2181,zoo3:2181\n  \
     sequeld --database /var/lib/shop.db --zookeeper localhost:2181\n  \
     psql -h localhost -p 6432 shop\n\n\
-    Other commands, each with a --help of its own:\n  \
-    sequeld status     the servers of a log, and how far they are\n  \
-    sequeld compare    whether their databases are equal\n  \
-    sequeld check      what in a PostgreSQL database could come out differently on each server\n  \
-    sequeld copy       a copy of another server's database, for one that is new or was away for too long\n  \
-    sequeld forget     takes a server off the list\n  \
-    sequeld skip       takes out a write that no server can execute\n  \
-    sequeld new-log    a log that begins with an existing database, if ZooKeeper has lost the old one";
+    Other commands, each with its own --help:\n  \
+    sequeld status     show the servers of a log and their positions\n  \
+    sequeld compare    check that their databases are equal\n  \
+    sequeld check      list the non-deterministic definitions in a PostgreSQL database\n  \
+    sequeld copy       copy another server's database, for a server that is new or too far behind\n  \
+    sequeld forget     unregister a server\n  \
+    sequeld skip       remove a write that no server can execute\n  \
+    sequeld new-log    start a new log from an existing database, if ZooKeeper has lost the old one";
 
 /// The name of the program, and its defaults.
 pub const PROFILE: Profile = Profile {
@@ -120,7 +120,7 @@ pub enum ConfigError {
     #[error(transparent)]
     Database(#[from] ConnectError),
     /// `--zookeeper` is missing.
-    #[error("--zookeeper HOST:PORT is required; `sequeld dev` brings a keeper of its own")]
+    #[error("--zookeeper HOST:PORT is required; `sequeld dev` includes a keeper")]
     NoZooKeeper,
     /// `--zookeeper` is invalid.
     #[error("--zookeeper: {0}")]
@@ -132,7 +132,7 @@ pub enum ConfigError {
     #[error("--compare-every: {0}")]
     CompareEvery(#[from] humantime::DurationError),
     /// `--max-cost` is given with SQLite.
-    #[error("--max-cost needs PostgreSQL, since SQLite gives no estimates: leave it out")]
+    #[error("--max-cost needs PostgreSQL, since SQLite has no cost estimates: remove the flag")]
     NoEstimates,
     /// `--name` is not a valid znode name.
     #[error("--name {0:?}: use letters, digits, dots, dashes and underscores")]
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn databases_are_known_by_how_they_are_written() {
+    fn the_backend_follows_from_the_syntax_of_the_location() {
         let name = |text: &str| match database_location(text).expect(text) {
             DatabaseLocation::Postgres(address) => format!("postgres {}", address.database),
             DatabaseLocation::Sqlite(path) => format!("sqlite {}", path.display()),

@@ -21,7 +21,7 @@ use crate::server::{Config, DatabaseLocation, Server};
 #[command(
     name = "sequeld dev",
     max_term_width = 110,
-    after_help = "Example:\n  sequeld dev                       three servers, whose data is deleted at the end\n  sequeld dev --data-dir shop       the same with data that stays"
+    after_help = "Example:\n  sequeld dev                       three servers, whose data is deleted on exit\n  sequeld dev --data-dir shop       the same with persistent data"
 )]
 pub struct Dev {
     /// Number of servers: 1 to 9
@@ -65,7 +65,7 @@ impl Dev {
         let mut servers = Vec::new();
         for number in 1..=self.servers {
             let folder = home.join(format!("server{number}"));
-            fs::create_dir_all(&folder).map_err(io(format!("make {}", folder.display())))?;
+            fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
             let port =
                 free_port(self.port.saturating_add(u16::from(number) - 1)).map_err(io("find a free port"))?;
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -91,7 +91,7 @@ impl Dev {
         };
         tokio::select! {
             begun = tokio::time::timeout(START_TIMEOUT, all_serve) => {
-                begun.map_err(|_| CommandError::Other(format!("the servers have not begun within {START_TIMEOUT:?}")))?;
+                begun.map_err(|_| CommandError::Other(format!("the servers did not start within {START_TIMEOUT:?}")))?;
             }
             _ = signals.next() => return Ok(()),
         }
@@ -127,8 +127,10 @@ impl Dev {
         print_line(format!("  {program} status --zookeeper localhost:{keeper_port}"));
         print_line(format!("  {program} compare --zookeeper localhost:{keeper_port}\n"));
         match &self.data_dir {
-            Some(_) => print_line(format!("The data stays in {}. Ctrl-C ends the servers.", home.display())),
-            None => print_line("Ctrl-C ends the servers and deletes their data."),
+            Some(_) => {
+                print_line(format!("The data is kept in {}. Ctrl-C stops the servers.", home.display()))
+            }
+            None => print_line("Ctrl-C stops the servers and deletes their data."),
         }
     }
 }

@@ -23,13 +23,13 @@ pub struct Frame(Bytes);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum WireError {
     /// The length is out of range.
-    #[error("a message of {0} bytes: the most are {MAX_FRAME}")]
+    #[error("invalid message length {0}: the maximum is {MAX_FRAME} bytes")]
     Length(i64),
     /// The message is truncated, or a string is unterminated.
-    #[error("a message that ends too early")]
+    #[error("insufficient data left in message")]
     Short,
     /// A text is not UTF-8.
-    #[error("a text that is not UTF-8")]
+    #[error("invalid byte sequence for encoding \"UTF8\"")]
     Text,
 }
 
@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_whole_or_not_at_all() {
+    fn only_complete_frames_are_taken() {
         let mut buffer = BytesMut::new();
         command_complete(&mut buffer, "INSERT 0 1");
         ready(&mut buffer, b'I');
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bind_that_ends_early_is_none() {
+    fn a_truncated_bind_is_rejected() {
         let mut out = BytesMut::new();
         postgres_protocol::message::frontend::bind(
             "p",
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_over_its_limit_is_refused_before_it_has_come() {
+    fn an_oversized_frame_is_rejected_by_its_header() {
         let header = || BytesMut::from(&b"p\0\0\x10\0"[..]);
         assert_eq!(Frame::take_within(&mut header(), 4_095), Err(WireError::Length(4_096)));
         assert_eq!(Frame::take_within(&mut header(), 4_096), Ok(None));

@@ -32,7 +32,7 @@ impl Check {
     pub async fn run(self) -> Result<ExitCode, CommandError> {
         let DatabaseLocation::Postgres(address) = database_location(&self.database)? else {
             return Err(CommandError::Other(
-                "--database is no postgres://…; a file of SQLite needs no check".to_owned(),
+                "--database is not a postgres://… address; a SQLite file needs no check".to_owned(),
             ));
         };
         let Report { hazards, versions } =
@@ -42,12 +42,10 @@ impl Check {
             lines.iter().for_each(|line| print_line(format!("  {line}")));
             print_line("");
         }
-        print_line(
-            "Have the same on all servers, or texts may be sorted and functions may work differently:",
-        );
+        print_line("These must be the same on all servers, or sorting and functions may differ:");
         versions.iter().for_each(|line| print_line(format!("  {line}")));
         if hazards.is_empty() {
-            print_line("\nNothing was found that could come out differently on each server.");
+            print_line("\nNo non-deterministic definitions found.");
         }
         Ok(if hazards.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -58,25 +58,25 @@ impl Compare {
         if !servers.values().any(|(_, runs)| *runs) {
             return Err(CommandError::Other("no server of this log is running".to_owned()));
         }
-        print_line("The servers sum up their tables …");
+        print_line("The servers are checksumming their tables …");
         let mut answers = collect_checksums(session, root, deadline).await?;
         while answers.values().any(|summed| *summed == ChecksumState::Abandoned) && Instant::now() < deadline
         {
-            print_line("A write or a restart has come between, so they begin again …");
+            print_line("Interrupted by a write or a restart; retrying …");
             answers = collect_checksums(session, root, deadline).await?;
         }
         for name in servers.keys().filter(|name| !answers.contains_key(*name)) {
-            print_line(format!("{name} is away, and was not compared"));
+            print_line(format!("{name} is offline, and was not compared"));
         }
         let (asked, mut found) = (answers.len(), BTreeMap::new());
         for (name, summed) in answers {
             match summed {
                 ChecksumState::Done(tables) => drop(found.insert(name, tables)),
                 ChecksumState::Failed(reason) => {
-                    print_line(format!("{name} cannot sum up its tables: {reason}"))
+                    print_line(format!("{name} cannot checksum its tables: {reason}"))
                 }
                 ChecksumState::Working | ChecksumState::Abandoned => {
-                    print_line(format!("{name} has not answered within {} s", self.patience));
+                    print_line(format!("{name} did not respond within {} s", self.patience));
                 }
             }
         }
@@ -87,9 +87,7 @@ impl Compare {
                 let (unreadable, read): (Vec<_>, Vec<_>) =
                     tables.iter().partition(|(_, holds)| holds.starts_with("unreadable"));
                 for (name, _) in unreadable {
-                    print_line(format!(
-                        "{name} was not compared: the role of the servers may not read all of it"
-                    ));
+                    print_line(format!("{name} was not compared: the servers' role cannot read all of it"));
                 }
                 let tables = read.iter().filter(|(name, _)| !name.starts_with("sequence ")).count();
                 let names: Vec<&str> = found.keys().map(String::as_str).collect();

@@ -25,7 +25,7 @@ use crate::storage::postgres::{Address, column};
     max_term_width = 110,
     after_help = "Examples:\n  sequeld copy --from db1:6432 --database /var/lib/shop.db --zookeeper zoo1:2181 --name db3\n  \
         sequeld copy --from db1:6432 --database postgres://localhost/shop --zookeeper zoo1:2181 --name db3\n\n\
-        For PostgreSQL, this needs pg_dump and pg_restore. The database has to be there, and has to be empty."
+        For PostgreSQL, this requires pg_dump and pg_restore. The database must exist and be empty."
 )]
 pub struct Copy {
     /// The server to copy from: HOST:PORT, or postgres://USER:PASSWORD@HOST:PORT/NAME if it requires a login
@@ -62,7 +62,7 @@ impl Copy {
             }
         };
         copied.await.map_err(|error| CommandError::Other(format!(
-"{error}\nThe server of --from has to serve (`sequeld status`), and a login goes into postgres://USER:PASSWORD@HOST:PORT/NAME. Requests are kept for {}: if you give up, run `sequeld forget`", self.name)))?;
+"{error}\nThe server of --from must be serving (`sequeld status`), and credentials go into postgres://USER:PASSWORD@HOST:PORT/NAME. Requests are retained for {}: if you give up, run `sequeld forget`", self.name)))?;
         if about.outvoted || about.difference.is_some() {
             let connect = connect_string(&self.zookeeper)?;
             let session = session(&connect).await?;
@@ -72,9 +72,7 @@ impl Copy {
             close(session).await;
             published?;
         }
-        print_line(
-            "The copy is complete. Start the server: it executes what has come since then, and takes clients.",
-        );
+        print_line("The copy is complete. Start the server: it catches up, and then accepts clients.");
         Ok(ExitCode::SUCCESS)
     }
 
@@ -91,7 +89,7 @@ impl Copy {
         let kept = async {
             let servers = list(&session, root).await?;
             if servers.get(&self.name).is_some_and(|(_, runs)| *runs) {
-                return Err(CommandError::Other(format!("the server {} runs: stop it first", self.name)));
+                return Err(CommandError::Other(format!("server {} is running: stop it first", self.name)));
             }
             expect_empty(target).await?;
             let positions = servers.values().filter(|(_, runs)| *runs).map(|(about, _)| about.durable);
@@ -121,7 +119,7 @@ async fn expect_empty(target: &DatabaseLocation) -> Result<(), CommandError> {
                 let existing = PathBuf::from(format!("{}{end}", path.display()));
                 if existing.exists() {
                     return Err(CommandError::Other(format!(
-                        "{} exists already: move it away first",
+                        "{} already exists: move it away first",
                         existing.display()
                     )));
                 }
@@ -161,7 +159,7 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
     let (client, connection) = tokio_postgres::connect(source, NoTls).await?;
     let connection = tokio::spawn(connection);
     let partial = path.with_extension("partial");
-    let mut file = File::create(&partial).await.map_err(io(format!("make {}", partial.display())))?;
+    let mut file = File::create(&partial).await.map_err(io(format!("create {}", partial.display())))?;
     let mut data = Box::pin(client.copy_out("COPY sequel.backup TO STDOUT").await?);
     let mut copied: u64 = 0;
     while let Some(bytes) = data.next().await {
@@ -170,7 +168,7 @@ async fn copy_file(source: &str, path: &Path) -> Result<(), CommandError> {
         copied += bytes.len() as u64;
     }
     file.sync_all().await.map_err(io(format!("write {}", partial.display())))?;
-    std::fs::rename(&partial, path).map_err(io(format!("name {}", path.display())))?;
+    std::fs::rename(&partial, path).map_err(io(format!("rename the copy to {}", path.display())))?;
     print_line(format!("copied {copied} bytes"));
     drop(client);
     // The connection ends when the client is dropped.
@@ -196,7 +194,7 @@ async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     let has_other_owners = !query_column(source, include_str!("copy_owners.sql")).await?.is_empty();
     // Keys that are created between this and the dump are the newest ones.
     let key_order = query_column(source, include_str!("copy_key_order.sql")).await?.concat();
-    print_line("pg_dump and pg_restore copy the database …");
+    print_line("Copying the database with pg_dump and pg_restore …");
     // PGHOSTADDR would take precedence over the host in the arguments.
     let mut dump = Command::new("pg_dump")
         .args(["--format=custom", "--no-owner", "--compress=0", "--no-password"])
@@ -208,7 +206,7 @@ async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
         .spawn()
         .map_err(io("run pg_dump (Debian's package postgresql-client has it)"))?;
     let output = dump.stdout.take().map(tokio::process::ChildStdout::into_owned_fd).transpose();
-    let output = output.map_err(io("read what pg_dump writes"))?.map_or_else(Stdio::null, Stdio::from);
+    let output = output.map_err(io("read the output of pg_dump"))?.map_or_else(Stdio::null, Stdio::from);
     let restored = Command::new("pg_restore")
         .args(["--exit-on-error", "--single-transaction"])
         .args((!has_other_owners).then_some("--no-owner"))
@@ -225,5 +223,7 @@ async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
         query_column(target, &format!("DO E'{}'", block.replace('\\', r"\\").replace('\'', "''"))).await?;
         return copy_settings(source, target).await;
     }
-    Err(CommandError::Other("the database was not copied; PostgreSQL's programs have said why".to_owned()))
+    Err(CommandError::Other(
+        "the database was not copied; see the errors of pg_dump and pg_restore above".to_owned(),
+    ))
 }

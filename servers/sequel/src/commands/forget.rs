@@ -41,7 +41,9 @@ impl Forget {
                     "there is no server {:?}: see `sequeld status`",
                     self.name
                 ))),
-                Some((_, true)) => Err(CommandError::Other(format!("{} runs: stop it first", self.name))),
+                Some((_, true)) => {
+                    Err(CommandError::Other(format!("{} is running: stop it first", self.name)))
+                }
                 Some(_) => {
                     session.delete(&checksums::path(root, &self.name)).await?;
                     Ok(session.delete(&format!("{root}/servers/{}", self.name)).await?)
@@ -51,7 +53,7 @@ impl Forget {
         let forgotten = forgotten.await;
         close(session).await;
         forgotten?;
-        print_line(format!("{} is forgotten. If it comes back, it is on the list again.", self.name));
+        print_line(format!("{} is unregistered. It registers again if it restarts.", self.name));
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -38,7 +38,7 @@ pub enum CommandError {
     #[error("--zookeeper: {0}")]
     ZooKeeper(#[from] ConnectStringError),
     /// ZooKeeper cannot be reached.
-    #[error("ZooKeeper at {0} gives no session within {ZOOKEEPER_TIMEOUT:?}")]
+    #[error("cannot open a session with ZooKeeper at {0} within {ZOOKEEPER_TIMEOUT:?}")]
     NoSession(String),
     /// A ZooKeeper operation failed.
     #[error("ZooKeeper: {0}")]

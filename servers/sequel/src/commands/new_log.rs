@@ -45,7 +45,7 @@ impl NewLog {
             let running = list(&session, &root).await?.into_iter().find(|(_, (_, runs))| *runs);
             if let Some((name, _)) = running {
                 return Err(CommandError::Other(format!(
-                    "the server {name} of this log runs: stop all of them first"
+                    "server {name} of this log is running: stop all of them first"
                 )));
             }
             let left = match database_location {

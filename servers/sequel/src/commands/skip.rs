@@ -68,7 +68,7 @@ impl Skip {
         close(session).await;
         skipped?;
         print_line(if self.outcomes_only {
-            "The servers execute the batch again within seconds. Its clients may have been told other outcomes."
+            "The servers execute the batch again within seconds. Its clients may have received different outcomes."
         } else {
             "The servers continue within seconds. No database has the writes of this batch."
         });
@@ -88,14 +88,16 @@ impl Skip {
         let hold = Hold { position: self.position, id: rand::random() };
         if !session.create_ephemeral(&hold_path(root), &serde_json::to_vec(&hold).unwrap_or_default()).await?
         {
-            return refused("another `sequeld skip` is at work: wait for it, and look again".to_owned());
+            return refused(
+                "another `sequeld skip` is in progress: wait for it, and check the status again".to_owned(),
+            );
         }
-        print_line("The servers stop before this batch …");
+        print_line("Waiting for the servers to stop before this batch …");
         let deadline = Instant::now() + HOLD_TIMEOUT;
         while let Some(name) = self.find_violator(session, root, |about| about.held == Some(hold)).await? {
             if Instant::now() > deadline {
                 return refused(format!(
-                    "{name} has not stopped within {HOLD_TIMEOUT:?}, so nothing was taken out: see its log"
+                    "{name} did not stop within {HOLD_TIMEOUT:?}, so nothing was removed: see its log"
                 ));
             }
             sleep(Duration::from_millis(100)).await;
@@ -106,7 +108,7 @@ impl Skip {
             (true, false) if !self.force => {
                 return refused(
                     "the batch has recorded outcomes, so its writes may have been acknowledged: --outcomes-only \
-                     executes it with new ones, and --force takes it out"
+                     executes it with new ones, and --force removes it"
                         .to_owned(),
                 );
             }
@@ -120,13 +122,13 @@ impl Skip {
             for positions in later.rchunks(MAX_DELETED) {
                 let paths = positions.iter().map(|position| records::path(root, *position)).collect();
                 if !session.delete_all(paths).await? {
-                    return refused("somebody else has just deleted outcomes; look again".to_owned());
+                    return refused("outcomes were deleted concurrently; check the status again".to_owned());
                 }
             }
         }
         let content = if self.outcomes_only { &data } else { TOMBSTONE };
         if !session.replace_and_delete(&path, content, version, deleted).await? {
-            return refused("somebody else has just changed it; look again".to_owned());
+            return refused("the batch was changed concurrently; check the status again".to_owned());
         }
         match (later.len(), self.discard_later) {
             (0, _) => {}
@@ -143,7 +145,7 @@ impl Skip {
             let Work::Statements(statements) = &request.work else { continue };
             for statement in statements {
                 print_line(format!(
-                    "  taken out: {:?}",
+                    "  removed: {:?}",
                     statement.sql.chars().take(MAX_SHOWN_CHARS).collect::<String>()
                 ));
             }
@@ -171,7 +173,7 @@ impl Skip {
             }
             if !runs {
                 return refused(format!(
-                    "{name} is away, and may have executed it: start it, or take it off the list for good (sequeld forget)"
+                    "{name} is offline, and may have executed it: start it, or unregister it permanently (sequeld forget)"
                 ));
             }
         }

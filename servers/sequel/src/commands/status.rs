@@ -50,7 +50,7 @@ impl ShowStatus {
                 .collect();
             print_line(serde_json::Value::Object(object).to_string());
         } else if servers.is_empty() {
-            print_line(format!("no server has ever begun at {connect}"));
+            print_line(format!("no server is registered at {connect}"));
         } else {
             let newest = servers.values().map(|(about, _)| about.position).max().unwrap_or(0);
             print_line(format!(

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_one_server_are_no_results() {
+    fn errors_of_one_server_are_not_results() {
         for code in [
             "23505", "22012", "42601", "42P01", "P0001", "54000", "0A000", "55000", "U1234", "2D000", "08P01",
         ] {

@@ -284,7 +284,7 @@ impl Core {
             }
             Input::Appended { batch, number } => self.appended(batch, number, &mut outputs),
             Input::AppendRefused { batch, reason } => {
-                let reason = format!("ZooKeeper refuses it: {reason}");
+                let reason = format!("ZooKeeper rejected it: {reason}");
                 let (tickets, in_doubt) = self.sequencer.refused(batch);
                 let answer = if in_doubt { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
                 outputs.extend(tickets.into_iter().map(|ticket| Output::Answer(ticket, answer.clone())));
@@ -334,8 +334,8 @@ impl Core {
             AppendResult::Known(batch) => self.reader.own(position, batch),
             AppendResult::Unknown => {}
             AppendResult::OlderLog => outputs.push(Output::Stop(format!(
-                "the log goes on at position {position}, and this database is at {} already: ZooKeeper was restored from an older state, \
-                 or its data was deleted; docs/sequeld/recovery.md#a-lost-log says what to do",
+                "the log continues at position {position}, but this database is already at {}: ZooKeeper was restored from an older state, \
+                 or its data was deleted; docs/sequeld/recovery.md#a-lost-log describes the recovery",
                 self.applier.position()
             ))),
         }

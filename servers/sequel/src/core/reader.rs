@@ -99,7 +99,7 @@ impl Reader {
         match Batch::decode(data) {
             Ok(batch) => self.put(position, Some(Arc::new(batch))),
             Err(DecodeError::Foreign) => {
-                tracing::warn!(number, "a znode among the requests is somebody else's; it is skipped");
+                tracing::warn!(number, "skipping a foreign znode among the requests");
                 self.put(position, None);
             }
             Err(newer @ DecodeError::Newer(_)) => return Err(format!("request {number}: {newer}")),

@@ -66,10 +66,12 @@ pub enum Work {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// It was not written by sequeld.
-    #[error("somebody else's")]
+    #[error("not a batch of sequeld")]
     Foreign,
     /// A later version has written it.
-    #[error("the format {0} is newer than this program; install the version that the other servers have")]
+    #[error(
+        "batch format {0} is newer than this version of sequeld; install the version that the other servers have"
+    )]
     Newer(u8),
 }
 
@@ -146,7 +148,7 @@ impl Batch {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.push(FORMAT);
-        postcard::to_extend(self, bytes).expect("memory takes everything")
+        postcard::to_extend(self, bytes).expect("encoding to memory cannot fail")
     }
 
     /// Decodes a batch.
@@ -169,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_what_it_was_and_nothing_else_is_one() {
+    fn a_batch_round_trips_and_foreign_data_is_rejected() {
         let statement = Statement {
             sql: "INSERT INTO t VALUES ($1, $2)".to_owned(),
             types: vec![23, 0],

@@ -102,7 +102,7 @@ impl Sequencer {
             return Err("it is too large for ZooKeeper");
         }
         if self.waiting.len() >= MAX_WAITING && ticket != OWN {
-            return Err("too many requests wait");
+            return Err("too many requests are queued");
         }
         self.waiting.push_back(Waiting { since: now, ticket, request: Arc::new(request) });
         Ok(())
@@ -151,7 +151,7 @@ impl Sequencer {
             if !requests.is_empty() && (size > MAX_BATCH || requests.len() == MAX_REQUESTS || alone) {
                 break;
             }
-            let next = self.waiting.pop_front().expect("it was just seen");
+            let next = self.waiting.pop_front().expect("the queue is not empty");
             requests.push(next.request);
             tickets.push(Some(next.ticket));
             if alone {
@@ -223,7 +223,7 @@ impl Sequencer {
     pub(super) fn executed(&mut self, batch: &Batch) -> Vec<Option<Ticket>> {
         let is_first = self.sent.front().is_some_and(|first| first.batch.number == batch.number);
         if self.is_local(batch) && is_first {
-            return self.sent.pop_front().expect("it was just seen").tickets;
+            return self.sent.pop_front().expect("the queue is not empty").tickets;
         }
         Vec::new()
     }
@@ -234,7 +234,7 @@ impl Sequencer {
         let Some(sent) = self.sent.pop_front_if(|sent| sent.place == AppendState::At(position)) else {
             return;
         };
-        let reason = "an operator has taken it out of the log".to_owned();
+        let reason = "an operator removed it from the log".to_owned();
         // An interrupted attempt may have left a duplicate.
         let answer = if sent.in_doubt { Answer::Unknown(reason) } else { Answer::NotOrdered(reason) };
         outputs
@@ -257,7 +257,7 @@ impl Sequencer {
         }
         while let Some(next) = self.waiting.pop_front_if(|next| now - next.since > QUEUE_TIMEOUT) {
             let reason = if self.connected {
-                "this server does not get on"
+                "this server is not making progress"
             } else {
                 "there is no connection to ZooKeeper"
             };
@@ -266,9 +266,7 @@ impl Sequencer {
         for sent in self.sent.iter_mut().filter(|sent| now - sent.since > RESULT_TIMEOUT) {
             for ticket in sent.tickets.iter_mut().filter_map(Option::take) {
                 let reason = match sent.place {
-                    AppendState::At(_) => {
-                        "it has its place in the log, and this server has not finished it within 30 s"
-                    }
+                    AppendState::At(_) => "it is in the log, but this server did not finish it within 30 s",
                     _ => "ZooKeeper has not confirmed it",
                 };
                 outputs.push(Output::Answer(ticket, Answer::Unknown(reason.to_owned())));

@@ -129,7 +129,7 @@ fn answers(outputs: Vec<Output>) -> Vec<(Ticket, Answer)> {
 }
 
 #[test]
-fn a_request_gets_its_place_and_is_answered_after_the_commit() {
+fn a_request_is_appended_and_answered_after_the_commit() {
     let mut core = serving();
     assert_eq!(created(&core.handle(0, Input::Order(1, write("a")))), [2]);
     let outputs = core.handle(0, Input::Appended { batch: 2, number: 1 });
@@ -151,7 +151,7 @@ fn clients_wait_until_what_was_ordered_before_is_executed() {
 }
 
 #[test]
-fn positions_go_on_when_the_numbers_of_znodes_wrap() {
+fn positions_continue_when_znode_numbers_wrap() {
     let mut core = server((1 << 31) - 1);
     assert!(has_served(&core.handle(0, Input::Appended { batch: 1, number: i32::MAX })));
     core.handle(0, Input::Found { number: i32::MIN, data: batch(8, 1, vec![Request::barrier()]) });
@@ -159,7 +159,7 @@ fn positions_go_on_when_the_numbers_of_znodes_wrap() {
 }
 
 #[test]
-fn an_error_of_the_request_is_its_result_and_one_of_the_server_is_none() {
+fn a_request_error_is_a_result_and_a_server_fault_is_not() {
     let mut core = serving();
     core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![write("a"), write("b")]) });
     // Without savepoints, the whole transaction is re-executed.
@@ -177,7 +177,7 @@ fn an_error_of_the_request_is_its_result_and_one_of_the_server_is_none() {
 }
 
 #[test]
-fn names_are_looked_up_together_and_noted_with_their_results() {
+fn names_are_looked_up_together_and_stored_with_their_results() {
     let named = |name: &str, sql| Request { name: Some(name.to_owned()), ..write(sql) };
     let mut core = serving();
     let requests = vec![named("x", "a"), write("b"), named("y", "c"), named("y", "c again")];
@@ -190,7 +190,7 @@ fn names_are_looked_up_together_and_noted_with_their_results() {
 }
 
 #[test]
-fn requests_that_come_while_a_batch_is_created_go_together_into_the_next() {
+fn requests_that_arrive_during_an_append_share_the_next_batch() {
     let mut core = serving();
     assert_eq!(created(&core.handle(0, Input::Order(1, write("a")))), [2]);
     for ticket in 2..5 {
@@ -212,14 +212,14 @@ fn a_refused_batch_is_followed_by_an_empty_one_with_its_number() {
     core.handle(0, Input::Order(1, write("a")));
     core.handle(0, Input::Order(2, write("b")));
     let outputs = core.handle(0, Input::AppendRefused { batch: 2, reason: "no".to_owned() });
-    let reason = "ZooKeeper refuses it: no".to_owned();
+    let reason = "ZooKeeper rejected it: no".to_owned();
     assert_eq!(answers(outputs), [(1, Answer::NotOrdered(reason))]);
     assert_eq!(created(&core.handle(0, Input::Tick)), [2]);
     assert_eq!(created(&core.handle(0, Input::Appended { batch: 2, number: 1 })), [3]);
 }
 
 #[test]
-fn a_database_that_has_gone_back_is_brought_forward_before_clients_are_served() {
+fn a_database_that_lost_commits_catches_up_before_clients_are_served() {
     let mut core = serving();
     core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![write("a")]) });
     committed(&mut core, 1, &[""]);
@@ -232,7 +232,7 @@ fn a_database_that_has_gone_back_is_brought_forward_before_clients_are_served() 
 }
 
 #[test]
-fn a_commit_without_an_answer_is_looked_up() {
+fn an_in_doubt_commit_is_resolved_on_reconnect() {
     let cases = [(2, Some(Answer::Reply(reply("a")))), (3, Some(Answer::ResultLost)), (1, None)];
     for (position, expected) in cases {
         let mut core = serving();
@@ -256,7 +256,7 @@ fn a_log_that_is_older_than_the_database_stops_the_server() {
 }
 
 #[test]
-fn somebody_elses_znode_is_skipped_and_a_deleted_request_is_not() {
+fn a_foreign_znode_is_skipped_and_a_deleted_request_is_not() {
     for foreign in [true, false] {
         let mut core = serving();
         core.handle(0, Input::Found { number: 2, data: batch(8, 1, vec![Request::barrier()]) });
@@ -269,7 +269,7 @@ fn somebody_elses_znode_is_skipped_and_a_deleted_request_is_not() {
 }
 
 #[test]
-fn nobody_waits_for_ever() {
+fn every_request_times_out() {
     let mut core = Core::new(ME);
     core.handle(0, Input::LogConnected);
     core.handle(0, Input::Order(1, write("a")));
@@ -277,7 +277,7 @@ fn nobody_waits_for_ever() {
     for second in 1..8 {
         told.extend(answers(core.handle(second * 1_000_000, Input::Tick)));
     }
-    assert_eq!(told, [(1, Answer::NotOrdered("this server does not get on".to_owned()))]);
+    assert_eq!(told, [(1, Answer::NotOrdered("this server is not making progress".to_owned()))]);
 }
 
 #[test]

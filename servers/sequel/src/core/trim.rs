@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_known_server_lacks_stays_while_there_is_room() {
+    fn requests_that_a_known_server_needs_are_retained_up_to_the_limit() {
         assert_eq!(deletable(0, 500, &[500, 500]), 0);
         assert_eq!(deletable(0, 5_000, &[5_000, 4_990]), 4_000);
         assert_eq!(deletable(0, 5_000, &[5_000, 200]), 200);

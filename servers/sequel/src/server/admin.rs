@@ -50,20 +50,20 @@ impl Collector for Admin {
         let clients = self.most - self.permits.available_permits().min(self.most);
         let gauges = [
             ("serving", "1 while clients are served", u64::from(status.serving)),
-            ("position", "The position of the next batch that the database lacks", status.position),
-            ("durable_position", "Up to where the database has everything on disk", status.durable),
+            ("position", "The position of the next batch to apply", status.position),
+            ("durable_position", "The position up to which the database is durable", status.durable),
             (
                 "differs",
-                "1 if databases have differed at the last comparison",
+                "1 if the databases differed at the last comparison",
                 u64::from(status.finding.difference.is_some()),
             ),
             (
                 "diverged",
-                "1 while the write at the server's position has another outcome than the recorded one",
+                "1 while the write at the server's position has a different outcome from the recorded one",
                 u64::from(status.diverged.is_some()),
             ),
             ("compared_position", "The position of the last comparison", status.finding.compared),
-            ("connections", "Connections of clients", clients as u64),
+            ("connections", "Open client connections", clients as u64),
         ];
         for (name, help, value) in gauges {
             let metric = ConstGauge::new(value);

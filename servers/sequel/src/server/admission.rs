@@ -71,7 +71,7 @@ pub(super) async fn admit(
             if let Some(log) = &identity.log {
                 return refused(format!(
                     "this database belongs to the log {log}, and there is none at {root} in ZooKeeper. Is --zookeeper right? \
-                     If ZooKeeper has lost its data, docs/sequeld/recovery.md#a-lost-log says what to do"
+                     If ZooKeeper has lost its data, docs/sequeld/recovery.md#a-lost-log describes the recovery"
                 ));
             }
             let about = LogMetadata {
@@ -86,17 +86,17 @@ pub(super) async fn admit(
             session.create(&format!("{root}/requests"), b"").await.map_err(unavailable)?;
             session.create(&format!("{root}/trimmed"), b"0").await.map_err(unavailable)?;
             if session.create(&path, &text).await.map_err(unavailable)? {
-                info!(log = about.id, "begins a log at {root}");
+                info!(log = about.id, "created a log at {root}");
             }
             // Another server may have won the race.
             continue;
         };
         let about: LogMetadata = serde_json::from_slice(&data).map_err(|error| {
-            DatabaseError::Refused(format!("{path} in ZooKeeper is not of sequeld: {error}"))
+            DatabaseError::Refused(format!("{path} in ZooKeeper was not written by sequeld: {error}"))
         })?;
         if about.format != FORMAT {
             return refused(format!(
-                "the log has the format {}, which needs another version of sequeld",
+                "the log has format {}, which requires a different version of sequeld",
                 about.format
             ));
         }
@@ -177,10 +177,10 @@ fn compare(
         // It may have stopped before its database stored the log's id.
         None if !about.empty && about.founder == name && !founded => Ok(Admission::New(about.id.clone())),
         None if !identity.empty => refused(format!(
-            "this database has tables, and the log has begun without them. Use an empty database, or {COPY}"
+            "this database has tables, but the log began without them. Use an empty database, or {COPY}"
         )),
         None if !about.empty => {
-            refused(format!("the log has begun with a database that had tables already: {COPY}"))
+            refused(format!("the log began with a database that already had tables: {COPY}"))
         }
         None if trimmed > 0 => {
             refused(format!("this database is empty, and the first {trimmed} requests are deleted: {COPY}"))
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_database_that_can_become_equal_takes_part() {
+    fn only_a_database_that_can_catch_up_is_admitted() {
         let about = |empty| LogMetadata {
             format: FORMAT,
             id: "a".to_owned(),
@@ -217,7 +217,7 @@ mod tests {
         assert!(said(about(true), identity(Some("b"), false), 0).contains("belongs to the log b"));
         assert!(said(about(true), identity(None, true), 7).contains("the first 7 requests are deleted"));
         assert!(said(about(true), identity(None, false), 0).contains("this database has tables"));
-        assert!(said(about(false), identity(None, true), 0).contains("had tables already"));
+        assert!(said(about(false), identity(None, true), 0).contains("already had tables"));
         let other_kind = Identity { kind: "PostgreSQL", ..identity(None, true) };
         assert!(said(about(true), other_kind, 0).contains("are for SQLite, and this database is PostgreSQL"));
         let founder = compare(&about(false), "db1", &identity(None, false), false, 0);

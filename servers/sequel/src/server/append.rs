@@ -42,7 +42,9 @@ impl Appender {
                 },
                 Attempt::CreateMarker => {
                     if session.create(&marker(), b"").await? {
-                        info!("ZooKeeper's counter has ended; the servers number the batches from now on");
+                        info!(
+                            "ZooKeeper's sequence counter is exhausted; the servers number the batches from now on"
+                        );
                     }
                     Finding::Marker(true)
                 }

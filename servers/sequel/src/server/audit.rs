@@ -98,7 +98,7 @@ impl Auditor {
                 self.order_next(&session, &mut round).await
             };
             if let Err(error) = done.await {
-                debug!(%error, "the comparison has to wait");
+                debug!(%error, "comparison postponed");
             }
         }
     }
@@ -158,7 +158,7 @@ impl Auditor {
             finding.compared = own.position;
         }
         if !lines.is_empty() {
-            let more = if lines.len() > MAX_SHOWN_TABLES { ". So do more tables" } else { "" };
+            let more = if lines.len() > MAX_SHOWN_TABLES { ". More tables differ" } else { "" };
             finding.difference =
                 Some(format!("{}{more}", lines[..lines.len().min(MAX_SHOWN_TABLES)].join(". ")));
         } else if has_all && !finding.outvoted {

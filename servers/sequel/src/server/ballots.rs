@@ -67,15 +67,17 @@ pub(super) async fn consult(
         match count {
             Count::Agreed if is_enough => return Ok(Ok(())),
             Count::Agreed => {
-                return Ok(Err("this may be damage, and too few other servers run to tell".to_owned()));
+                return Ok(Err(
+                    "this may be corruption, and too few other servers are running to decide".to_owned()
+                ));
             }
             Count::Passed(other) => {
                 return Ok(Err(format!(
-                    "{other} has no such error, so give this database the packages, roles and rights that it had before this write"
+                    "{other} has no such error, so give this database the packages, roles and privileges that it had before this write"
                 )));
             }
             Count::Awaited(other) if begun.elapsed() >= GIVE_UP => {
-                return Ok(Err(format!("{other} has not said yet whether it has this error too")));
+                return Ok(Err(format!("{other} has not yet reported whether it has this error too")));
             }
             Count::Awaited(_) => sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await,
         }

@@ -74,7 +74,7 @@ impl Checksummer {
                 Some(snapshot) => match async { snapshot?.await }.await {
                     Ok(tables) => ChecksumState::Done(shortened(tables)),
                     Err(error) => {
-                        tracing::warn!(%error, "the tables cannot be summed up, so this database is not compared");
+                        tracing::warn!(%error, "cannot checksum the tables; skipping the comparison");
                         ChecksumState::Failed(error.to_string())
                     }
                 },

@@ -162,7 +162,7 @@ impl<D: Database> DatabaseTask<D> {
                 Admission::New(log) => {
                     self.database.adopt(&log).await?;
                     found(&session, &self.context.root).await?;
-                    info!(log, "this database takes part from the first request on");
+                    info!(log, "database joined the log at position 0");
                     self.admitted = Some(log);
                 }
             }
@@ -172,14 +172,14 @@ impl<D: Database> DatabaseTask<D> {
         let trimmed = trimmed(&session, &self.context.root).await.map_err(unavailable)?;
         if !continues(&session, &self.context.root, &standing).await.map_err(unavailable)? {
             return Err(DatabaseError::Refused(format!(
-                "this database is at position {}, and the log in ZooKeeper has not what it has executed last: ZooKeeper was restored from \
-                     an older state; docs/sequeld/recovery.md#a-lost-log says what to do",
+                "this database is at position {}, but the log in ZooKeeper lacks the batch that it executed last: ZooKeeper was restored from \
+                     an older state; docs/sequeld/recovery.md#a-lost-log describes the recovery",
                 standing.position
             )));
         }
         if standing.position < trimmed {
             return Err(DatabaseError::Refused(format!(
-                "this database is at position {}, and the requests up to {trimmed} are deleted, because it was away for too long. \
+                "this database is at position {}, and the requests up to {trimmed} are deleted, because it was offline for too long. \
                      Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …",
                 standing.position
             )));
@@ -205,7 +205,7 @@ impl<D: Database> DatabaseTask<D> {
         let hold = hold(&session, &self.context.root).await.map_err(unavailable)?;
         // The owner may have stopped.
         let _ = self.context.events.send(Event::Input(Input::Hold(hold))).await;
-        info!(position = standing.position, "the database is open");
+        info!(position = standing.position, "opened the database");
         Ok(standing)
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn accept(listener: Listener, front: Arc<Front>, max_clients: u
             Some(ended) = clients.join_next() => match ended {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => warn!(%error, "cannot serve a connection"),
-                Err(error) => warn!(%error, "the connection of a client has ended by a fault of sequeld"),
+                Err(error) => warn!(%error, "client connection terminated by an internal error"),
             },
         }
     }

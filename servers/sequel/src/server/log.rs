@@ -111,13 +111,13 @@ impl Log {
             match self.is_same_log(&session).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sequeld/recovery.md#a-lost-log says what to do";
+                    let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sequeld/recovery.md#a-lost-log describes the recovery";
                     // The owner may have stopped.
                     let _ = self.events.send(Event::Stop(reason.to_owned())).await;
                     return;
                 }
                 Err(error) => {
-                    debug!(%error, "the session is of no use");
+                    debug!(%error, "cannot use the ZooKeeper session");
                     earlier = Some(session.info());
                     continue;
                 }
@@ -132,7 +132,7 @@ impl Log {
             self.serve(&session).await;
             self.session.send_replace(None);
             earlier = Some(session.info());
-            info!("the connection to ZooKeeper is lost; connecting again");
+            info!("lost the connection to ZooKeeper; reconnecting");
             if self.events.send(Event::Input(Input::LogLost)).await.is_err() {
                 return;
             }
@@ -178,7 +178,7 @@ impl Log {
                         }
                     }
                     Err(error) => {
-                        debug!(%error, "an operation has no result");
+                        debug!(%error, "ZooKeeper operation failed");
                         return;
                     }
                 },
@@ -292,7 +292,7 @@ async fn explain(session: &Session, root: &str, number: i32) -> Result<Input, Op
         }
     }
     if let Some(name) = taken {
-        warn!(number, name, "somebody else's znode has taken the number of a request; it is skipped");
+        warn!(number, name, "skipping a request number consumed by a foreign znode");
         session.write(&mark, name.as_bytes()).await?;
     }
     Ok(Input::Explained { number, foreign: taken.is_some() })

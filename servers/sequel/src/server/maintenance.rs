@@ -93,14 +93,14 @@ impl Maintenance {
                 Ok::<_, OperationError>(())
             };
             if let Err(error) = done.await {
-                debug!(%error, "upkeep has to wait");
+                debug!(%error, "maintenance postponed");
             }
             if let Ok(trimmed) = trimmed(&session, &root).await
                 && status.borrow().position < trimmed
                 && now.position > 0
             {
                 return Some(format!(
-                    "this server was away for so long that requests which it lacks are deleted, up to position {trimmed}. \
+                    "this server was offline for so long that requests which it lacks are deleted, up to position {trimmed}. \
                  Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …"
                 ));
             }

@@ -59,7 +59,7 @@ const FAULT_WAIT: Duration = Duration::from_secs(3);
 /// The timeout for closing the ZooKeeper session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const OUTVOTED: &str = "this database differs from those of the majority, so its server takes no clients: give it a copy (sequeld copy)";
+const OUTVOTED: &str = "this database differs from those of the majority, so its server rejects clients: give it a copy (sequeld copy)";
 
 /// Settings of a server.
 #[derive(Clone, Debug)]
@@ -220,9 +220,9 @@ impl Orderer {
             }
         }
         let status = self.status.borrow();
-        Err(status.unavailable_reason().unwrap_or_else(|| {
-            format!("this server executes what its database lacks; it is at position {}", status.position)
-        }))
+        Err(status
+            .unavailable_reason()
+            .unwrap_or_else(|| format!("this server is catching up; it is at position {}", status.position)))
     }
 }
 
@@ -376,8 +376,8 @@ impl Server {
             match self.tasks.join_next().await {
                 Some(Ok(Some(reason))) => return reason,
                 Some(Ok(None)) => {}
-                Some(Err(error)) => return format!("a part of the server has failed: {error}"),
-                None => return "the server has ended".to_owned(),
+                Some(Err(error)) => return format!("a server task failed: {error}"),
+                None => return "the server has stopped".to_owned(),
             }
         }
     }

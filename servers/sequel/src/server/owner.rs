@@ -87,7 +87,7 @@ impl Owner {
                         Input::Outvoted(self.finding.outvoted)
                     }
                     Some(Event::Stop(reason)) => return reason,
-                    None => return "the server has ended".to_owned(),
+                    None => return "the server has stopped".to_owned(),
                 },
                 _ = ticks.tick() => Input::Tick,
             };
@@ -136,17 +136,17 @@ impl Owner {
                 info!(
                     position = self.core.position(),
                     "{}",
-                    if serving { "has executed what was ordered before" } else { "clients wait" }
+                    if serving { "caught up; serving clients" } else { "stopped serving clients" }
                 );
                 return None;
             }
             Output::Stop(reason) => return Some(reason),
         };
-        self.log.send(command).await.is_err().then(|| "the server has ended".to_owned())
+        self.log.send(command).await.is_err().then(|| "the server has stopped".to_owned())
     }
 
     async fn send_to_database(&self, run: Run) -> Option<String> {
-        self.database.send(run).await.is_err().then(|| "the server has ended".to_owned())
+        self.database.send(run).await.is_err().then(|| "the server has stopped".to_owned())
     }
 
     fn on_finding(&mut self, finding: AuditResult) {
@@ -156,10 +156,10 @@ impl Owner {
                 (Some(difference), false) => {
                     error!(
                         difference,
-                        "the databases differ; docs/sequeld/divergence.md#table-comparison says what to do"
+                        "the databases differ; docs/sequeld/divergence.md#table-comparison describes the recovery"
                     );
                 }
-                (None, _) => info!("the databases that run are equal"),
+                (None, _) => info!("the running databases are equal"),
             }
         }
         self.finding = finding;
@@ -170,7 +170,7 @@ impl Owner {
         if trouble != self.trouble {
             match &trouble {
                 Some(trouble) => warn!("{trouble}"),
-                None => info!(position = self.core.position(), "gets on again"),
+                None => info!(position = self.core.position(), "apply resumed"),
             }
             self.trouble.clone_from(&trouble);
         }

@@ -78,7 +78,7 @@ mod tests {
     use crate::storage::Instance;
 
     #[test]
-    fn clones_of_one_data_directory_are_told_from_a_shared_postgresql() {
+    fn clones_of_one_data_directory_are_not_a_shared_postgresql() {
         let server = |database: &str, started: &str, runs| {
             let instance = Instance {
                 system: "7".to_owned(),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_on_roles_are_told_from_those_on_one_database() {
+    fn role_statements_are_recognized() {
         let changes = |sql: &str| {
             let statement = Statement { sql: sql.to_owned(), ..Statement::default() };
             changes_roles(&Request { work: Work::Statements(vec![statement]), ..Request::default() })

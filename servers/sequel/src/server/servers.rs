@@ -59,10 +59,7 @@ pub fn differing_installations<'a>(
     let line = |(what, values): (&str, BTreeMap<&str, Vec<&str>>)| {
         let each: Vec<String> =
             values.iter().map(|(value, servers)| format!("{value} on {}", servers.join(", "))).collect();
-        format!(
-            "writes may have other results, since the servers have not the same {what}: {}",
-            each.join("; ")
-        )
+        format!("writes may have different results, since the servers differ in {what}: {}", each.join("; "))
     };
     values.into_iter().filter(|(_, values)| values.len() > 1).map(line).collect()
 }

@@ -63,7 +63,7 @@ pub fn check_boundaries(
     }
     if effects.waits_for_clock {
         let message =
-            "a loop that waits for clock_timestamp() would never end: the clock stands still during a write";
+            "a loop that waits for clock_timestamp() would never end: the clock is constant during a write";
         return Err(Message::error("0A000", message)
             .hint("Bound the loop by a count, or repeat the write in the client."));
     }

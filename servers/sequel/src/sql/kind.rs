@@ -53,7 +53,7 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
                 && !tokens.have(&["default"]) =>
         {
             refused(
-                "SET SESSION AUTHORIZATION would not hold for writes, which another session executes",
+                "SET SESSION AUTHORIZATION would not apply to writes, which another session executes",
                 "Use SET ROLE.",
             )
         }
@@ -63,7 +63,7 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
         }
         "analyze" | "reindex" if dialect == Dialect::Sqlite => Kind::Write,
         "vacuum" if dialect == Dialect::Sqlite => refused(
-            "VACUUM can give rows other numbers, in this database only",
+            "VACUUM can change rowids, in this database only",
             "Stop sequeld on this server, and VACUUM with the sqlite3 program if every table has an INTEGER PRIMARY KEY.",
         ),
         "begin" | "start" => Kind::Begin,
@@ -123,13 +123,13 @@ const TEMPORARY: &[&str] = &["temp", "temporary"];
 
 fn temporary() -> Kind {
     refused(
-        "temporary tables are not possible here, because only one session would have them",
+        "temporary tables are not supported, because only one session would have them",
         "Use a CTE (WITH … AS), or an ordinary table with a column for the session.",
     )
 }
 
 fn unlogged() -> Kind {
-    refused("an unlogged table is emptied by a crash, on one server only", "Leave out UNLOGGED.")
+    refused("an unlogged table is emptied by a crash, on one server only", "Omit UNLOGGED.")
 }
 
 fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
@@ -158,8 +158,8 @@ fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
     }
     if tokens.have(&["index"]) && (1..5).any(|at| tokens.is(at, "concurrently")) {
         return refused(
-            "CONCURRENTLY is not possible here, because all servers do this in one transaction",
-            "Leave it out, or run the statement on each database directly: an index changes no results.",
+            "CONCURRENTLY is not supported, because every write runs in a transaction block",
+            "Omit it, or run the statement on each database directly: an index changes no results.",
         );
     }
     Kind::Write
@@ -167,13 +167,13 @@ fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
 
 fn not_replicated(what: &str) -> Kind {
     refused(
-        &format!("{what} concerns one server, and is not ordered"),
+        &format!("{what} applies to one server, and is not replicated"),
         "Run it on each database server directly.",
     )
 }
 
 fn two_phase_commit() -> Kind {
-    refused("transactions in two phases are not possible here", "Commit in one phase.")
+    refused("two-phase commit is not supported", "Use COMMIT.")
 }
 
 /// `COPY … TO` is a read. The direction follows the table or the query.
@@ -187,8 +187,8 @@ fn copy(tokens: &Tokens<'_>) -> Kind {
             _ if tokens.is(at, "to") => return Kind::Copy,
             _ if tokens.is(at, "from") => {
                 return refused(
-                    "COPY … FROM is not possible here yet",
-                    "Use INSERT with many rows; pg_dump writes such with --rows-per-insert=1000.",
+                    "COPY … FROM is not supported",
+                    "Use INSERT with many rows; pg_dump generates it with --rows-per-insert=1000.",
                 );
             }
             _ => {}
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_words_say_which_way_a_statement_goes() {
+    fn the_first_tokens_classify_a_statement() {
         for (sql, expected) in [
             ("SELECT * FROM t", "read"),
             ("/* INSERT */ select 1", "read"),

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_where_a_transaction_ends() {
+    fn a_text_is_split_where_a_transaction_ends() {
         let none: [&str; 0] = [];
         assert_eq!(
             transactions(

@@ -129,7 +129,7 @@ fn replace(
     }
 }
 
-/// Whether the keyword stands in plain parentheses, in a cast, after `ELSE` or after `DISTINCT ON (…)`.
+/// Whether the keyword is in plain parentheses, in a cast, after `ELSE` or after `DISTINCT ON (…)`.
 fn may_name_column(tokens: &Tokens<'_>, at: usize) -> bool {
     let before = at.wrapping_sub(1);
     let is_argument = tokens.is_name(before.wrapping_sub(1))

@@ -21,7 +21,7 @@ pub struct Write {
     pub sql: String,
     /// A warning, if its results may still differ.
     pub warning: Option<String>,
-    /// What it does besides changing rows.
+    /// Its side effects.
     pub effects: SideEffects,
 }
 
@@ -136,7 +136,7 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
     let kind = if !bodies.is_empty() && is_scalar(&tokens) { Text::Scalar } else { Text::Body };
     for (_, body) in bodies {
         let Some(Body { text, .. }) = body else {
-            found = Some("a body with escapes or in parts cannot be checked, and may differ on every server: quote it with $$".to_owned());
+            found = Some("a body with escapes or in several literals cannot be checked, and may differ between servers: quote it with $$".to_owned());
             continue;
         };
         let inner = Tokens::of(&text);
@@ -218,11 +218,11 @@ fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
         let hint = if name.eq_ignore_ascii_case("moddatetime()") {
             "Write a trigger function that sets the column to now()."
         } else if name.ends_with("()") {
-            "Ask for the value first, and send it with the statement; for random identifiers there is gen_random_uuid()."
+            "Query the value first, and send it with the statement; for random identifiers, use gen_random_uuid()."
         } else {
-            "Name rows by a key."
+            "Identify rows by a key."
         };
-        return Err(Message::error("0A000", format!("{name} has another value on every server")).hint(hint));
+        return Err(Message::error("0A000", format!("{name} is non-deterministic")).hint(hint));
     }
     if tokens.is(0, "execute") {
         let message = format!("this session has no statement {} from PREPARE", tokens.text(1));

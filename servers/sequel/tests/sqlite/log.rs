@@ -63,14 +63,14 @@ fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them
     ];
     let copy = [&copy[..], &["--name", "server1"]].concat();
     ensure!(
-        text(&sequeld(&copy)?).contains("server1 runs: stop it first"),
+        text(&sequeld(&copy)?).contains("server1 is running: stop it first"),
         "a running server's database is replaced"
     );
     servers.kill(1)?;
     until("ZooKeeper knows that it is gone", || {
         Ok(text(&sequeld(&["status", "--zookeeper", &keeper])?).contains("away"))
     })?;
-    ensure!(text(&sequeld(&copy)?).contains("exists already"), "a database is overwritten");
+    ensure!(text(&sequeld(&copy)?).contains("already exists"), "a database is overwritten");
     for end in ["", "-wal", "-shm"] {
         // SQLite deletes the last two when the file is closed.
         let _ = fs::remove_file(format!("{file}{end}"));
@@ -182,7 +182,7 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
 
     let file = servers.database(1);
     let folder = Path::new(&file).parent().context("a folder")?;
-    for reason in ["away for too long", "this database is empty"] {
+    for reason in ["offline for too long", "this database is empty"] {
         let refused = servers.start_again(1).err().context("it serves")?.to_string();
         ensure!(refused.contains(reason) && refused.contains("sequeld copy"), "{refused}");
         fs::remove_dir_all(folder)?;

@@ -35,7 +35,7 @@ fn texts(outcome: &Outcome) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_is_done_whole_at_its_position_and_alike() -> Result<()> {
+async fn a_transaction_is_atomic_deterministic_and_checks_its_position() -> Result<()> {
     let server = Postgres::start(&["fsync=off"])?;
     let mut appliers = Vec::new();
     for name in ["a", "b"] {
@@ -114,7 +114,7 @@ async fn the_database_may_belong_to_an_ordinary_role() -> Result<()> {
         steps.extend(finish(position, position + 1));
         assert_eq!(applier.run(steps).await.failure, None);
     }
-    // The session that should follow a definition cannot be opened. The present one stays usable.
+    // The session that should follow a definition cannot be opened. The current one stays usable.
     let alter = |change: &str| server.run("psql", &["-c", &format!("ALTER ROLE app {change}"), &url]);
     let steps = [&[BEGIN, execute(3, "INSERT INTO t DEFAULT VALUES")][..], &finish(3, 4)].concat();
     alter("CONNECTION LIMIT 1")?;

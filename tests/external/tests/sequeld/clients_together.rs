@@ -34,7 +34,7 @@ async fn count(client: &Client) -> Result<i64, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
+async fn notifications_and_writes_reach_clients_of_another_server() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Postgres)?;
     let (one, _) = connect(&servers.url(0)).await?;
     let (other, mut heard) = connect(&servers.url(1)).await?;
@@ -76,7 +76,7 @@ async fn clients_of_two_servers_hear_and_see_each_other() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_told_what_is_not_possible() -> Result<()> {
+async fn unsupported_features_return_errors() -> Result<()> {
     let servers = Servers::start(1, Kind::Postgres)?;
     let (one, _) = connect(&servers.url(0)).await?;
     one.batch_execute("CREATE TABLE t (id serial PRIMARY KEY, name text)").await?;
@@ -112,7 +112,7 @@ async fn clients_are_told_what_is_not_possible() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_those_who_know_their_password_log_in() -> Result<()> {
+async fn a_login_requires_the_correct_password() -> Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), "\"ann\" \"open sésame\"\n")?;
     let users = file.path().to_str().context("a path")?;

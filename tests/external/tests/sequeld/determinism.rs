@@ -71,7 +71,7 @@ fn psql(servers: &Servers, messages: &[&str]) -> Result<String> {
 }
 
 #[test]
-fn what_depends_on_the_order_of_rows_is_refused_if_strict_and_warned_of_otherwise() -> Result<()> {
+fn order_dependent_writes_cause_a_warning_or_an_error_if_strict() -> Result<()> {
     let servers = Servers::start_with(1, Kind::Postgres, &["--strict"])?;
     let log = Log::open(&servers)?;
     let tables = "CREATE TABLE t (n int); CREATE TABLE audit (id bigserial, n int); \

@@ -5,7 +5,7 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, directly, sequeld, status, text, until};
 
-fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
+fn minority_rejects_clients_until_it_is_repaired(kind: Kind) -> Result<()> {
     let mut servers = Servers::start_with(3, kind, &["--compare-every", "1s"])?;
     let log = Log::open(&servers)?;
     // A column may have the name of its table.
@@ -35,7 +35,7 @@ fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
     ])?;
     ensure!(text(&copied).contains("if you give up"), "{}", text(&copied));
     servers.spawn(2)?;
-    until("it is back", || Ok(servers.log(2).contains("has executed what was ordered before")))?;
+    until("it is back", || Ok(servers.log(2).contains("caught up; serving clients")))?;
     let refused = log.refusal(&servers, 2, "SELECT 1")?;
     assert!(refused.code().code() == "57P03" && refused.message().contains("sequeld copy"), "{refused}");
     ensure!(!servers.log(2).contains("listening on"), "it has served after its restart");
@@ -50,17 +50,17 @@ fn minority_takes_no_clients_until_it_is_equal(kind: Kind) -> Result<()> {
 }
 
 #[test]
-fn a_postgresql_database_that_differs_takes_no_clients() -> Result<()> {
-    minority_takes_no_clients_until_it_is_equal(Kind::Postgres)
+fn a_postgresql_database_that_differs_rejects_clients() -> Result<()> {
+    minority_rejects_clients_until_it_is_repaired(Kind::Postgres)
 }
 
 #[test]
-fn a_sqlite_database_that_differs_takes_no_clients() -> Result<()> {
-    minority_takes_no_clients_until_it_is_equal(Kind::Sqlite)
+fn a_sqlite_database_that_differs_rejects_clients() -> Result<()> {
+    minority_rejects_clients_until_it_is_repaired(Kind::Sqlite)
 }
 
 #[test]
-fn of_two_servers_that_differ_both_serve_and_say_so() -> Result<()> {
+fn two_servers_that_differ_both_serve_and_report_it() -> Result<()> {
     let servers = Servers::start_with(2, Kind::Postgres, &["--compare-every", "1s"])?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (2), (1); CREATE TABLE numbered (id serial, n int)")?;
@@ -77,7 +77,7 @@ fn of_two_servers_that_differ_both_serve_and_say_so() -> Result<()> {
 }
 
 #[test]
-fn nobody_waits_for_the_sums_of_a_process_that_has_died() -> Result<()> {
+fn no_server_waits_for_the_checksums_of_a_dead_process() -> Result<()> {
     let mut servers = Servers::start(1, Kind::Sqlite)?;
     let log = Log::open(&servers)?;
     servers.kill(0)?;

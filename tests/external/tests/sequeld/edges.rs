@@ -37,7 +37,7 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-fn a_full_disk_stops_one_server_until_there_is_room() -> Result<()> {
+fn a_full_disk_stops_one_server_until_there_is_space() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Sqlite)?;
     let log = Log::open(&servers)?;
     servers.kill(1)?;
@@ -57,7 +57,7 @@ fn a_full_disk_stops_one_server_until_there_is_room() -> Result<()> {
 }
 
 #[test]
-fn a_full_disk_stops_one_postgresql_until_there_is_room() -> Result<()> {
+fn a_full_disk_stops_one_postgresql_until_there_is_space() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let disk = SmallDisk::mount(folder.path())?;
     let servers = Servers::start(2, Kind::Postgres)?;
@@ -114,7 +114,7 @@ fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_write_that_no_server_can_execute_is_taken_out() -> Result<()> {
+fn a_write_that_no_server_can_execute_is_removed() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     let keeper = servers.keeper.address();

@@ -13,7 +13,7 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 use super::operator::{Log, directly, sequeld, text, until};
 
 #[test]
-fn time_never_goes_back_whatever_the_clocks_say() -> Result<()> {
+fn time_is_monotonic_despite_clock_skew() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (id serial, at timestamptz DEFAULT now())")?;

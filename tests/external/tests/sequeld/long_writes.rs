@@ -6,7 +6,7 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 use super::operator::{Log, sequeld, status, text, until};
 
 /// One server is killed during the write, and reaches it again on replay.
-fn endless_write_is_taken_out(kind: Kind, endless: &'static str) -> Result<()> {
+fn endless_write_is_removed(kind: Kind, endless: &'static str) -> Result<()> {
     let mut servers = Servers::start(2, kind)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
@@ -39,15 +39,15 @@ fn endless_write_is_taken_out(kind: Kind, endless: &'static str) -> Result<()> {
 }
 
 #[test]
-fn an_endless_write_is_taken_out_of_postgresql() -> Result<()> {
-    endless_write_is_taken_out(Kind::Postgres, "INSERT INTO t SELECT 0 FROM pg_sleep(600)")
+fn an_endless_write_is_removed_with_postgresql() -> Result<()> {
+    endless_write_is_removed(Kind::Postgres, "INSERT INTO t SELECT 0 FROM pg_sleep(600)")
 }
 
 #[test]
-fn an_endless_write_is_taken_out_of_sqlite() -> Result<()> {
+fn an_endless_write_is_removed_with_sqlite() -> Result<()> {
     let endless =
         "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) INSERT INTO t SELECT max(n) FROM r";
-    endless_write_is_taken_out(Kind::Sqlite, endless)
+    endless_write_is_removed(Kind::Sqlite, endless)
 }
 
 #[test]

@@ -162,7 +162,7 @@ fn no_write_reaches_one_database_only() -> Result<()> {
 }
 
 #[test]
-fn an_internal_error_is_no_result_while_most_servers_are_away() -> Result<()> {
+fn an_internal_error_is_not_a_result_while_most_servers_are_offline() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;

@@ -117,7 +117,7 @@ const SAFE: &[&str] = &[
 ];
 
 #[test]
-fn keys_defaults_triggers_and_functions_decide_what_is_warned_of() -> Result<()> {
+fn warnings_follow_keys_defaults_triggers_and_functions() -> Result<()> {
     let servers = Servers::start_with(1, Kind::Postgres, &["--strict"])?;
     let log = Log::open(&servers)?;
     directly(&servers, 0, "CREATE TABLE old (at timestamptz DEFAULT now())")?;
@@ -179,16 +179,18 @@ fn rows_in_another_order_make_databases_differ_only_after_a_warning() -> Result<
 fn another_installation_is_named_and_another_kind_of_database_refused() -> Result<()> {
     let mut servers = Servers::start(2, Kind::Postgres)?;
     until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;
-    ensure!(!status(&servers)?.contains("not the same"));
+    ensure!(!status(&servers)?.contains("the servers differ in"));
     servers.kill(1)?;
     let postgres = servers.servers[1].postgres.as_ref().expect("a PostgreSQL server");
     let other = "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv'";
     postgres
         .run("psql", &["-d", &postgres.url("postgres"), "-c", "DROP DATABASE shop (FORCE)", "-c", other])?;
     servers.start_again(1)?;
-    until("the server logs the difference", || Ok(servers.log(1).contains("have not the same collation")))?;
+    until("the server logs the difference", || {
+        Ok(servers.log(1).contains("the servers differ in collation"))
+    })?;
     until("the list of servers says so too", || {
-        Ok(status(&servers)?.contains("have not the same collation"))
+        Ok(status(&servers)?.contains("the servers differ in collation"))
     })?;
 
     let folder = tempfile::tempdir()?;
@@ -200,7 +202,7 @@ fn another_installation_is_named_and_another_kind_of_database_refused() -> Resul
 }
 
 #[test]
-fn writes_go_on_while_the_definitions_cannot_be_read() -> Result<()> {
+fn writes_continue_while_the_definitions_cannot_be_read() -> Result<()> {
     let servers = Servers::start(1, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)")?;

@@ -281,7 +281,7 @@ impl Applier {
             }
             let is_executed = batch.is_some();
             transaction.end.position = entry.position + 1;
-            transaction.entries.push((self.queue.pop_front().expect("it was just seen"), is_executed));
+            transaction.entries.push((self.queue.pop_front().expect("the queue is not empty"), is_executed));
             if alone {
                 break;
             }

@@ -84,7 +84,7 @@ mod tests {
     use crate::sql::{Dialect, kind};
 
     #[test]
-    fn no_session_writes_by_itself() {
+    fn no_local_session_becomes_writable() {
         for (sql, expected) in [
             ("BEGIN READ WRITE", Some("BEGIN READ ONLY")),
             (
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_say_what_they_want() {
+    fn the_requested_access_mode_is_recognized() {
         for (sql, expected) in [
             ("BEGIN READ WRITE", Some((false, false))),
             ("START TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY", Some((false, true))),

@@ -8,9 +8,11 @@ use crate::wire::{Frame, Message, WireError};
 /// The error for a malformed message.
 pub(super) fn malformed_message(error: WireError) -> Message {
     match error {
-        WireError::Text => Message::error("22021", "sequeld takes statements in UTF-8 only")
-            .hint("SET client_encoding = 'UTF8', and send them so."),
-        WireError::Length(_) => Message::error("54000", error.to_string()).hint("Send it in parts."),
+        WireError::Text => Message::error("22021", "statements must be encoded in UTF-8")
+            .hint("Set client_encoding to UTF8."),
+        WireError::Length(_) => {
+            Message::error("54000", error.to_string()).hint("Split it into smaller messages.")
+        }
         WireError::Short => Message::error("08P01", error.to_string()),
     }
 }
@@ -35,7 +37,9 @@ pub(super) fn hidden_write() -> Message {
 /// The error for a write that its own message rolls back.
 pub(super) fn rolled_back() -> Message {
     Message::error("0A000", "a transaction that writes cannot end with ROLLBACK here; nothing was executed")
-        .hint("With PostgreSQL, a savepoint tries a write out: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.")
+        .hint(
+            "With PostgreSQL, use a savepoint to test a write: BEGIN; SAVEPOINT a; …; ROLLBACK TO a; COMMIT.",
+        )
 }
 
 /// Forwards a statement's result, without the notices that the client already has. The simple protocol has no
@@ -61,13 +65,13 @@ pub(super) fn put_result(frames: &[u8], simple: bool, notices: &mut usize, out: 
 pub(super) fn refusal(answer: Answer) -> Message {
     match answer {
         Answer::Unknown(reason) => {
-            Message::error("08007", format!("it is not known yet whether this was executed: {reason}"))
-                .hint("SET sequel.request = '<a name>' before a write makes it harmless to send it again.")
+            Message::error("08007", format!("it is not known yet whether the write was executed: {reason}"))
+                .hint("Use SET sequel.request = '<a name>' before a write to make retries idempotent.")
         }
         Answer::NotOrdered(reason) => Message::error("57P03", format!("nothing was executed: {reason}")),
         Answer::ResultLost | Answer::Reply(_) => Message::error(
             "08007",
-            "this was executed, and its result is lost, because the database has restarted",
+            "the write was executed, but its result was lost because the database restarted",
         ),
     }
 }

@@ -107,7 +107,7 @@ impl Backend {
         match self {
             Self::Postgres(address) => {
                 if let Err(error) = postgres::cancel(address, request).await {
-                    debug!(%error, "a request to cancel was not passed on");
+                    debug!(%error, "cannot forward a cancel request");
                 }
             }
             Self::Sqlite(sessions) => {
@@ -149,12 +149,12 @@ impl Front {
             Ok(Ok(Some(on_startup))) => on_startup,
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => {
-                debug!(%error, "a client was not served");
+                debug!(%error, "client rejected");
                 return;
             }
         };
         if let Err(error) = self.relay(client, buffer, connected, session).await {
-            debug!(%error, "a client's connection broke");
+            debug!(%error, "client connection lost");
         }
     }
 
@@ -178,8 +178,10 @@ impl Front {
             startup::log_in(client, buffer, users, &user).await?;
         }
         let Ok(place) = Arc::clone(&self.permits).try_acquire_owned() else {
-            let message =
-                Message::error("53300", "too many clients already: --max-connections permits no more");
+            let message = Message::error(
+                "53300",
+                "too many clients already: the limit of --max-connections is reached",
+            );
             startup::refuse(client, &message).await?;
             return Err(StartupError::Refused(message.message));
         };
@@ -187,12 +189,15 @@ impl Front {
         let refusal = if database != self.database && database != user {
             Some(Message::error(
                 "3D000",
-                format!("there is no database {database:?} here, but {:?}", self.database),
+                format!("database {database:?} does not exist; this server has {:?}", self.database),
             ))
         } else if value("replication")
             .is_some_and(|value| !matches!(value.as_str(), "false" | "off" | "no" | "0"))
         {
-            Some(Message::error("0A000", "sequeld does not pass on replication; ask the database itself"))
+            Some(Message::error(
+                "0A000",
+                "replication connections are not supported; connect to the database directly",
+            ))
         } else {
             self.orderer.served_within(REPLAY_WAIT).await.err().map(|reason| Message::error("57P03", reason))
         };
@@ -314,7 +319,7 @@ impl Front {
                         return startup::refuse(&mut client, &message).await;
                     }
                     if let Err(error) = forward(&mut answers, &mut session) {
-                        let message = Message::error("54000", format!("the database answers with {error}"));
+                        let message = Message::error("54000", format!("protocol violation by the database: {error}"));
                         return startup::refuse(&mut client, &message).await;
                     }
                 }

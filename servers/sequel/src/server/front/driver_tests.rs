@@ -24,7 +24,7 @@ fn notices_come_once() {
 }
 
 #[test]
-fn what_concerns_the_session_is_done_there_after_the_write() {
+fn session_statements_run_locally_after_the_write() {
     let mut conversation = Conversation::new();
     conversation.query("LISTEN a; SET TimeZone = 'UTC'; INSERT INTO t VALUES (1)");
     assert_eq!((conversation.ordered().len(), conversation.database_got().as_str()), (1, ""));
@@ -68,7 +68,7 @@ fn the_log_needs_no_names_of_a_session() {
 }
 
 #[test]
-fn a_message_that_cannot_be_read_is_an_error_and_no_end() {
+fn a_malformed_message_is_an_error_that_keeps_the_session() {
     let mut conversation = Conversation::new();
     conversation.client(|out| wire::frame(out, b'Q', |out| out.put_slice(b"SELECT '\xe9'\0")));
     assert_eq!(conversation.client_got(), "EZ");
@@ -127,7 +127,7 @@ fn results_before_an_error_are_passed_on() {
 }
 
 #[test]
-fn a_statement_without_a_name_outlives_what_the_client_did_not_ask() {
+fn the_unnamed_statement_survives_injected_queries() {
     let mut conversation = Conversation(Session::new(Dialect::Postgres));
     conversation.client(|out| {
         frontend::parse("", "SELECT 1", [], out).expect("a parse");

@@ -150,7 +150,7 @@ impl Group {
                         if was_executed {
                             let error = Message::error(
                                 "0A000",
-                                "a batch that writes cannot fetch rows in parts; nothing was executed",
+                                "a batch that writes cannot resume a suspended portal; nothing was executed",
                             );
                             group.portal_error = Some(error.hint("Execute each portal once."));
                         }

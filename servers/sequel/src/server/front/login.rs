@@ -35,7 +35,7 @@ pub enum UsersError {
         source: std::io::Error,
     },
     /// It contains no users.
-    #[error("--users {0} names nobody, so nobody could log in: add a line \"NAME\" \"PASSWORD\"")]
+    #[error("--users {0} contains no users: add a line \"NAME\" \"PASSWORD\"")]
     Empty(String),
     /// A line is malformed.
     #[error("--users {path}, line {line}: {reason}")]
@@ -80,7 +80,7 @@ impl Users {
                 scram_sha_256(password.as_bytes())
             };
             let verifier =
-                Verifier::parse(&text).ok_or_else(|| failed("the SCRAM-SHA-256 verifier is not whole"))?;
+                Verifier::parse(&text).ok_or_else(|| failed("the SCRAM-SHA-256 verifier is incomplete"))?;
             users.insert(user, verifier);
         }
         if users.is_empty() {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_right_password_is_let_in_and_no_other() {
+    fn only_the_correct_password_authenticates() {
         let verifier = scram_sha_256(b"open sesame");
         let users =
             users(&format!("\u{feff}; users\r\n\"ann\" \"se\"\"cret\"\r\n\"bob\" \"{verifier}\" \"\"\n"))
@@ -217,12 +217,12 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lines_are_named() {
+    fn malformed_lines_are_reported() {
         for (text, reason) in [
             ("\"a\" \"b\"\nann secret", "line 2: write"),
             ("\"ann\"", "no password"),
             ("\"ann\" \"md5d41d8cd98f00b204e9800998ecf8427e\"", "MD5"),
-            ("\"ann\" \"SCRAM-SHA-256$4096:abc\"", "not whole"),
+            ("\"ann\" \"SCRAM-SHA-256$4096:abc\"", "incomplete"),
         ] {
             let error = users(text).expect_err(text).to_string();
             assert!(error.contains(reason), "{error}");

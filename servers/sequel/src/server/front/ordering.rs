@@ -168,7 +168,7 @@ impl Session {
                 .filter(|_| self.dialect == Dialect::Postgres);
             if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
                 if is_refused {
-                    return Err(Message::error("0A000", message).hint("If it is the same everywhere, send SET sequel.strict = off before it, in a message of its own."));
+                    return Err(Message::error("0A000", message).hint("If it is deterministic, send SET sequel.strict = off before it, in a message of its own."));
                 }
                 answers::warning(message).put(&mut self.to_client);
             }
@@ -203,7 +203,7 @@ impl Session {
         group.naming.iter().for_each(|bound| self.changes(bound));
         let name = self.settings.request.take();
         if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
-            return Err(Message::error("22023", format!("sequel.request has more than {MAX_NAME} bytes")));
+            return Err(Message::error("22023", format!("sequel.request is longer than {MAX_NAME} bytes")));
         }
         let mut request = Request { name, settings, work: Work::Statements(statements) };
         if self.settings.is_strict() && request.redefines() {
@@ -304,8 +304,8 @@ impl Session {
 
 fn check_size(bytes: usize) -> Result<(), Message> {
     if bytes > MAX_BATCH {
-        let message = format!("a write of {bytes} bytes: the most are {MAX_BATCH}");
-        return Err(Message::error("54000", message).hint("Send it in parts."));
+        let message = format!("write of {bytes} bytes exceeds the maximum of {MAX_BATCH}");
+        return Err(Message::error("54000", message).hint("Split it into smaller messages."));
     }
     Ok(())
 }

@@ -97,11 +97,11 @@ impl Relay {
             }
             READ_ONLY if self.read_only => None,
             READ_ONLY if self.group.copies() => Some(
-                Message::error("0A000", "COPY … TO cannot write, nor stand in one message with what writes")
+                Message::error("0A000", "COPY … TO cannot write, or share a message with a write")
                     .hint("Write first, or use INSERT, UPDATE or DELETE with RETURNING."),
             ),
             READ_ONLY if self.orderable => {
-                Some(Message::error("0A000", "the statement has returned rows before it writes").hint(
+                Some(Message::error("0A000", "statement returned rows before its first write").hint(
                     "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), CALL or DO.",
                 ))
             }
@@ -135,7 +135,7 @@ impl Session {
             State::Repeating(group) if message.tag() == b'E' => {
                 let reason = error_field(message.body(), b'M').unwrap_or_default();
                 let text =
-                    format!("the write is committed, and what concerns the session has failed: {reason}");
+                    format!("the write was committed, but its session-level statements failed: {reason}");
                 warning(text).put(&mut self.to_client);
                 self.statements.not_executed(&group.after);
                 self.state = State::Repeating(group);
@@ -154,8 +154,11 @@ impl Session {
     fn on_parameter(&mut self, message: &Frame) {
         self.settings.non_default = None;
         if self.dialect == Dialect::Postgres && message.body() == b"default_transaction_read_only\0off\0" {
-            let error = Message::error("0A000", "a session that writes to its own database only is ended")
-                .hint("Write without changing default_transaction_read_only: sequeld gives every write its place in the order.");
+            let error = Message::error(
+                "0A000",
+                "terminating connection because the session could write to the local database directly",
+            )
+            .hint("Write without changing default_transaction_read_only: sequeld replicates every write.");
             Message { severity: "FATAL", ..error }.put(&mut self.to_client);
             self.end();
         } else if message.body().starts_with(b"default_transaction_read_only\0") {

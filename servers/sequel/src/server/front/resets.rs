@@ -27,7 +27,7 @@ pub(super) fn replacement(target: &str, values: &[(String, String)]) -> Option<S
     let reset = values.iter().filter(|(name, _)| is_reset(name));
     let rows: Vec<String> =
         reset.map(|(name, value)| format!("({}, {})", literal(name), literal(value))).collect();
-    // An ordinary role may not set some of them, even to their present value.
+    // An ordinary role may not set some of them, even to their current value.
     (!rows.is_empty()).then(|| {
         format!(
             "SELECT pg_catalog.set_config(name, value, true) FROM (VALUES {}) reset (name, value) \

@@ -38,7 +38,7 @@ pub(super) struct Session {
     /// them.
     pub(super) later_transactions: VecDeque<Frame>,
     pub(super) state: State,
-    /// Whether the database has got messages of the extended protocol and no `Sync` after them.
+    /// Whether the database has received messages of the extended protocol and no `Sync` after them.
     pub(super) unsynced: bool,
     /// Whether the database skips everything up to the next `Sync`, because of an error.
     pub(super) skipping: bool,
@@ -169,8 +169,7 @@ impl Session {
             // Unsolicited `COPY` data.
             b'd' | b'c' | b'f' => {}
             _ => {
-                Message::error("0A000", "sequeld does not know this message of the protocol")
-                    .put(&mut self.to_client);
+                Message::error("0A000", "unsupported frontend message type").put(&mut self.to_client);
                 ready(&mut self.to_client, self.transaction);
             }
         }

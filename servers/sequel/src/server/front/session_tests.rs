@@ -234,7 +234,7 @@ fn an_error_ends_the_messages_up_to_the_sync() {
 }
 
 #[test]
-fn synced_reads_wait_for_their_place_in_the_order() {
+fn synced_reads_wait_for_a_barrier() {
     let mut conversation = Conversation::new();
     conversation.query("SET sequel.reads = 'sync'");
     conversation.database("C", Some(b'I'));
@@ -256,7 +256,7 @@ fn synced_reads_wait_for_their_place_in_the_order() {
 }
 
 #[test]
-fn writes_bring_the_settings_of_their_session() {
+fn writes_carry_the_settings_of_their_session() {
     let mut session = Session::new(Dialect::Postgres);
     let mut query = BytesMut::new();
     frontend::query("INSERT INTO t VALUES (1)", &mut query).expect("a query");

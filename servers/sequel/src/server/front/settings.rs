@@ -120,7 +120,7 @@ impl Settings {
             }
             "sequel.strict" => {
                 // A misspelt value must not switch it off.
-                let is = |tokens: &[&str]| tokens.iter().any(|word| value.eq_ignore_ascii_case(word));
+                let is = |spellings: &[&str]| spellings.iter().any(|word| value.eq_ignore_ascii_case(word));
                 self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
             }
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_of_this_program_are_understood() {
+    fn sequel_settings_are_parsed() {
         let mut settings = Settings::default();
         settings.changed(&Tokens::of("SET sequel.reads = 'sync'"), &[]);
         assert_eq!(settings.reads, Reads::Synced);

@@ -44,7 +44,7 @@ pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Resu
         fill(stream, buffer, 4).await?;
         let length = usize::try_from((&buffer[..4]).get_i32()).unwrap_or(0);
         if !(8..=MAX_STARTUP).contains(&length) {
-            return Err(StartupError::Refused("this is not PostgreSQL's protocol".to_owned()));
+            return Err(StartupError::Refused("invalid startup packet".to_owned()));
         }
         fill(stream, buffer, length).await?;
         let message = buffer.split_to(length);
@@ -65,11 +65,7 @@ pub(super) async fn start(stream: &mut TcpStream, buffer: &mut BytesMut) -> Resu
                 return Ok(Startup::Session(settings));
             }
             version => {
-                let reason = format!(
-                    "version {}.{} of the protocol is not supported",
-                    version >> 16,
-                    version & 0xffff
-                );
+                let reason = format!("unsupported frontend protocol {}.{}", version >> 16, version & 0xffff);
                 refuse(stream, &Message::error("0A000", &reason)).await?;
                 return Err(StartupError::Refused(reason));
             }
@@ -147,8 +143,7 @@ pub(super) async fn log_in(
     // PostgreSQL's names have at most 63 bytes, and the client chooses this one.
     let name: String = user.chars().take(63).collect();
     tracing::warn!(user = ?name, client, "password authentication failed");
-    let reason =
-        format!("the password for {user:?} is wrong, or there is no such user in the file of --users");
+    let reason = format!("password authentication failed for user {user:?}");
     refuse(stream, &Message::error("28P01", &reason)).await?;
     Err(StartupError::Refused(reason))
 }
@@ -156,16 +151,14 @@ pub(super) async fn log_in(
 async fn password_message(stream: &mut TcpStream, buffer: &mut BytesMut) -> Result<Frame, StartupError> {
     loop {
         let Ok(frame) = Frame::take_within(buffer, MAX_STARTUP) else {
-            let reason = format!("a password message may have {MAX_STARTUP} bytes at most");
+            let reason = format!("password message exceeds {MAX_STARTUP} bytes");
             refuse(stream, &Message::error("08P01", &reason)).await?;
             return Err(StartupError::Refused(reason));
         };
         match frame {
             Some(frame) if frame.tag() == b'p' => return Ok(frame),
             Some(_) => {
-                return Err(StartupError::Refused(
-                    "the client does not answer the question for a password".to_owned(),
-                ));
+                return Err(StartupError::Refused("expected a password response".to_owned()));
             }
             None => fill(stream, buffer, buffer.len() + 1).await?,
         }

@@ -41,7 +41,7 @@ const SERVER_VIEW_PREFIXES: &[&str] = &[
 const MAX_DEPTH: usize = 10_000;
 
 const TIME_WARNING: &str =
-    "a text such as 'now' is another time on every server, if a time is wanted: write now() or CURRENT_DATE";
+    "a text such as 'now' is non-deterministic if it is cast to a time: write now() or CURRENT_DATE";
 
 /// The warning for the values of parameters. One whose type is not named may become a time.
 #[must_use]
@@ -83,7 +83,7 @@ pub(super) fn warning(tokens: &Tokens<'_>, catalog: &Catalog, text: Text) -> Opt
     for at in 0..=tokens.len() {
         let found = match tokens.kind(at) {
             TokenKind::OpenParen if outer.len() == MAX_DEPTH => Some(format!(
-                "more than {MAX_DEPTH} parentheses within each other cannot be checked, and may differ on every server"
+                "more than {MAX_DEPTH} nested parentheses cannot be checked, and may differ between servers"
             )),
             TokenKind::OpenParen => {
                 let inner = level.open(&context, at);
@@ -133,22 +133,22 @@ fn name_warning(context: &Context<'_>, at: usize) -> Option<String> {
             && tokens.begins_with_one_of(at, SERVER_VIEW_PREFIXES)
         {
             format!(
-                "{word} has other rows on every server: read it first, and send the values with the write"
+                "{word} has different rows on each server: read it first, and send the values with the write"
             )
         } else if tokens.is(at, "query_canceled") {
-            "query_canceled happens on one server only, which would go on without the statement: do not catch it".to_owned()
+            "query_canceled happens on one server only, which would continue without the statement: do not catch it".to_owned()
         } else if tokens.is(at, "rule")
             && tokens.is(0, "create")
             && tokens.follows(at, &["create", "replace"])
         {
-            "what a rule makes of later writes cannot be checked, and may differ on every server: write a trigger".to_owned()
+            "a rule's effect on later writes cannot be checked, and may differ between servers: write a trigger".to_owned()
         } else if tokens.is(at, "tablesample") {
-            "TABLESAMPLE chooses other rows on every server: choose them by their keys".to_owned()
+            "TABLESAMPLE selects different rows on each server: select them by their keys".to_owned()
         } else if context.is_body()
             && tokens.is(at, "execute")
             && !tokens.is_one_of(at + 1, &["function", "on", "procedure"])
         {
-            "EXECUTE runs a text that cannot be checked, and may differ on every server: keep CURRENT_TIMESTAMP and rows without an order out of it"
+            "EXECUTE runs a text that cannot be checked, and may differ between servers: keep CURRENT_TIMESTAMP and rows without an order out of it"
             .to_owned()
         } else {
             return None;
@@ -174,8 +174,5 @@ fn call_warning(context: &Context<'_>, at: usize) -> Option<String> {
         ));
     }
     let differs = context.called(at)?.differs.as_ref()?;
-    Some(format!(
-        "{}() uses {differs}, which has another value on every server: call it in reads only",
-        name(word)
-    ))
+    Some(format!("{}() uses {differs}, which is non-deterministic: call it in reads only", name(word)))
 }

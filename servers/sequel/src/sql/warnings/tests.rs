@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn rows_without_an_order_are_warned_of_by_name() {
+fn unordered_rows_cause_a_specific_warning() {
     for (sql, name) in [
         ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", "LIMIT"),
         ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY random() LIMIT 5)", "LIMIT"),
@@ -59,7 +59,7 @@ fn rows_without_an_order_are_warned_of_by_name() {
 }
 
 #[test]
-fn a_parameter_may_be_a_moment_unless_it_is_a_text() {
+fn a_parameter_may_be_a_time_literal_unless_it_is_text() {
     let now = [None, Some(b"Now".to_vec())];
     assert_eq!(parameter_warning(&[], &now), Some(TIME_WARNING));
     assert_eq!(parameter_warning(&[25, 1184], &now), Some(TIME_WARNING));
@@ -69,7 +69,7 @@ fn a_parameter_may_be_a_moment_unless_it_is_a_text() {
 }
 
 #[test]
-fn what_is_the_same_everywhere_is_not() {
+fn deterministic_writes_cause_no_warning() {
     for sql in [
         "UPDATE t SET a = 1 WHERE id = (SELECT id FROM t ORDER BY rank, id LIMIT 1)",
         "INSERT INTO t (a) SELECT a FROM shop.orders ORDER BY a, order_id",
@@ -110,7 +110,7 @@ fn what_is_the_same_everywhere_is_not() {
 }
 
 #[test]
-fn bodies_are_warned_of_for_their_loops_and_variables() {
+fn loops_and_variables_in_bodies_cause_warnings() {
     for (body, name) in [
         ("BEGIN FOR r IN SELECT a FROM u LOOP INSERT INTO t VALUES (r.a); END LOOP; END", Some("loop")),
         ("BEGIN FOR a, b IN (SELECT a, b FROM u) LOOP NULL; END LOOP; END", Some("loop")),

@@ -43,7 +43,7 @@ fn the_time_is_that_of_the_request() {
 }
 
 #[test]
-fn what_differs_between_servers_is_refused_by_name() {
+fn non_deterministic_features_are_rejected_by_name() {
     for (text, name) in [
         ("INSERT INTO t VALUES (pg_backend_pid())", "pg_backend_pid"),
         ("DELETE FROM t WHERE ctid = '(0,1)'", "ctid"),

@@ -283,7 +283,7 @@ impl Database for Applier {
         match link.query(&sql).await {
             None => Ok(()),
             Some(PipelineError::Refused(frame)) => Err(DatabaseError::Refused(format!(
-                "sequeld cannot make its schema in this database: {}",
+                "sequeld cannot create its schema in this database: {}",
                 explain(&frame)
             ))),
             Some(PipelineError::Lost(reason)) => Err(DatabaseError::Unavailable(reason)),

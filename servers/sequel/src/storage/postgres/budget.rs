@@ -44,12 +44,11 @@ impl Budget {
             let cost =
                 cost.map_err(|reason| Message::error("57P03", format!("nothing was executed: {reason}")))?;
             if let Some(cost) = cost.filter(|cost| *cost > self.limit as f64) {
-                let message = format!(
-                    "this write has an estimated cost of {cost:.0}, and --max-cost is {}",
-                    self.limit
-                );
-                return Err(Message::error("54001", message)
-                    .hint("All other writes would wait for it. Send it in parts, or add an index."));
+                let message =
+                    format!("estimated cost {cost:.0} of this write exceeds --max-cost {}", self.limit);
+                return Err(Message::error("54001", message).hint(
+                    "All other writes would wait for it. Split it into smaller writes, or add an index.",
+                ));
             }
         }
         Ok(())

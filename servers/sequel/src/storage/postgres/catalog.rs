@@ -88,7 +88,7 @@ impl CatalogCache {
                 known.is_read = true;
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot read the definitions; warnings go by older ones for now");
+                tracing::warn!(%error, "cannot read the definitions; using the cached ones for warnings");
                 known.expires = Instant::now() + RETRY_AFTER;
             }
         }

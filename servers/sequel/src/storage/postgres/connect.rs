@@ -59,7 +59,7 @@ pub enum ConnectError {
         source: std::io::Error,
     },
     /// The server has not answered in time.
-    #[error("PostgreSQL at {0} has not answered within {CONNECT_TIMEOUT:?}")]
+    #[error("PostgreSQL at {0} did not respond within {CONNECT_TIMEOUT:?}")]
     Late(String),
     /// The server refuses the login.
     #[error("PostgreSQL refuses the login: {message} ({code})")]
@@ -72,10 +72,10 @@ pub enum ConnectError {
         frame: Frame,
     },
     /// The server requires an unsupported feature.
-    #[error("PostgreSQL asks for {0}")]
+    #[error("PostgreSQL requires {0}")]
     Unsupported(String),
     /// The server does not speak the protocol.
-    #[error("what answers is not PostgreSQL: {0}")]
+    #[error("the server does not speak PostgreSQL's protocol: {0}")]
     Wire(#[from] WireError),
 }
 
@@ -265,7 +265,10 @@ fn authenticate(
         10 => {
             let offered = String::from_utf8_lossy(body.0);
             if !offered.split('\0').any(|name| name == SCRAM_SHA_256) {
-                return Err(ConnectError::Unsupported(format!("a login by {}", offered.replace('\0', " "))));
+                return Err(ConnectError::Unsupported(format!(
+                    "authentication by {}",
+                    offered.replace('\0', " ")
+                )));
             }
             let begun = ScramSha256::new(password()?, ChannelBinding::unsupported());
             frontend::sasl_initial_response(SCRAM_SHA_256, begun.message(), out).map_err(failed)?;
@@ -280,7 +283,9 @@ fn authenticate(
             scram.update(body.0).map_err(failed)?;
             frontend::sasl_response(scram.message(), out).map_err(failed)
         }
-        other => Err(ConnectError::Unsupported(format!("a login of kind {other}, which is not there yet"))),
+        other => {
+            Err(ConnectError::Unsupported(format!("authentication method {other}, which is not supported")))
+        }
     }
 }
 

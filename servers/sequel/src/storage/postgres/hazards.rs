@@ -12,7 +12,7 @@ const FUNCTIONS: &str =
 /// A heading, and a query for lines below it.
 const CHECKS: &[(&str, &str)] = &[
     (
-        "Defaults that take the time or chance of each server. These statements mend them, sent through sequeld once it runs:",
+        "Defaults that use the local clock or random source. To fix them, send these statements through sequeld:",
         "SELECT format('ALTER TABLE %s ALTER %I SET DEFAULT %s;', d.adrelid::regclass, a.attname, \
             replace(replace(replace(regexp_replace(replace(pg_get_expr(d.adbin, d.adrelid), 'CURRENT_TIMESTAMP', 'now()::timestamptz'), \
                 '\\m' || $1, 'sequel.\\1()', 'g'), \
@@ -23,7 +23,7 @@ const CHECKS: &[(&str, &str)] = &[
             AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'sequel') ORDER BY 1",
     ),
     (
-        "Defaults and views that ask their own server. Create views again through sequeld, and take gen_random_uuid() for identifiers:",
+        "Non-deterministic defaults and views. Recreate views through sequeld, and use gen_random_uuid() for identifiers:",
         "SELECT format('%s: %s', adrelid::regclass, pg_get_expr(adbin, adrelid)) FROM pg_attrdef \
             WHERE pg_get_expr(adbin, adrelid) ~ '(?<!sequel)[.]gen_random_uuid|uuid_generate_v[14]|uuidv[47]|gen_random_bytes|gen_salt|txid_current|pg_current_|pg_backend_pid|inet_(client|server)' \
          UNION ALL SELECT format('view %I.%I', schemaname, viewname) FROM (SELECT schemaname, viewname, definition FROM pg_views \
@@ -31,12 +31,12 @@ const CHECKS: &[(&str, &str)] = &[
             AND definition ~ ('(^|[^.])\\m' || $1 || '|CURRENT_(DATE|TIME)|LOCALTIME') ORDER BY 1",
     ),
     (
-        "Functions in other languages, which can ask anything:",
+        "Functions in other languages, which cannot be checked:",
         "SELECT p.oid::regprocedure::text || ' in ' || l.lanname FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_namespace n ON n.oid = p.pronamespace \
          WHERE l.lanname NOT IN ('internal', 'c', 'sql', 'plpgsql') AND n.nspname <> 'pg_catalog' ORDER BY 1",
     ),
     (
-        "Triggers that draw numbers or random values. If one statement changes many rows, they run in the order in which those stand on each disk, and what they number \
+        "Triggers that draw numbers or random values. If one statement changes many rows, they fire in each server's physical row order, and what they number \
          may differ. Give such rows a key that comes from the changed row:",
         include_str!("numbering.sql"),
     ),
@@ -45,18 +45,17 @@ const CHECKS: &[(&str, &str)] = &[
         "SELECT oid::regclass::text FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r' ORDER BY 1",
     ),
     (
-        "Tables without a key, of which a LIMIT could take other rows on each server:",
+        "Tables without a key, of which a LIMIT could select different rows on each server:",
         "SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition \
             AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel') \
             AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique) ORDER BY 1",
     ),
 ];
 
-const NON_DETERMINISTIC_FUNCTIONS: &str = "Functions that ask their own server, which no write, default or trigger may call. One that asks only for the time or for \
-     identifiers is mended by creating it again through sequeld:";
+const NON_DETERMINISTIC_FUNCTIONS: &str = "Non-deterministic functions, which no write, default or trigger may call. To fix one that only uses the time or random identifiers, recreate it through sequeld:";
 
 const CATCHING_FUNCTIONS: &str = "Functions that catch all errors around a write, and their callers. They also catch a lock timeout or a full disk of \
-     one server. Create them again through sequeld:";
+     one server. Recreate them through sequeld:";
 
 /// This query lists the versions that have to be the same on all servers.
 const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version') UNION ALL \
@@ -109,7 +108,7 @@ pub(crate) async fn log_findings(address: &Address) {
     match report(address).await {
         Ok(Report { hazards, .. }) => {
             for (heading, lines) in hazards {
-                tracing::warn!(count = lines.len(), first = ?&lines[..lines.len().min(5)], "`sequeld check` finds: {heading}");
+                tracing::warn!(count = lines.len(), first = ?&lines[..lines.len().min(5)], "`sequeld check` reports: {heading}");
             }
         }
         Err(error) => tracing::warn!(%error, "the definitions were not checked: run `sequeld check`"),

@@ -39,7 +39,7 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
         }
         let holder = answers[1].first().cloned().flatten().unwrap_or_default();
         if !std::mem::replace(&mut told, true) {
-            tracing::info!(holder, "the database is taken; waiting up to {LOCK_TIMEOUT:?} for it");
+            tracing::info!(holder, "the database is locked; waiting up to {LOCK_TIMEOUT:?} for it");
         }
         if Instant::now() >= deadline {
             return Err(DatabaseError::Refused(format!(

@@ -57,7 +57,7 @@ pub(super) struct Answers {
 pub(super) enum PipelineError {
     /// An `ErrorResponse`.
     Refused(Frame),
-    /// The connection is gone. Whether the next statement was executed is not known.
+    /// The connection is lost. Whether the next statement was executed is not known.
     Lost(String),
 }
 
@@ -323,7 +323,7 @@ impl Reading {
             b'C' | b'I' => {
                 if std::mem::take(&mut self.too_many) {
                     self.current.clear();
-                    let message = "the statement was executed, and its rows are too many to return";
+                    let message = "the statement was executed, but returned too many rows";
                     Message::error("54000", message).hint("SELECT them.").put(&mut self.current);
                 }
                 // It also follows that error, which ends the client's answer: servers compare it.
@@ -341,7 +341,7 @@ impl Reading {
     }
 
     fn lost(self, reason: String) -> Answers {
-        // The server may say why before it closes the connection.
+        // The server may send an error before it closes the connection.
         let reason = self
             .refused
             .as_ref()

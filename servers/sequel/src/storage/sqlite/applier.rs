@@ -62,7 +62,7 @@ enum Command {
     Run(Vec<Step>, oneshot::Sender<Outcome>),
 }
 
-const LOST: &str = "the thread that writes to the database has ended";
+const LOST: &str = "the writer thread has exited";
 
 impl Applier {
     /// Creates an applier for this file, without opening it.

@@ -69,7 +69,7 @@ async fn alone(applier: &mut Applier, position: u64, sql: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_request_is_done_whole_and_at_its_place() {
+async fn a_request_is_atomic_and_checks_its_position() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("a.db");
     let mut applier = open(&path).await;
@@ -100,7 +100,7 @@ async fn a_request_is_done_whole_and_at_its_place() {
 }
 
 #[tokio::test]
-async fn time_and_chance_come_from_the_request() {
+async fn time_and_randomness_come_from_the_request() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut seen = Vec::new();
     for name in ["a.db", "b.db"] {
@@ -178,7 +178,7 @@ async fn values_come_in_the_formats_of_the_client() {
 }
 
 #[tokio::test]
-async fn what_differs_between_servers_is_refused() {
+async fn non_deterministic_features_are_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut applier = open(&directory.path().join("a.db")).await;
     alone(&mut applier, 0, "CREATE TABLE t (a TEXT NOT NULL CHECK (a <> ''))").await;
@@ -229,7 +229,7 @@ async fn what_differs_between_servers_is_refused() {
 }
 
 #[tokio::test]
-async fn no_request_takes_others_with_it() {
+async fn a_failed_request_does_not_abort_others() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut applier = open(&directory.path().join("a.db")).await;
     let tables = "CREATE TABLE p (id INTEGER PRIMARY KEY);

@@ -142,7 +142,7 @@ fn operand(tokens: &Tokens<'_>, cast: usize) -> usize {
     }
 }
 
-/// Where a parenthesis was opened.
+/// The index of the matching opening parenthesis.
 fn open(tokens: &Tokens<'_>, close: usize) -> usize {
     let mut depth = 0_usize;
     for at in (0..=close).rev() {

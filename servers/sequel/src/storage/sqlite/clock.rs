@@ -72,8 +72,8 @@ fn values(context: &Context<'_>) -> Vec<Value> {
     (0..context.len()).map(|index| owned(context.get_raw(index))).collect()
 }
 
-fn is(value: &Value, tokens: &[&str]) -> bool {
-    matches!(value, Value::Text(text) if tokens.iter().any(|word| text.eq_ignore_ascii_case(word)))
+fn is(value: &Value, keywords: &[&str]) -> bool {
+    matches!(value, Value::Text(text) if keywords.iter().any(|word| text.eq_ignore_ascii_case(word)))
 }
 
 impl Clock {
@@ -100,7 +100,8 @@ impl Clock {
         }
         if let Some(Value::Text(zone)) = arguments.iter().find(|argument| is(argument, &["localtime", "utc"]))
         {
-            let message = format!("'{zone}' is the time zone of one server, and others may have another");
+            let message =
+                format!("'{zone}' is the time zone of one server, and others may have a different one");
             self.reason.keep_first(
                 Message::error("0A000", &message).hint("Compute with an offset, such as '+02:00'."),
             );

@@ -99,7 +99,7 @@ impl Command {
             "unlisten" => Self::Nothing("UNLISTEN"),
             "copy" if tokens.is(1, "sequel") && tokens.is(3, "backup") && tokens.is(4, "to") => Self::Backup,
             "copy" => Self::Refused(
-                "COPY is not possible with SQLite",
+                "COPY is not supported with SQLite",
                 "Use SELECT, which psql writes as CSV with --csv.",
             ),
             "declare" => declare(sql, &tokens),
@@ -117,7 +117,7 @@ fn declare(sql: &str, tokens: &Tokens<'_>) -> Command {
     };
     if tokens.is(query - 1, "hold") && !tokens.is(query - 2, "without") {
         return Command::Refused(
-            "WITH HOLD is not possible with SQLite",
+            "WITH HOLD is not supported with SQLite",
             "Fetch all rows before the transaction ends.",
         );
     }
@@ -135,7 +135,7 @@ fn fetch(tokens: &Tokens<'_>) -> Command {
     if between().any(|word| {
         ["backward", "prior", "first", "last", "absolute", "relative", "-"].contains(&word.as_str())
     }) {
-        return Command::Refused("a cursor can only go forward", "Use FETCH FORWARD.");
+        return Command::Refused("cursor can only scan forward", "Use FETCH FORWARD.");
     }
     let count = if between().any(|word| word == "all") {
         0

@@ -35,7 +35,7 @@ pub(super) fn message(error: &rusqlite::Error) -> Message {
         rusqlite::Error::SqliteFailure(failure, text) => (failure, text.clone()),
         rusqlite::Error::SqlInputError { error, msg, .. } => (error, Some(msg.clone())),
         rusqlite::Error::NulError(_) | rusqlite::Error::Utf8Error(..) => {
-            return Message::error("22021", "a text with a zero byte, or one that is not UTF-8");
+            return Message::error("22021", "string contains a null byte or invalid UTF-8");
         }
         rusqlite::Error::MultipleStatement => {
             return Message::error("42601", "cannot insert multiple commands into a prepared statement");
@@ -93,7 +93,7 @@ mod tests {
     use crate::core::errors::is_result;
 
     #[test]
-    fn errors_of_a_file_or_a_machine_are_no_results() {
+    fn file_and_machine_errors_are_not_results() {
         let code = |code| message(&rusqlite::Error::SqliteFailure(ffi::Error::new(code), None)).code;
         for (sqlite, postgres) in [
             (ffi::SQLITE_FULL, "53100"),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_statements_are_told_apart() {
+    fn statement_errors_have_distinct_codes() {
         let connection = rusqlite::Connection::open_in_memory().expect("memory");
         for (sql, code) in [
             ("SELEC 1", "42601"),

@@ -73,7 +73,7 @@ pub(super) fn kinds(connection: &Connection, sql: &str, count: usize) -> Vec<Opt
     items.into_iter().map(|(start, end)| text.kind(start, text.without_name(start, end))).collect()
 }
 
-/// Where the columns begin and end.
+/// The token range of each column.
 fn items(tokens: &Tokens<'_>) -> Vec<(usize, usize)> {
     let (mut depth, mut start, mut items) = (0_usize, None, Vec::new());
     for at in 0..tokens.len() {
@@ -232,7 +232,7 @@ impl Text<'_> {
     }
 }
 
-/// Where a parenthesis is closed.
+/// The index of the matching closing parenthesis.
 fn close(tokens: &Tokens<'_>, open: usize) -> usize {
     let mut depth = 0_usize;
     for at in open..tokens.len() {

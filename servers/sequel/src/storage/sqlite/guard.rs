@@ -153,12 +153,11 @@ fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
     }
     match *action {
         AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
-            refuse("ATTACH and DETACH are not possible here", "Every server has this one database only.")
+            refuse("ATTACH and DETACH are not supported", "Every server has this one database only.")
         }
-        AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => refuse(
-            "a request that writes is one transaction already",
-            "Leave out BEGIN, COMMIT, ROLLBACK and savepoints.",
-        ),
+        AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
+            refuse("a write is already a transaction", "Omit BEGIN, COMMIT, ROLLBACK and savepoints.")
+        }
         AuthAction::Pragma { pragma_name, pragma_value } => {
             let has = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(pragma_name));
             let reads = purpose == Purpose::Local
@@ -175,23 +174,21 @@ fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
             if NON_DETERMINISTIC.iter().any(|name| name.eq_ignore_ascii_case(function_name)) =>
         {
             refuse(
-                &format!("{function_name}() can have another value on every server"),
-                "Ask for the value first, and send it with the statement.",
+                &format!("{function_name}() is non-deterministic"),
+                "Query the value first, and send it with the statement.",
             )
         }
-        AuthAction::Read { table_name, .. } if table_name.eq_ignore_ascii_case("dbstat") => refuse(
-            "dbstat is different on every server",
-            "Ask for the value first, and send it with the statement.",
-        ),
+        AuthAction::Read { table_name, .. } if table_name.eq_ignore_ascii_case("dbstat") => {
+            refuse("dbstat is non-deterministic", "Query the value first, and send it with the statement.")
+        }
         AuthAction::Read { table_name, .. } if is_local_pragma(table_name) => {
             Some(refused_pragma(table_name))
         }
-        AuthAction::CreateVtable { module_name, .. } if module_name.eq_ignore_ascii_case("dbstat") => refuse(
-            "dbstat is different on every server",
-            "Query the table dbstat, which needs no definition.",
-        ),
+        AuthAction::CreateVtable { module_name, .. } if module_name.eq_ignore_ascii_case("dbstat") => {
+            refuse("dbstat is non-deterministic", "Query the table dbstat, which needs no definition.")
+        }
         _ if creates_temporary(context) => refuse(
-            "temporary tables are not possible here, because only one session would have them",
+            "temporary tables are not supported, because only one session would have them",
             "Use a CTE (WITH … AS), or an ordinary table with a column for the session.",
         ),
         _ => None,
@@ -235,9 +232,9 @@ fn refused_pragma(name: &str) -> Message {
     let hint = if name.to_ascii_lowercase().ends_with("foreign_keys") {
         "Foreign keys are always enforced, so DROP TABLE runs the ON DELETE actions of the tables that refer to it."
     } else {
-        "sequeld sets what every server needs; tables can be looked at with PRAGMA table_info and the like."
+        "sequeld sets what every server needs; tables can be inspected with PRAGMA table_info and the like."
     };
-    Message::error(FEATURE_NOT_SUPPORTED, format!("PRAGMA {name} is not possible here")).hint(hint)
+    Message::error(FEATURE_NOT_SUPPORTED, format!("PRAGMA {name} is not supported")).hint(hint)
 }
 
 fn is_own(table: &str) -> bool {

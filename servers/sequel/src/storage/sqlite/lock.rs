@@ -58,7 +58,7 @@ impl Lock {
 fn taken(file: &mut File) -> DatabaseError {
     let mut holder = String::new();
     let _ = file.read_to_string(&mut holder);
-    let holder = if holder.is_empty() { "it has not said which" } else { holder.trim_end() };
+    let holder = if holder.is_empty() { "unknown process" } else { holder.trim_end() };
     DatabaseError::Refused(format!(
         "another sequeld serves this database already: {holder}. Each needs a database of its own"
     ))

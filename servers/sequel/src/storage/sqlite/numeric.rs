@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_what_they_were() {
+    fn numbers_round_trip() {
         for number in [
             "0",
             "1",

@@ -106,7 +106,10 @@ impl Parameters {
             let value = match &values[parameter] {
                 None => Value::Null,
                 Some(bytes) => read(self.types[parameter], binary, bytes.as_ref()).map_err(|reason| {
-                    Message::error("22P02", format!("parameter ${} cannot be read: {reason}", parameter + 1))
+                    Message::error(
+                        "22P02",
+                        format!("invalid value for parameter ${}: {reason}", parameter + 1),
+                    )
                 })?,
             };
             statement.raw_bind_parameter(index + 1, value).map_err(|error| super::errors::message(&error))?;
@@ -152,7 +155,7 @@ fn utf8(bytes: &[u8]) -> Result<&str, String> {
 }
 
 fn read_text(kind: u32, text: &str) -> Result<Value, String> {
-    let invalid = |name: &str| format!("\"{text}\" is no {name}");
+    let invalid = |name: &str| format!("\"{text}\" is not a valid {name}");
     let trimmed = text.trim();
     Ok(match kind {
         20 | INT2 | INT4 | OID => Value::Integer(trimmed.parse().map_err(|_| invalid("integer"))?),
@@ -200,7 +203,7 @@ fn bytea(text: &str) -> Option<Vec<u8>> {
 
 fn read_binary(kind: u32, bytes: &[u8]) -> Result<Value, String> {
     fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
-        bytes.try_into().map_err(|_| format!("it has {} bytes in place of {N}", bytes.len()))
+        bytes.try_into().map_err(|_| format!("it has {} bytes instead of {N}", bytes.len()))
     }
     Ok(match kind {
         16 => Value::Integer(i64::from(fixed::<1>(bytes)?[0] != 0)),
@@ -220,7 +223,7 @@ fn read_binary(kind: u32, bytes: &[u8]) -> Result<Value, String> {
         JSONB => Value::Text(utf8(bytes.strip_prefix(b"\x01").unwrap_or(bytes))?.to_owned()),
         // Text, and what has the same form: varchar, name, json, unknown.
         0 | 18 | 19 | 25 | 114 | 705 | 1042 | 1043 => Value::Text(utf8(bytes)?.to_owned()),
-        _ => return Err(format!("the binary form of type {kind} is not known here; send it as text")),
+        _ => return Err(format!("the binary format of type {kind} is not supported; send it as text")),
     })
 }
 
@@ -229,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_parameters_count_and_not_their_places() {
+    fn parameters_bind_by_number_not_by_occurrence() {
         let connection = Connection::open_in_memory().expect("memory");
         let of = |sql: &str, named: &[u32]| {
             let statement = connection.prepare(sql).expect("a statement");

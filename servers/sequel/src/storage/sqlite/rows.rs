@@ -134,9 +134,9 @@ impl Columns {
         out.truncate(start);
         let name = &self.names[index];
         let message =
-            format!("column \"{name}\" has a value of type {found} here that is no {}", kind.name());
+            format!("column \"{name}\" has a value of type {found} that is not a valid {}", kind.name());
         Err(Message::error("42804", message).hint(format!(
-            "SQLite takes any value in this column. Write CAST({name} AS TEXT) to see them all."
+            "SQLite accepts any value in this column. Write CAST({name} AS TEXT) to see them all."
         )))
     }
 }

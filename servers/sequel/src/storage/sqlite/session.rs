@@ -28,7 +28,7 @@ const BUFFER: usize = 64 * 1024;
 pub(super) enum Stop {
     /// The client gets this error, and the session continues.
     Refused(Box<Message>),
-    /// The client is gone.
+    /// The client has disconnected.
     Gone(io::Error),
 }
 
@@ -171,9 +171,7 @@ impl<'c> Session<'c> {
             // The rest of a COPY that was refused.
             b'd' | b'c' | b'f' => {}
             _ => {
-                return Err(
-                    Message::error("08P01", "sequeld does not know this message of the protocol").into()
-                );
+                return Err(Message::error("08P01", "unsupported frontend message type").into());
             }
         }
         Ok(())
@@ -197,7 +195,7 @@ impl<'c> Session<'c> {
         ready(&mut self.out.buffer, self.transaction);
     }
 
-    /// Tells the client which settings have changed.
+    /// Reports changed settings to the client.
     fn report(&mut self) {
         for (name, value) in self.shared.settings().changes() {
             parameter_status(&mut self.out.buffer, &name, &value);

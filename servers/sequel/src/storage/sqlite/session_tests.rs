@@ -105,7 +105,7 @@ fn what_writes_is_refused_so_that_it_can_be_ordered() {
 }
 
 #[test]
-fn the_extended_protocol_is_whole() {
+fn the_extended_protocol_is_supported() {
     let (_directory, path) = database(TABLE);
     let (mut client, _) = Client::connect(&path);
     client.parse("s", "SELECT id FROM t WHERE id >= $1 ORDER BY id", &[20]);
@@ -173,7 +173,7 @@ fn a_backup_is_a_database() {
 }
 
 #[test]
-fn rows_are_fetched_by_a_name() {
+fn rows_are_fetched_from_a_cursor() {
     let (_directory, path) = database(TABLE);
     let (mut client, _) = Client::connect(&path);
     assert_eq!(client.query("DECLARE c CURSOR FOR SELECT id FROM t"), ["E 25P01", "Z I"]);
@@ -195,7 +195,7 @@ fn rows_are_fetched_by_a_name() {
 }
 
 #[test]
-fn a_table_that_gets_a_column_is_another_result() {
+fn adding_a_column_invalidates_a_prepared_statement() {
     let (_directory, path) = database(TABLE);
     let (mut client, _) = Client::connect(&path);
     client.parse("s", "SELECT * FROM t WHERE id = 1", &[]);

@@ -159,8 +159,10 @@ impl Settings {
 
 /// The value as PostgreSQL would show it.
 fn accepted(key: &str, value: &str) -> Result<String, Message> {
-    let refuse =
-        |hint: &str| Err(Message::error("0A000", format!("{key} cannot be {value} here")).hint(hint));
+    let refuse = |hint: &str| {
+        Err(Message::error("0A000", format!("unsupported value for parameter \"{key}\": \"{value}\""))
+            .hint(hint))
+    };
     let plain: String =
         value.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
     match key {

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_what_they_were() {
+    fn times_round_trip() {
         for (text, micros) in [
             ("2000-01-01 00:00:00", 0),
             ("1999-12-31 23:59:59.999999", -1),

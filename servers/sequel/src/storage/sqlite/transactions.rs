@@ -17,7 +17,7 @@ impl Session<'_> {
         Err(Message::error("25P02", message))
     }
 
-    /// Has SQLite execute an internal command.
+    /// Executes an internal command.
     fn own(&self, sql: &str) -> Result<(), Message> {
         self.shared.guard.watch(false);
         let done = self.connection.execute_batch(sql).map_err(|error| super::errors::message(&error));

@@ -312,7 +312,7 @@ impl<'c> Writer<'c> {
         kept: CapturedRows,
     ) {
         let Some(rows) = kept else {
-            let message = "the statement is done, and its rows are more than 64 MiB";
+            let message = "the statement was executed, but its rows exceed 64 MiB";
             Message::error("54000", message).hint("SELECT them.").put(out);
             return;
         };
@@ -326,7 +326,7 @@ impl<'c> Writer<'c> {
         for row in &rows {
             if let Err(message) = columns.put(out, &statement.results, row.iter().map(Into::into)) {
                 out.truncate(start);
-                let message = Message { detail: Some("The statement is done.".to_owned()), ..message };
+                let message = Message { detail: Some("The statement was executed.".to_owned()), ..message };
                 message.put(out);
                 return;
             }

@@ -6,8 +6,7 @@ use crate::sql::effects::Verb;
 use crate::sql::name;
 use crate::sql::warnings::context::{Context, Text};
 
-const ROW_ORDER_WARNING: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may be another one on every \
-    server: fill them one by one";
+const ROW_ORDER_WARNING: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may differ between servers: fill them one by one";
 const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: \
     ORDER BY …, id";
 
@@ -33,17 +32,17 @@ impl Level {
             context.text == Text::Scalar && self.owner == Owner::Other && self.write.is_none() && is_last;
         let has_no_order = self.clause != Clause::OrderBy;
         Some(if self.chooses && self.owner != Owner::Exists && is_unordered() {
-            "LIMIT, OFFSET and DISTINCT ON may choose other rows on every server, unless the order ends with a key: ORDER BY …, id"
+            "LIMIT, OFFSET and DISTINCT ON may select different rows on each server, unless the order ends with a key: ORDER BY …, id"
         } else if self.takes_first && is_unordered() {
-            "SELECT … INTO takes the first of its rows, which may be another one on every server: write INTO STRICT, or ORDER BY …, id"
+            "SELECT … INTO takes the first of its rows, which may differ between servers: write INTO STRICT, or ORDER BY …, id"
         } else if returns_first && is_unordered() {
-            "this function returns the first of its rows, which may be another one on every server: ORDER BY …, id"
+            "this function returns the first of its rows, which may differ between servers: ORDER BY …, id"
         } else if self.owner == Owner::Loop && is_unordered() {
-            "a loop or cursor may meet its rows in another order on every server, unless the order ends with a key: ORDER BY …, id"
+            "a loop or cursor may visit its rows in a different order on each server, unless the order ends with a key: ORDER BY …, id"
         } else if ties(Owner::Window(true)) {
-            "row_number(), lag(), frames of ROWS and the like may differ on every server, unless the order ends with a key: OVER (ORDER BY …, id)"
+            "row_number(), lag(), frames of ROWS and the like may differ between servers, unless the order ends with a key: OVER (ORDER BY …, id)"
         } else if ties(Owner::List) || self.owner == Owner::Array && is_unordered() {
-            "array_agg(), string_agg() and the like may have another order on every server: write array_agg(x ORDER BY id)"
+            "array_agg(), string_agg() and the like may have a different order on each server: write array_agg(x ORDER BY id)"
         } else if self.owner == Owner::Sum && self.has_floats && has_no_order {
             "a sum of floating-point numbers may be rounded differently on every server: write sum(x::numeric) or sum(x ORDER BY x)"
         } else if self.draws && (self.alters || is_unordered()) {
@@ -51,7 +50,7 @@ impl Level {
         } else if self.has_oid
             && (self.write.is_some() || context.tokens.is(0, "create") && context.tokens.is(1, "table"))
         {
-            "an OID is another number on every server: store the name"
+            "an OID differs between servers: store the name"
         } else {
             return None;
         })
@@ -67,7 +66,7 @@ impl Level {
             triggers.find_map(|(trigger, fired)| Some((&trigger.name, fired.differs.as_ref()?)))
         {
             return Some(format!(
-                "the trigger {trigger} uses {differs}, which has another value on every server: `sequeld check` says what to do"
+                "the trigger {trigger} uses {differs}, which is non-deterministic: run `sequeld check`"
             ));
         }
         let trigger = table.and_then(|table| catalog.ordering_trigger(table, verb));
@@ -76,7 +75,7 @@ impl Level {
                 defaults().find_map(|(column, default)| Some((column, default.differs?)))
             {
                 return Some(format!(
-                    "the default of {column} uses {differs}, which has another value on every server: `sequeld check` says what to do"
+                    "the default of {column} uses {differs}, which is non-deterministic: run `sequeld check`"
                 ));
             }
             let has_order = || {
@@ -96,14 +95,14 @@ impl Level {
             ROW_ORDER_WARNING.to_owned()
         } else if let Some(trigger) = trigger.filter(|_| changes_many).or_else(cascading) {
             format!(
-                "the trigger {trigger} depends on the order of its rows, which may be another one on every server: change them one by one"
+                "the trigger {trigger} depends on the order of its rows, which may differ between servers: change them one by one"
             )
         } else if let Some(column) = self.columns.iter().find(is_unique).filter(|_| changes_many) {
             format!(
                 "{column} is unique, and checked after each row, so this may fail on some servers only: make the constraint DEFERRABLE, or change rows one by one"
             )
         } else if verb == Verb::Update && !self.rows.matches_one(catalog) {
-            "UPDATE … FROM may take another match on every server, if a row has several: join by a key, or write SET x = (SELECT …)"
+            "UPDATE … FROM may use a different match on each server, if a row has several: join by a key, or write SET x = (SELECT …)"
                 .to_owned()
         } else {
             return None;

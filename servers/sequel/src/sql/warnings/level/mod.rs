@@ -118,7 +118,7 @@ pub(super) struct Level {
     draws: bool,
     /// Whether the next window belongs to a positional function.
     places: bool,
-    /// Whether it stands within the parentheses of one of `SUMS`.
+    /// Whether it is within the parentheses of one of `SUMS`.
     is_summed: bool,
     has_floats: bool,
     /// Whether it is a list with a deterministic order: of distinct values, or of its own sort column.
@@ -272,7 +272,7 @@ impl Level {
             self.clause = Clause::From;
             self.note_source(context, at + 1);
         } else if verb == Some(Verb::Merge) && tokens.is(at, "on") {
-            // Each row of the source is looked at, whatever it has to equal.
+            // Each row of the source is scanned, whatever it has to equal.
             self.clause = Clause::Rest;
         } else if tokens.is(at, "rows") && self.owner == Owner::Window(false) {
             self.owner = Owner::Window(true);
