@@ -128,7 +128,7 @@ impl Dev {
         print_line(format!("  {program} compare --zookeeper localhost:{keeper_port}\n"));
         match &self.data_dir {
             Some(_) => {
-                print_line(format!("The data is kept in {}. Ctrl-C stops the servers.", home.display()))
+                print_line(format!("The data is kept in {}. Ctrl-C stops the servers.", home.display()));
             }
             None => print_line("Ctrl-C stops the servers and deletes their data."),
         }

@@ -73,7 +73,7 @@ impl Compare {
             match summed {
                 ChecksumState::Done(tables) => drop(found.insert(name, tables)),
                 ChecksumState::Failed(reason) => {
-                    print_line(format!("{name} cannot checksum its tables: {reason}"))
+                    print_line(format!("{name} cannot checksum its tables: {reason}"));
                 }
                 ChecksumState::Working | ChecksumState::Abandoned => {
                     print_line(format!("{name} did not respond within {} s", self.patience));

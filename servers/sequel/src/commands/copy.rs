@@ -14,7 +14,7 @@ use tokio_postgres::NoTls;
 use super::{CommandError, close, io, print_line, session};
 use crate::config::{connect_string, database_location};
 use crate::server::DatabaseLocation;
-use crate::server::servers::{About, list};
+use crate::server::servers::{ServerInfo, list};
 use crate::storage::postgres::{Address, column};
 
 /// Copies the database of another server of the log, which keeps serving. Use it for a new server, or for one
@@ -67,7 +67,7 @@ impl Copy {
             let connect = connect_string(&self.zookeeper)?;
             let session = session(&connect).await?;
             let published = self
-                .publish(&session, connect.root(), &About { outvoted: false, difference: None, ..about })
+                .publish(&session, connect.root(), &ServerInfo { outvoted: false, difference: None, ..about })
                 .await;
             close(session).await;
             published?;
@@ -76,13 +76,13 @@ impl Copy {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn publish(&self, session: &Session, root: &str, about: &About) -> Result<(), CommandError> {
+    async fn publish(&self, session: &Session, root: &str, about: &ServerInfo) -> Result<(), CommandError> {
         let text = serde_json::to_vec(about).unwrap_or_default();
         Ok(session.write(&format!("{root}/servers/{}", self.name), &text).await?)
     }
 
     /// Registers the target as an offline server, so that the log retains all later requests.
-    async fn retain_requests(&self, target: &DatabaseLocation) -> Result<About, CommandError> {
+    async fn retain_requests(&self, target: &DatabaseLocation) -> Result<ServerInfo, CommandError> {
         let connect = connect_string(&self.zookeeper)?;
         let session = session(&connect).await?;
         let root = connect.root();
@@ -98,7 +98,7 @@ impl Copy {
             };
             // A diverged database stays marked as such until the copy is complete.
             let known = servers.get(&self.name).map(|(about, _)| about.clone()).unwrap_or_default();
-            let about = About { position: durable, durable, serving: false, diverged: None, ..known };
+            let about = ServerInfo { position: durable, durable, serving: false, diverged: None, ..known };
             self.publish(&session, root, &about).await.map(|()| about)
         };
         let kept = kept.await;

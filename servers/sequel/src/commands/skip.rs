@@ -13,7 +13,7 @@ use crate::core::Hold;
 use crate::core::request::{Batch, Work};
 use crate::server::log::{hold_path, number, request_path};
 use crate::server::records;
-use crate::server::servers::{About, list};
+use crate::server::servers::{ServerInfo, list};
 
 /// Removes from the log a batch of writes that no server can execute, or that never finishes, so that all
 /// servers resume. Fails if any server has executed it: in that case, copy its database to the others.
@@ -76,7 +76,7 @@ impl Skip {
     }
 
     async fn skip(&self, session: &Session, root: &str) -> Result<(), CommandError> {
-        let is_stuck = |about: &About| about.position == self.position && about.trouble.is_some();
+        let is_stuck = |about: &ServerInfo| about.position == self.position && about.trouble.is_some();
         if let Some(name) = self.find_violator(session, root, is_stuck).await? {
             return refused(format!("{name} is not stuck there, and may execute it: see `sequeld status`"));
         }
@@ -159,7 +159,7 @@ impl Skip {
         &self,
         session: &Session,
         root: &str,
-        wanted: impl Fn(&About) -> bool,
+        wanted: impl Fn(&ServerInfo) -> bool,
     ) -> Result<Option<String>, CommandError> {
         let servers = list(session, root).await?;
         if servers.is_empty() {
@@ -173,7 +173,8 @@ impl Skip {
             }
             if !runs {
                 return refused(format!(
-                    "{name} is offline, and may have executed it: start it, or unregister it permanently (sequeld forget)"
+                    "{name} is offline, and may have executed it: start it, or unregister it permanently \
+                     (sequeld forget)"
                 ));
             }
         }

@@ -334,8 +334,9 @@ impl Core {
             AppendResult::Known(batch) => self.reader.own(position, batch),
             AppendResult::Unknown => {}
             AppendResult::OlderLog => outputs.push(Output::Stop(format!(
-                "the log continues at position {position}, but this database is already at {}: ZooKeeper was restored from an older state, \
-                 or its data was deleted; docs/sequeld/recovery.md#a-lost-log describes the recovery",
+                "the log continues at position {position}, but this database is already at {}: ZooKeeper \
+                 was restored from an older state, or its data was deleted; \
+                 docs/sequeld/recovery.md#a-lost-log describes the recovery",
                 self.applier.position()
             ))),
         }

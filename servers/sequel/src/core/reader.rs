@@ -165,7 +165,8 @@ impl Reader {
     pub(super) fn trouble(&self) -> Option<String> {
         self.deleted.map(|position| {
             format!(
-                "request {position} was deleted, and this database lacks it: give it a copy of another one (sequeld copy)"
+                "request {position} was deleted, and this database lacks it: give it a copy of another one \
+                 (sequeld copy)"
             )
         })
     }

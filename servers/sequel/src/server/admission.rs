@@ -70,8 +70,9 @@ pub(super) async fn admit(
         let Some((data, _)) = session.read(&path).await.map_err(unavailable)? else {
             if let Some(log) = &identity.log {
                 return refused(format!(
-                    "this database belongs to the log {log}, and there is none at {root} in ZooKeeper. Is --zookeeper right? \
-                     If ZooKeeper has lost its data, docs/sequeld/recovery.md#a-lost-log describes the recovery"
+                    "this database belongs to the log {log}, and there is none at {root} in ZooKeeper. Is \
+                     --zookeeper right? If ZooKeeper has lost its data, \
+                     docs/sequeld/recovery.md#a-lost-log describes the recovery"
                 ));
             }
             let about = LogMetadata {

@@ -73,7 +73,8 @@ pub(super) async fn consult(
             }
             Count::Passed(other) => {
                 return Ok(Err(format!(
-                    "{other} has no such error, so give this database the packages, roles and privileges that it had before this write"
+                    "{other} has no such error, so give this database the packages, roles and privileges \
+                     that it had before this write"
                 )));
             }
             Count::Awaited(other) if begun.elapsed() >= GIVE_UP => {

@@ -14,7 +14,7 @@ use super::checksums::Checksummer;
 use super::log::hold;
 use super::owner::Run;
 use super::servers::{differing_installations, list};
-use super::{Event, Finding, Status};
+use super::{AuditResult, Event, Status};
 use crate::core::ballot::Question;
 use crate::core::request::Work;
 use crate::core::{Failure, Input, Outcome, Standing, Step};
@@ -172,15 +172,17 @@ impl<D: Database> DatabaseTask<D> {
         let trimmed = trimmed(&session, &self.context.root).await.map_err(unavailable)?;
         if !continues(&session, &self.context.root, &standing).await.map_err(unavailable)? {
             return Err(DatabaseError::Refused(format!(
-                "this database is at position {}, but the log in ZooKeeper lacks the batch that it executed last: ZooKeeper was restored from \
-                     an older state; docs/sequeld/recovery.md#a-lost-log describes the recovery",
+                "this database is at position {}, but the log in ZooKeeper lacks the batch that it \
+                 executed last: ZooKeeper was restored from an older state; \
+                 docs/sequeld/recovery.md#a-lost-log describes the recovery",
                 standing.position
             )));
         }
         if standing.position < trimmed {
             return Err(DatabaseError::Refused(format!(
-                "this database is at position {}, and the requests up to {trimmed} are deleted, because it was offline for too long. \
-                     Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …",
+                "this database is at position {}, and the requests up to {trimmed} are deleted, because it \
+                 was offline for too long. Give it a copy of another server's database: sequeld copy \
+                 --from HOST:PORT --database …",
                 standing.position
             )));
         }
@@ -198,8 +200,8 @@ impl<D: Database> DatabaseTask<D> {
         if !self.context.status.borrow().admitted
             && let Some((about, _)) = own
         {
-            let finding = Finding { difference: about.difference, outvoted: about.outvoted, compared: 0 };
-            let _ = self.context.events.send(Event::Finding(finding)).await;
+            let finding = AuditResult { difference: about.difference, outvoted: about.outvoted, compared: 0 };
+            let _ = self.context.events.send(Event::AuditResult(finding)).await;
         }
         // An earlier process of this server may have promised to stop there.
         let hold = hold(&session, &self.context.root).await.map_err(unavailable)?;

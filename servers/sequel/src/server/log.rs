@@ -35,8 +35,8 @@ use crate::core::{Hold, Input};
 const REQUESTS: &str = "requests";
 const PREFIX: &str = "r-";
 
-const TRIMMED: &str = "this server has fallen so far behind that the outcomes of requests which it lacks are deleted. \
-    Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …";
+const TRIMMED: &str = "this server has fallen so far behind that the outcomes of requests which it lacks \
+    are deleted. Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …";
 
 /// A command to the log.
 #[derive(Debug)]
@@ -111,7 +111,8 @@ impl Log {
             match self.is_same_log(&session).await {
                 Ok(true) => {}
                 Ok(false) => {
-                    let reason = "ZooKeeper has lost the log, or has an older state of it or another one; docs/sequeld/recovery.md#a-lost-log describes the recovery";
+                    let reason = "ZooKeeper has lost the log, or has an older state of it or another one; \
+                        docs/sequeld/recovery.md#a-lost-log describes the recovery";
                     // The owner may have stopped.
                     let _ = self.events.send(Event::Stop(reason.to_owned())).await;
                     return;

@@ -100,8 +100,9 @@ impl Maintenance {
                 && now.position > 0
             {
                 return Some(format!(
-                    "this server was offline for so long that requests which it lacks are deleted, up to position {trimmed}. \
-                 Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …"
+                    "this server was offline for so long that requests which it lacks are deleted, up to \
+                     position {trimmed}. Give it a copy of another server's database: sequeld copy --from \
+                     HOST:PORT --database …"
                 ));
             }
             if now.serving {

@@ -59,7 +59,8 @@ const FAULT_WAIT: Duration = Duration::from_secs(3);
 /// The timeout for closing the ZooKeeper session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const OUTVOTED: &str = "this database differs from those of the majority, so its server rejects clients: give it a copy (sequeld copy)";
+const OUTVOTED: &str = "this database differs from those of the majority, so its server rejects clients: \
+    give it a copy (sequeld copy)";
 
 /// Settings of a server.
 #[derive(Clone, Debug)]

@@ -12,7 +12,8 @@ pub const COUNTERS: &[&str] = &["last_insert_rowid", "changes", "total_changes"]
 pub fn unknown_counter(function: &str) -> Message {
     let message = format!("{function}() does not know the writes of earlier messages: use RETURNING");
     Message::error("55000", message).hint(
-        "Another connection writes for all clients. Use RETURNING or the row count, or send both statements in one message.",
+        "Another connection writes for all clients. Use RETURNING or the row count, or send both \
+         statements in one message.",
     )
 }
 

@@ -64,7 +64,8 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
         "analyze" | "reindex" if dialect == Dialect::Sqlite => Kind::Write,
         "vacuum" if dialect == Dialect::Sqlite => refused(
             "VACUUM can change rowids, in this database only",
-            "Stop sequeld on this server, and VACUUM with the sqlite3 program if every table has an INTEGER PRIMARY KEY.",
+            "Stop sequeld on this server, and VACUUM with the sqlite3 program if every table has an \
+             INTEGER PRIMARY KEY.",
         ),
         "begin" | "start" => Kind::Begin,
         "commit" | "end" if tokens.is(1, "prepared") => two_phase_commit(),

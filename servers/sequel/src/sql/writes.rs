@@ -136,7 +136,11 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
     let kind = if !bodies.is_empty() && is_scalar(&tokens) { Text::Scalar } else { Text::Body };
     for (_, body) in bodies {
         let Some(Body { text, .. }) = body else {
-            found = Some("a body with escapes or in several literals cannot be checked, and may differ between servers: quote it with $$".to_owned());
+            found = Some(
+                "a body with escapes or in several literals cannot be checked, and may differ \
+                between servers: quote it with $$"
+                    .to_owned(),
+            );
             continue;
         };
         let inner = Tokens::of(&text);

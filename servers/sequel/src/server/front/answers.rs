@@ -24,7 +24,8 @@ pub(super) fn warning(message: String) -> Message {
 /// The error for a write in an interactive transaction.
 pub(super) fn interactive_write() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(
-        "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
+        "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function \
+         that does all of it.",
     )
 }
 

@@ -33,11 +33,13 @@ impl Handover {
     ) -> Result<Option<Self>, Message> {
         let refusal = |message: String| {
             Message::error("0A000", message).hint(
-                "Another session executes writes. Use SET LOCAL or set_config(…, true) there, or change the setting in a message of its own.",
+                "Another session executes writes. Use SET LOCAL or set_config(…, true) there, or change \
+                 the setting in a message of its own.",
             )
         };
         if effects.session_settings.contains(COMPUTED) {
-            let message = "a write cannot change settings of its session unless it names each, and its scope, literally";
+            let message = "a write cannot change settings of its session unless it names each, and its \
+                scope, literally";
             return Err(refusal(message.to_owned()));
         }
         let mut names: Vec<&String> =

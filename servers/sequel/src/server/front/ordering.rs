@@ -168,7 +168,10 @@ impl Session {
                 .filter(|_| self.dialect == Dialect::Postgres);
             if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
                 if is_refused {
-                    return Err(Message::error("0A000", message).hint("If it is deterministic, send SET sequel.strict = off before it, in a message of its own."));
+                    return Err(Message::error("0A000", message).hint(
+                        "If it is deterministic, send SET \
+                        sequel.strict = off before it, in a message of its own.",
+                    ));
                 }
                 answers::warning(message).put(&mut self.to_client);
             }

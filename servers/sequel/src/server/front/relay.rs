@@ -92,7 +92,8 @@ impl Relay {
             "55000" if matches!(field(b'R'), Some("lastval" | "currval_oid")) => {
                 let message = field(b'M').unwrap_or_default();
                 Some(Message::error("55000", message).hint(
-                    "Another session writes for all clients. Use INSERT … RETURNING, or send both statements in one message.",
+                    "Another session writes for all clients. Use INSERT … RETURNING, or send both \
+                     statements in one message.",
                 ))
             }
             READ_ONLY if self.read_only => None,
@@ -102,7 +103,8 @@ impl Relay {
             ),
             READ_ONLY if self.orderable => {
                 Some(Message::error("0A000", "statement returned rows before its first write").hint(
-                    "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), CALL or DO.",
+                    "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), \
+                     CALL or DO.",
                 ))
             }
             READ_ONLY if self.group.rolls_back() => Some(rolled_back()),

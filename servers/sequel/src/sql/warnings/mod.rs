@@ -148,8 +148,9 @@ fn name_warning(context: &Context<'_>, at: usize) -> Option<String> {
             && tokens.is(at, "execute")
             && !tokens.is_one_of(at + 1, &["function", "on", "procedure"])
         {
-            "EXECUTE runs a text that cannot be checked, and may differ between servers: keep CURRENT_TIMESTAMP and rows without an order out of it"
-            .to_owned()
+            "EXECUTE runs a text that cannot be checked, and may differ between servers: keep \
+             CURRENT_TIMESTAMP and rows without an order out of it"
+                .to_owned()
         } else {
             return None;
         },

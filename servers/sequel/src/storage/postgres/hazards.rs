@@ -23,7 +23,8 @@ const CHECKS: &[(&str, &str)] = &[
             AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'sequel') ORDER BY 1",
     ),
     (
-        "Non-deterministic defaults and views. Recreate views through sequeld, and use gen_random_uuid() for identifiers:",
+        "Non-deterministic defaults and views. Recreate views through sequeld, and use gen_random_uuid() \
+         for identifiers:",
         "SELECT format('%s: %s', adrelid::regclass, pg_get_expr(adbin, adrelid)) FROM pg_attrdef \
             WHERE pg_get_expr(adbin, adrelid) ~ '(?<!sequel)[.]gen_random_uuid|uuid_generate_v[14]|uuidv[47]|gen_random_bytes|gen_salt|txid_current|pg_current_|pg_backend_pid|inet_(client|server)' \
          UNION ALL SELECT format('view %I.%I', schemaname, viewname) FROM (SELECT schemaname, viewname, definition FROM pg_views \
@@ -36,8 +37,9 @@ const CHECKS: &[(&str, &str)] = &[
          WHERE l.lanname NOT IN ('internal', 'c', 'sql', 'plpgsql') AND n.nspname <> 'pg_catalog' ORDER BY 1",
     ),
     (
-        "Triggers that draw numbers or random values. If one statement changes many rows, they fire in each server's physical row order, and what they number \
-         may differ. Give such rows a key that comes from the changed row:",
+        "Triggers that draw numbers or random values. If one statement changes many rows, they fire in \
+         each server's physical row order, and what they number may differ. Give such rows a key that \
+         comes from the changed row:",
         include_str!("numbering.sql"),
     ),
     (
@@ -52,10 +54,11 @@ const CHECKS: &[(&str, &str)] = &[
     ),
 ];
 
-const NON_DETERMINISTIC_FUNCTIONS: &str = "Non-deterministic functions, which no write, default or trigger may call. To fix one that only uses the time or random identifiers, recreate it through sequeld:";
+const NON_DETERMINISTIC_FUNCTIONS: &str = "Non-deterministic functions, which no write, default or trigger \
+    may call. To fix one that only uses the time or random identifiers, recreate it through sequeld:";
 
-const CATCHING_FUNCTIONS: &str = "Functions that catch all errors around a write, and their callers. They also catch a lock timeout or a full disk of \
-     one server. Recreate them through sequeld:";
+const CATCHING_FUNCTIONS: &str = "Functions that catch all errors around a write, and their callers. They \
+    also catch a lock timeout or a full disk of one server. Recreate them through sequeld:";
 
 /// This query lists the versions that have to be the same on all servers.
 const VERSIONS: &str = "SELECT 'PostgreSQL ' || current_setting('server_version') UNION ALL \

@@ -6,7 +6,8 @@ use crate::sql::effects::Verb;
 use crate::sql::name;
 use crate::sql::warnings::context::{Context, Text};
 
-const ROW_ORDER_WARNING: &str = "if several rows get numbers or random values, also as a DEFAULT or from a function, their order may differ between servers: fill them one by one";
+const ROW_ORDER_WARNING: &str = "if several rows get numbers or random values, also as a DEFAULT or from a \
+    function, their order may differ between servers: fill them one by one";
 const INSERTED: &str = "INSERT … SELECT and MERGE may give rows other numbers or random defaults on every server, unless the order ends with a key: \
     ORDER BY …, id";
 
@@ -32,19 +33,24 @@ impl Level {
             context.text == Text::Scalar && self.owner == Owner::Other && self.write.is_none() && is_last;
         let has_no_order = self.clause != Clause::OrderBy;
         Some(if self.chooses && self.owner != Owner::Exists && is_unordered() {
-            "LIMIT, OFFSET and DISTINCT ON may select different rows on each server, unless the order ends with a key: ORDER BY …, id"
+            "LIMIT, OFFSET and DISTINCT ON may select different rows on each server, unless the order ends \
+             with a key: ORDER BY …, id"
         } else if self.takes_first && is_unordered() {
             "SELECT … INTO takes the first of its rows, which may differ between servers: write INTO STRICT, or ORDER BY …, id"
         } else if returns_first && is_unordered() {
             "this function returns the first of its rows, which may differ between servers: ORDER BY …, id"
         } else if self.owner == Owner::Loop && is_unordered() {
-            "a loop or cursor may visit its rows in a different order on each server, unless the order ends with a key: ORDER BY …, id"
+            "a loop or cursor may visit its rows in a different order on each server, unless the order \
+             ends with a key: ORDER BY …, id"
         } else if ties(Owner::Window(true)) {
-            "row_number(), lag(), frames of ROWS and the like may differ between servers, unless the order ends with a key: OVER (ORDER BY …, id)"
+            "row_number(), lag(), frames of ROWS and the like may differ between servers, unless the order \
+             ends with a key: OVER (ORDER BY …, id)"
         } else if ties(Owner::List) || self.owner == Owner::Array && is_unordered() {
-            "array_agg(), string_agg() and the like may have a different order on each server: write array_agg(x ORDER BY id)"
+            "array_agg(), string_agg() and the like may have a different order on each server: write \
+             array_agg(x ORDER BY id)"
         } else if self.owner == Owner::Sum && self.has_floats && has_no_order {
-            "a sum of floating-point numbers may be rounded differently on every server: write sum(x::numeric) or sum(x ORDER BY x)"
+            "a sum of floating-point numbers may be rounded differently on every server: write \
+             sum(x::numeric) or sum(x ORDER BY x)"
         } else if self.draws && (self.alters || is_unordered()) {
             ROW_ORDER_WARNING
         } else if self.has_oid
@@ -95,14 +101,17 @@ impl Level {
             ROW_ORDER_WARNING.to_owned()
         } else if let Some(trigger) = trigger.filter(|_| changes_many).or_else(cascading) {
             format!(
-                "the trigger {trigger} depends on the order of its rows, which may differ between servers: change them one by one"
+                "the trigger {trigger} depends on the order of its rows, which may differ between servers: \
+                 change them one by one"
             )
         } else if let Some(column) = self.columns.iter().find(is_unique).filter(|_| changes_many) {
             format!(
-                "{column} is unique, and checked after each row, so this may fail on some servers only: make the constraint DEFERRABLE, or change rows one by one"
+                "{column} is unique, and checked after each row, so this may fail on some servers only: \
+                 make the constraint DEFERRABLE, or change rows one by one"
             )
         } else if verb == Verb::Update && !self.rows.matches_one(catalog) {
-            "UPDATE … FROM may use a different match on each server, if a row has several: join by a key, or write SET x = (SELECT …)"
+            "UPDATE … FROM may use a different match on each server, if a row has several: join by a key, \
+             or write SET x = (SELECT …)"
                 .to_owned()
         } else {
             return None;
