@@ -41,7 +41,7 @@ pub use quorumkv_zookeeper::{
 pub use registry::{Members, RegistryError, Starts};
 
 use epochs::Epochs;
-use quorumkv_zookeeper::Pace;
+use quorumkv_zookeeper::LatencyEstimator;
 use registry::Registry;
 use task::{Channels, CoordinationTask, PolicySince, Request};
 
@@ -177,7 +177,7 @@ pub struct WithdrawError;
 pub struct Coordinator {
     registry: Registry,
     epochs: Arc<Epochs>,
-    pace: Arc<Pace>,
+    pace: Arc<LatencyEstimator>,
     requests: mpsc::Sender<Request>,
     policy: watch::Sender<PolicySince>,
     stop: watch::Sender<Option<Instant>>,
@@ -201,7 +201,8 @@ impl Coordinator {
         let (session_in, session) = watch::channel(None);
         let (stop, stop_out) = watch::channel(None);
         let (departed_in, departed) = watch::channel(None);
-        let (pace, epochs) = (Arc::<Pace>::default(), Arc::new(Epochs::new(config.connect.root())));
+        let (pace, epochs) =
+            (Arc::<LatencyEstimator>::default(), Arc::new(Epochs::new(config.connect.root())));
         let registry = Registry {
             root: config.connect.root().to_owned(),
             retry_cap: config.sessions().retry_cap(),
@@ -224,7 +225,7 @@ impl Coordinator {
     /// Scales the timeout `within`, which assumes low latency, to the measured latency.
     #[must_use]
     pub fn stretch(&self, within: Duration) -> Duration {
-        self.pace.stretch(within)
+        self.pace.scale_timeout(within)
     }
 
     /// Sets the enrolment policy, initially [`EnrolPolicy::Enrol`]. Idempotent.

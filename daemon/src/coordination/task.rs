@@ -14,7 +14,7 @@ use super::enrolment::{Enrolment, PAUSE, Watches};
 use super::epochs::Epochs;
 use super::{Config, EnrolPolicy, Event, ResignError, SessionState};
 use quorumkv_zookeeper::{
-    Expired, OperationError, Pace, REMINDER_INTERVAL, Reminder, Session, backoff, establish,
+    Expired, LatencyEstimator, OperationError, REMINDER_INTERVAL, Reminder, Session, backoff, establish,
 };
 
 /// The number of consecutive failed steps on a working connection after which the session is closed.
@@ -63,7 +63,7 @@ pub(super) struct Channels {
 pub(super) struct CoordinationTask {
     config: Config,
     channels: Channels,
-    pace: Arc<Pace>,
+    pace: Arc<LatencyEstimator>,
     epochs: Arc<Epochs>,
     enrolment: Enrolment,
     /// Our znode that the last `Elected` was about; `None` since the last `Unseated`.
@@ -96,7 +96,12 @@ enum Wake {
 }
 
 impl CoordinationTask {
-    pub(super) fn new(config: Config, channels: Channels, pace: Arc<Pace>, epochs: Arc<Epochs>) -> Self {
+    pub(super) fn new(
+        config: Config,
+        channels: Channels,
+        pace: Arc<LatencyEstimator>,
+        epochs: Arc<Epochs>,
+    ) -> Self {
         let folder = format!("{}/election", config.connect.root());
         let enrolment = Enrolment::new(folder, config.address.to_string(), config.audit_interval);
         Self {

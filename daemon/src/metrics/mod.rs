@@ -386,7 +386,7 @@ impl Metrics {
         match notice {
             Notice::ReadConflict { .. } => self.read_conflicts.inc(),
             Notice::Established { .. } => self.epochs_opened.inc(),
-            Notice::StoodDown { .. } => self.stood_down.inc(),
+            Notice::SteppedDown { .. } => self.stood_down.inc(),
             Notice::Restored { .. } => self.snapshots_received.inc(),
             Notice::Corruption { .. } => self.corruption.inc(),
             Notice::ProtocolViolation { .. } => self.absurd.inc(),
@@ -394,10 +394,10 @@ impl Metrics {
             Notice::Promised { .. }
             | Notice::Following { .. }
             | Notice::EpochTooLow { .. }
-            | Notice::Contending { .. }
+            | Notice::Campaigning { .. }
             | Notice::Promises { .. }
             | Notice::Degraded(_)
-            | Notice::Impeach { .. }
+            | Notice::Depose { .. }
             | Notice::Diverged { .. }
             | Notice::TooFarBehind { .. }
             | Notice::NotAVoter

@@ -187,7 +187,7 @@ async fn fetch_members(node: &Node, cluster: ClusterId) -> Result<(Box<Members>,
             }
         })
     };
-    let others = node.address_book.of_others(node.id);
+    let others = node.address_book.peer_addresses(node.id);
     if others.is_empty() {
         return Err("there is no other member".to_owned());
     }

@@ -135,7 +135,7 @@ impl Election {
             }
             // Another node has a higher epoch although our znode is the lowest, so the election has to be
             // repeated. A node without a vote cannot lead at all.
-            Notice::StoodDown { .. } | Notice::NotAVoter => {
+            Notice::SteppedDown { .. } | Notice::NotAVoter => {
                 self.resign();
                 None
             }
@@ -154,7 +154,7 @@ impl Election {
                 tracing::warn!("{}; not stepping down, because ZooKeeper is unavailable", describe(degraded));
                 None
             }
-            Notice::Impeach { epoch } => {
+            Notice::Depose { epoch } => {
                 self.depose(epoch.node());
                 None
             }

@@ -56,7 +56,7 @@ pub(super) fn open(
             must_exist: data_dir.identity().membership.is_some(),
             files: wal::Options {
                 segment_bytes: config.log_segment_bytes,
-                wait_for_room: true,
+                wait_for_space: true,
                 ..wal::Options::default()
             },
             retain_bytes: config.log_retain_bytes,

@@ -44,10 +44,10 @@ impl Stopwatch {
         now: Timestamp,
     ) -> Option<Takeover> {
         match notice {
-            Notice::Impeach { .. } => self.noticed(heard, now),
+            Notice::Depose { .. } => self.noticed(heard, now),
             Notice::Promises { .. } => (self.promised, self.caught_up) = (Some(now), None),
             Notice::Established { epoch, .. } => return Some(std::mem::take(self).complete(*epoch, now)),
-            Notice::Following { .. } | Notice::StoodDown { .. } => *self = Self::default(),
+            Notice::Following { .. } | Notice::SteppedDown { .. } => *self = Self::default(),
             _ => {}
         }
         None

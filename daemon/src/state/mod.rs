@@ -60,7 +60,7 @@ use std::time::Instant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, RequestId, Version};
-use quorumkv_replica::requests::Known;
+use quorumkv_replica::requests::RequestStatus;
 
 pub use quorumkv_replica::Record;
 
@@ -241,7 +241,7 @@ impl State {
 
     /// The result of a request. When its client first sent it, the client knew `since` to be committed.
     #[must_use]
-    pub fn lookup(&self, request: RequestId, since: Version) -> Known {
+    pub fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.store().lookup(request, since)
     }
 

@@ -19,7 +19,7 @@ use std::path::Path;
 
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{RequestId, Version};
-use quorumkv_replica::requests::Known;
+use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, StateView, Unreadable};
 use quorumkv_wal as wal;
 
@@ -69,7 +69,7 @@ impl StateView for StateHandle {
         self.0.configuration()
     }
 
-    fn lookup(&self, request: RequestId, since: Version) -> Known {
+    fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.0.lookup(request, since)
     }
 }

@@ -86,7 +86,7 @@ impl AddressBook {
     }
 
     /// All possible addresses of the other members.
-    pub fn of_others(&self, me: NodeId) -> Vec<String> {
+    pub fn peer_addresses(&self, me: NodeId) -> Vec<String> {
         let known = self.0.borrow();
         known.iter().filter(|(node, _)| **node != me).flat_map(|(_, places)| places.all().cloned()).collect()
     }

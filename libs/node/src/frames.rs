@@ -56,7 +56,7 @@ pub enum ConnectionError {
     Silent,
     /// Too many other connections are without a handshake, and this one has been silent for longest.
     #[error("no Hello came before other connections needed its place")]
-    Crowded,
+    Evicted,
     /// The other side does not complete a frame, or does not read what it is sent.
     #[error("the connection made no progress for {PROGRESS_TIMEOUT:?}")]
     Stalled,
@@ -67,7 +67,7 @@ pub enum ConnectionError {
 
 impl ConnectionError {
     /// Whether the other side's system answered that nobody listens there, so that the process is gone.
-    pub fn is_no_process(&self) -> bool {
+    pub fn is_connection_refused(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
@@ -126,7 +126,7 @@ impl Signs {
 impl Reader {
     /// From now on, accepts frames of up to `limit` bytes. Their memory is taken from `budget`, if there is
     /// one.
-    pub fn open_up(&mut self, limit: u32, budget: Option<Budget>) {
+    pub fn set_limit(&mut self, limit: u32, budget: Option<Budget>) {
         self.decoder.set_limit(limit);
         self.budget = budget;
     }
@@ -379,7 +379,7 @@ pub async fn connect(
         send(&mut writer, hello).await?;
         match receive(&mut reader).await? {
             HelloReply::Welcome(welcome) => {
-                reader.open_up(frame_limit, None);
+                reader.set_limit(frame_limit, None);
                 Ok((reader, writer, welcome))
             }
             HelloReply::Refused { message, .. } => Err(ConnectionError::Refused(message)),
@@ -402,7 +402,7 @@ mod tests {
         let (near, far) = tokio::join!(TcpStream::connect(address), listener.accept());
         let (_reader, mut writer) = split(near.expect("a connection")).expect("its halves");
         let (mut reader, _writer) = split(far.expect("a connection").0).expect("its halves");
-        reader.open_up(CLIENT_FRAME_LIMIT, Some(Budget::new(4 << 20)));
+        reader.set_limit(CLIENT_FRAME_LIMIT, Some(Budget::new(4 << 20)));
         for length in [100, 1 << 20, 100] {
             let message = vec![7_u8; length];
             let (sent, received) = tokio::join!(send(&mut writer, &message), receive::<Vec<u8>>(&mut reader));

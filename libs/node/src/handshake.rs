@@ -90,7 +90,7 @@ impl<H: PeerHandler> PeerListener<H> {
         let (mut reader, mut writer) = frames::split(stream)?;
         let hello = tokio::select! {
             hello = timeout(HELLO_TIMEOUT, frames::receive::<Hello>(&mut reader)) => hello,
-            () = eviction.evicted() => return Err(ConnectionError::Crowded),
+            () = eviction.evicted() => return Err(ConnectionError::Evicted),
         };
         let hello = match hello.unwrap_or(Err(ConnectionError::Silent)) {
             Err(ConnectionError::Frame(error)) => {

@@ -95,7 +95,7 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
     }
 
     /// Opens links to new members, and closes those to nodes that are no longer members. Returns the latter.
-    pub fn keep(&mut self, cluster: ClusterId, members: &BTreeMap<NodeId, Member>) -> Vec<NodeId> {
+    pub fn reconcile(&mut self, cluster: ClusterId, members: &BTreeMap<NodeId, Member>) -> Vec<NodeId> {
         let me = self.peers.me;
         let gone: Vec<_> = self.open.extract_if(.., |node, _| !members.contains_key(node)).collect();
         gone.iter().for_each(|(_, link)| link.cancel());
@@ -112,7 +112,7 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
 
     /// Whether there should be a link to this node.
     #[must_use]
-    pub fn include(&self, node: NodeId) -> bool {
+    pub fn contains(&self, node: NodeId) -> bool {
         self.open.contains_key(&node)
     }
 }
@@ -151,7 +151,8 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
                     reported = true;
                     tracing::info!(peer = %member.node, address = member.address, "cannot connect, and goes on trying: {error}");
                 }
-                if error.is_no_process() && events.send(PeerEvent::Refused(member.node).into()).await.is_err()
+                if error.is_connection_refused()
+                    && events.send(PeerEvent::Refused(member.node).into()).await.is_err()
                 {
                     return;
                 }
@@ -222,7 +223,7 @@ pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     mut reader: Reader,
     writer: OwnedWriteHalf,
 ) -> ConnectionError {
-    reader.open_up(PEER_FRAME_LIMIT, None);
+    reader.set_limit(PEER_FRAME_LIMIT, None);
     reader.notify(signs_of_life(from, peers.events.clone()));
     tokio::select! {
         ended = read_requests(reader, from, &inbound, &peers.events) => ended,

@@ -267,7 +267,7 @@ impl<P: Payload> LogWriter<P> {
 
     /// Whether the disk has no space for the next segment, or for a write.
     pub fn lacks_space(&self) -> bool {
-        self.writer.lacks_room()
+        self.writer.lacks_space()
     }
 
     /// Whether the log waits for space, and so writes nothing.
@@ -308,7 +308,7 @@ impl<P: Payload> LogWriter<P> {
     /// Files up to the one with the number `damaged` are always dropped as soon as they are superfluous.
     pub fn trim(&mut self, persisted: EntryId, needed: Option<Version>, damaged: Option<u64>) -> EntryId {
         let reader = self.writer.reader();
-        let retain_bytes = if self.writer.lacks_room() { 0 } else { self.retain_bytes };
+        let retain_bytes = if self.writer.lacks_space() { 0 } else { self.retain_bytes };
         let retained = if self.saves_space { 0 } else { retain_bytes };
         let below = (reader.highest_beyond(retained) + 1).min(persisted.version.get() + 1);
         let needed = needed.filter(|_| reader.bytes() < retain_bytes.saturating_mul(RESTORE_FACTOR));

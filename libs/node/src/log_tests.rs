@@ -8,7 +8,7 @@ use super::*;
 const PEER: NodeId = NodeId::new(7);
 
 fn options(must_exist: bool) -> LogOptions {
-    let files = wal::Options { segment_bytes: 1 << 20, wait_for_room: true, ..wal::Options::default() };
+    let files = wal::Options { segment_bytes: 1 << 20, wait_for_space: true, ..wal::Options::default() };
     LogOptions { must_exist, files, retain_bytes: 1 << 20, known_durable: 0 }
 }
 

@@ -89,7 +89,7 @@ impl<P: Payload> Member<P> {
     ) -> Self {
         // States are not compared: each comparison would have to encode a part of the tree.
         let never = Duration::from_secs(u64::from(u32::MAX));
-        let settings = Settings { election: Election::Own, compare: never, ..Settings::default() };
+        let settings = Settings { election: Election::BuiltIn, compare: never, ..Settings::default() };
         let replica = Replica::new(peers.me, recovered, Decided(Arc::clone(&members), PhantomData), settings);
         let links = Links::new(peers.clone(), closing.clone());
         let (located, origin) = (BTreeMap::new(), Instant::now());
@@ -120,7 +120,7 @@ impl<P: Payload> Member<P> {
         let input = match event {
             PeerEvent::Message { from, envelope } => Input::Message { from, envelope },
             // The event may come from a link that was closed since.
-            PeerEvent::Up(node) if !self.links.include(node) => return,
+            PeerEvent::Up(node) if !self.links.contains(node) => return,
             PeerEvent::Up(node) => Input::PeerUp(node),
             PeerEvent::Down(node) => Input::PeerDown(node),
             PeerEvent::Refused(node) => Input::PeerRefused(node),
@@ -213,7 +213,7 @@ impl<P: Payload> Member<P> {
         if !self.others.is_empty() && self.keepalive.is_none() {
             self.keepalive = Some(Keepalive::start(&self.peers, self.cluster, self.closing.child_token()));
         }
-        for gone in self.links.keep(self.cluster, &members) {
+        for gone in self.links.reconcile(self.cluster, &members) {
             self.handle(Input::PeerDown(gone));
         }
     }

@@ -16,7 +16,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
-use quorumkv_replica::requests::Known;
+use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{
     Input, Keyed, Record, Recovered, Replica, Settings, StateView, Timestamp, Token, Unreadable,
 };
@@ -37,8 +37,8 @@ impl StateView for Still {
         self.0.clone()
     }
 
-    fn lookup(&self, _: RequestId, _: Version) -> Known {
-        Known::Fresh
+    fn lookup(&self, _: RequestId, _: Version) -> RequestStatus {
+        RequestStatus::Fresh
     }
 }
 

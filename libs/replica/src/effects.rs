@@ -215,7 +215,7 @@ pub enum Notice {
     /// The election chose this node, which has no vote by its log or was removed: another must lead.
     NotAVoter,
     /// This node asks for promises.
-    Contending {
+    Campaigning {
         /// Its epoch.
         epoch: Epoch,
     },
@@ -238,17 +238,17 @@ pub enum Notice {
         opening: Version,
     },
     /// This node led or contended, and no longer does.
-    StoodDown {
+    SteppedDown {
         /// The epoch that it led or wanted to lead.
         epoch: Epoch,
         /// Why.
-        reason: StoodDown,
+        reason: StepDownReason,
     },
     /// The leader thinks that another node would serve better: the shell may resign.
     Degraded(Degraded),
     /// A quorum of voters, this node among them, doubts that the leader of this epoch is still there.
     /// Repeated while it does. The election gives its place to the next in line.
-    Impeach {
+    Depose {
         /// The epoch that this node has promised.
         epoch: Epoch,
     },
@@ -342,14 +342,14 @@ pub enum Notice {
 
 /// Why a node stopped leading or contending.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StoodDown {
+pub enum StepDownReason {
     /// A higher promise was seen.
     Fenced {
         /// The promise.
         by: Epoch,
     },
     /// The shell said so.
-    Told,
+    Requested,
     /// It was removed from the cluster.
     Removed,
     /// Its state is damaged.

@@ -5,7 +5,7 @@
 //! [`Settings::failover`](crate::Settings::failover), or at once when its port refuses a connection: then the
 //! process is gone. A follower that doubts tells the other voters, and again as long as it does; a doubt that
 //! is not repeated is forgotten. Where a quorum of voters doubts, each of them that does is told to
-//! [impeach](Notice::Impeach) the leader: the election has only the next in line do so. A node that has
+//! [impeach](Notice::Depose) the leader: the election has only the next in line do so. A node that has
 //! promised and does not follow yet counts the contender's requests as signs of life. A node that is alone in
 //! its doubt does nothing, and one that stood still itself does not hold that silence against others.
 //!
@@ -164,7 +164,7 @@ impl FailureDetector {
         };
         if core.configuration().is_quorum(doubts) {
             self.impeached = Some(core.now);
-            core.out.notice(Notice::Impeach { epoch: core.promise });
+            core.out.notice(Notice::Depose { epoch: core.promise });
         }
     }
 }

@@ -46,7 +46,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
         counter: u64,
     },
     /// Give up leading or contending.
-    StandDown,
+    StepDown,
     /// The data of all voters are older copies, as this node's are: only all of them know which goes
     /// furthest.
     OnlyCopies,
@@ -172,11 +172,11 @@ impl<P> Recovered<P> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Election {
     /// Somebody outside, by [`Input::Elected`]. The replicas say when a leader is to be
-    /// [impeached](crate::Notice::Impeach).
+    /// [impeached](crate::Notice::Depose).
     #[default]
-    Told,
+    External,
     /// The voters themselves.
-    Own,
+    BuiltIn,
 }
 
 /// Times and sizes.
@@ -231,7 +231,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            election: Election::Told,
+            election: Election::External,
             heartbeat: Duration::from_millis(100),
             failover: Duration::from_millis(500),
             resend: Duration::from_millis(500),

@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::effects::{Damage, Degraded, Notice, Reply, Token};
 use crate::machine::{Machine, Request};
 use crate::progress::{Phase, Progress};
-use crate::requests::{Done, Known};
+use crate::requests::{Done, RequestStatus};
 use crate::rounds::Rounds;
 use crate::time::Timestamp;
 use crate::waiting::written;
@@ -126,7 +126,7 @@ impl<M: Machine> Core<M> {
         since: Version,
         deadline: Timestamp,
     ) -> bool {
-        let under_way = mutant!(UnderWayNotLookedUp => None, else self.machine.under_way(request));
+        let under_way = mutant!(UnderWayNotLookedUp => None, else self.machine.unapplied_version(request));
         if let Some(version) = under_way {
             let entry = self.log.entry(version).expect("the overlay speaks of entries in memory");
             if mutant!(RetryAnsweredEarly => true, else version <= self.committed) {
@@ -136,12 +136,12 @@ impl<M: Machine> Core<M> {
             }
             return true;
         }
-        match mutant!(ResultsNotLookedUp => Known::Fresh, else self.machine.lookup(request, since)) {
-            Known::Done(Done { version, outcome }) => {
+        match mutant!(ResultsNotLookedUp => RequestStatus::Fresh, else self.machine.lookup(request, since)) {
+            RequestStatus::Done(Done { version, outcome }) => {
                 self.out.answer(token, Reply::Written { outcome, version });
             }
-            Known::Expired => self.refuse(token, ErrorCode::RequestExpired),
-            Known::Fresh => return false,
+            RequestStatus::Expired => self.refuse(token, ErrorCode::RequestExpired),
+            RequestStatus::Fresh => return false,
         }
         true
     }

@@ -54,7 +54,7 @@ mod wrong;
 
 pub use effects::{
     Damage, Degraded, DigestTask, Effects, LogPurpose, LogRead, LogRecord, Notice, Outgoing, PersistId,
-    Record, Reply, StoodDown, Task, Token,
+    Record, Reply, StepDownReason, Task, Token,
 };
 pub use input::{Election, Input, Recovered, Settings};
 pub use kv::{Keyed, StateView};

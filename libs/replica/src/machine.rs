@@ -9,7 +9,7 @@ use quorumkv_protocol::peer::KeyAnswer;
 use quorumkv_protocol::{RequestId, Version};
 
 use crate::log::Log;
-use crate::requests::Known;
+use crate::requests::RequestStatus;
 
 /// The machine's state is damaged, so that it cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,20 +51,20 @@ pub trait Machine {
     fn applied(&mut self, _upto: Version) {}
 
     /// The entry after the state that a request became.
-    fn under_way(&self, _request: RequestId) -> Option<Version> {
+    fn unapplied_version(&self, _request: RequestId) -> Option<Version> {
         None
     }
 
     /// The fate of a request that was sent for the first time when `since` was committed.
-    fn lookup(&self, _request: RequestId, _since: Version) -> Known {
-        Known::Fresh
+    fn lookup(&self, _request: RequestId, _since: Version) -> RequestStatus {
+        RequestStatus::Fresh
     }
 
     /// The value of a key, by the last entry at or before `limit` that touched it.
     ///
     /// # Errors
     /// [`Unreadable`].
-    fn holding(
+    fn key_answer(
         &self,
         _key: &[u8],
         _limit: Version,

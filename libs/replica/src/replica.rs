@@ -15,7 +15,7 @@ use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId};
 
 use crate::contender::Contender;
 use crate::core::Core;
-use crate::effects::{Damage, Effects, LogPurpose, LogRead, Reply, StoodDown, Token};
+use crate::effects::{Damage, Effects, LogPurpose, LogRead, Reply, StepDownReason, Token};
 use crate::election::Candidacy;
 use crate::failure_detector::FailureDetector;
 use crate::follower::Follower;
@@ -105,7 +105,7 @@ impl<M: Machine> Replica<M> {
             Input::Applied(version) => self.mark_applied(version),
             Input::Trimmed(base) => self.core.log.trim(base),
             Input::Elected { counter } => self.contend(Epoch::new(counter, self.core.me)),
-            Input::StandDown => self.stand_down(StoodDown::Told),
+            Input::StepDown => self.stand_down(StepDownReason::Requested),
             Input::OnlyCopies => self.core.only_copies = true,
             Input::DiskFull(full) => self.core.disk_full = full,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
         }
         self.leave_if_removed();
         if self.core.removed.is_some() {
-            self.stand_down(StoodDown::Removed);
+            self.stand_down(StepDownReason::Removed);
         }
         self.reader.drive(&mut self.core, entropy);
         self.samples.drive(&mut self.core);
@@ -168,7 +168,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether there is room for more entries that are not committed and applied. [`Self::propose`] does not
     /// ask.
-    pub const fn has_room(&self) -> bool {
+    pub const fn has_capacity(&self) -> bool {
         !self.core.is_full()
     }
 
@@ -279,8 +279,8 @@ impl<M: Machine> Replica<M> {
     fn look_for_leader(&mut self) {
         let heard = self.heard();
         match self.core.settings.election {
-            Election::Told => self.detector.doubt(&mut self.core, heard),
-            Election::Own => {
+            Election::External => self.detector.doubt(&mut self.core, heard),
+            Election::BuiltIn => {
                 let is_leaderless = self.detector.is_leaderless(&self.core, heard);
                 if let Some(epoch) = self.candidacy.turn(&mut self.core, is_leaderless) {
                     self.contend(epoch);

@@ -3,7 +3,7 @@
 //! The table is part of the replicated state: it depends on nothing but the sequence of applied entries, so
 //! it is the same on every replica, whether that replayed the log or joined by a snapshot. It is bounded by
 //! forgetting, and forgetting is safe because a request that might be a retry of something forgotten is told
-//! so ([`Known::Expired`]) instead of being run again.
+//! so ([`RequestStatus::Expired`]) instead of being run again.
 
 mod order;
 
@@ -70,7 +70,7 @@ pub struct Done {
 
 /// The table's knowledge of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Known {
+pub enum RequestStatus {
     /// It was applied: this is its result.
     Done(Done),
     /// It was never applied.
@@ -147,18 +147,18 @@ impl Requests {
     /// The fate of `request`, whose client knew `since` to be committed before it sent the request for the
     /// first time: any result of the request has a higher version.
     #[must_use]
-    pub fn lookup(&self, request: RequestId, since: Version) -> Known {
+    pub fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         let client = self.clients.get(&request.client);
         if let Some(kept) = client.and_then(|client| client.results.get(&request.sequence)) {
-            return Known::Done(kept.done);
+            return RequestStatus::Done(kept.done);
         }
         // A client that was forgotten altogether lost its last result at the horizon, after all its others:
         // so if the request was ever applied, that was at or before the horizon.
         let finished = client.is_some_and(|client| client.floor > request.sequence);
         if mutant!(ForgottenRunAgain => false, else finished || since < self.horizon) {
-            Known::Expired
+            RequestStatus::Expired
         } else {
-            Known::Fresh
+            RequestStatus::Fresh
         }
     }
 

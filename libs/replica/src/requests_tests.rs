@@ -16,8 +16,8 @@ fn entry(version: u64, request: RequestId, floor: u64) -> Entry {
     Entry { id, body: Body::Write(write).into() }
 }
 
-fn done(version: u64) -> Known {
-    Known::Done(Done { version: Version::new(version), outcome: Outcome::Applied })
+fn done(version: u64) -> RequestStatus {
+    RequestStatus::Done(Done { version: Version::new(version), outcome: Outcome::Applied })
 }
 
 fn row(version: u64, request: RequestId, floor: u64) -> Row {
@@ -27,12 +27,16 @@ fn row(version: u64, request: RequestId, floor: u64) -> Row {
 #[test]
 fn a_retry_is_answered_with_the_first_result() {
     let mut requests = Requests::new();
-    assert_eq!(requests.lookup(request(7, 1), Version::ZERO), Known::Fresh);
+    assert_eq!(requests.lookup(request(7, 1), Version::ZERO), RequestStatus::Fresh);
     let changes = requests.apply(&entry(5, request(7, 1), 1));
     let inserted = Some(row(5, request(7, 1), 1));
     assert_eq!(changes, Changes { inserted, ..Changes::default() });
     assert_eq!(requests.lookup(request(7, 1), Version::ZERO), done(5));
-    assert_eq!(requests.lookup(request(8, 1), Version::ZERO), Known::Fresh, "another client's request");
+    assert_eq!(
+        requests.lookup(request(8, 1), Version::ZERO),
+        RequestStatus::Fresh,
+        "another client's request"
+    );
     assert_eq!(requests.apply(&entry(6, request(7, 1), 1)), Changes::default());
     assert_eq!(requests.lookup(request(7, 1), Version::ZERO), done(5));
 }
@@ -53,9 +57,9 @@ fn finished_requests_are_forgotten_and_expire() {
     }
     let changes = requests.apply(&entry(4, request(7, 4), 3));
     assert_eq!(changes.removed[..], [(request(7, 1), Version::new(1)), (request(7, 2), Version::new(2))]);
-    assert_eq!(requests.lookup(request(7, 2), Version::new(9)), Known::Expired);
+    assert_eq!(requests.lookup(request(7, 2), Version::new(9)), RequestStatus::Expired);
     assert_eq!(requests.lookup(request(7, 3), Version::new(9)), done(3));
-    assert_eq!(requests.lookup(request(7, 5), Version::new(9)), Known::Fresh);
+    assert_eq!(requests.lookup(request(7, 5), Version::new(9)), RequestStatus::Fresh);
     assert_eq!(requests.len(), 2);
 }
 
@@ -64,9 +68,9 @@ fn a_floor_never_sinks_and_never_passes_its_own_request() {
     let mut requests = Requests::new();
     requests.apply(&entry(1, request(7, 5), 99));
     assert_eq!(requests.lookup(request(7, 5), Version::ZERO), done(1), "its own result stays");
-    assert_eq!(requests.lookup(request(7, 4), Version::ZERO), Known::Expired);
+    assert_eq!(requests.lookup(request(7, 4), Version::ZERO), RequestStatus::Expired);
     requests.apply(&entry(2, request(7, 6), 0));
-    assert_eq!(requests.lookup(request(7, 4), Version::ZERO), Known::Expired);
+    assert_eq!(requests.lookup(request(7, 4), Version::ZERO), RequestStatus::Expired);
     assert_eq!(requests.apply(&entry(3, request(7, 4), 0)), Changes::default(), "below the floor");
 }
 
@@ -80,9 +84,17 @@ fn the_oldest_result_makes_room() {
     assert_eq!(changes.horizon, Some(Version::new(1)));
     assert_eq!(requests.horizon(), Version::new(1));
     assert!(!requests.clients.contains_key(&ClientId::new(7)), "a client without results is forgotten");
-    assert_eq!(requests.lookup(request(7, 1), Version::ZERO), Known::Expired);
-    assert_eq!(requests.lookup(request(9, 1), Version::ZERO), Known::Expired, "may have been evicted");
-    assert_eq!(requests.lookup(request(9, 1), Version::new(1)), Known::Fresh, "begun after the horizon");
+    assert_eq!(requests.lookup(request(7, 1), Version::ZERO), RequestStatus::Expired);
+    assert_eq!(
+        requests.lookup(request(9, 1), Version::ZERO),
+        RequestStatus::Expired,
+        "may have been evicted"
+    );
+    assert_eq!(
+        requests.lookup(request(9, 1), Version::new(1)),
+        RequestStatus::Fresh,
+        "begun after the horizon"
+    );
     assert_eq!(requests.lookup(request(8, 1), Version::ZERO), done(2));
 }
 
@@ -146,9 +158,9 @@ impl World {
     fn deliver(&mut self, index: usize) {
         let Some(sent) = self.sent.get(index).copied() else { return };
         match self.requests.lookup(sent.request, sent.since) {
-            Known::Done(done) => assert_eq!(self.runs.get(&sent.request), Some(&done.version)),
-            Known::Expired => {}
-            Known::Fresh => {
+            RequestStatus::Done(done) => assert_eq!(self.runs.get(&sent.request), Some(&done.version)),
+            RequestStatus::Expired => {}
+            RequestStatus::Fresh => {
                 self.version += 1;
                 let before = self.runs.insert(sent.request, Version::new(self.version));
                 assert_eq!(before, None, "{} ran twice", sent.request);

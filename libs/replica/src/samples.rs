@@ -99,7 +99,7 @@ impl<M: Machine> Core<M> {
     fn answer_sample(&mut self, to: NodeId, correlation: u64, sample: &ReadSample) {
         let mut value_bytes = 0;
         let answer = |probe: &KeyProbe| {
-            Ok(match self.holding(&probe.key)? {
+            Ok(match self.key_answer(&probe.key)? {
                 KeyAnswer::Present { id, checksum, value: Some(value) } => {
                     // A value that would make the answer too long is left out; the asker asks again about
                     // that key alone.
@@ -125,8 +125,8 @@ impl<M: Machine> Core<M> {
     }
 
     /// This replica's answer for a key, by the last durable entry that touched it.
-    pub(crate) fn holding(&self, key: &[u8]) -> Result<KeyAnswer, Unreadable> {
-        self.machine.holding(key, self.durable(), &self.log)
+    pub(crate) fn key_answer(&self, key: &[u8]) -> Result<KeyAnswer, Unreadable> {
+        self.machine.key_answer(key, self.durable(), &self.log)
     }
 
     /// Everything up to here is durable on this replica, or committed and so durable on a quorum.

@@ -11,7 +11,7 @@ use crate::effects::{Reply, Token};
 use crate::log::Log;
 use crate::machine::Machine;
 use crate::outbox::Outbox;
-use crate::requests::{Done, Known};
+use crate::requests::{Done, RequestStatus};
 use crate::time::Timestamp;
 
 /// How often deadlines are looked at: a client's answer may come this much late.
@@ -74,8 +74,8 @@ impl Waiting {
         let covered = self.after(snapshot);
         for waiter in self.by_version.drain(..covered) {
             let reply = match machine.lookup(waiter.request, Version::ZERO) {
-                Known::Done(Done { version, outcome }) => Reply::Written { outcome, version },
-                Known::Fresh | Known::Expired => UNKNOWN,
+                RequestStatus::Done(Done { version, outcome }) => Reply::Written { outcome, version },
+                RequestStatus::Fresh | RequestStatus::Expired => UNKNOWN,
             };
             out.answer(waiter.token, mutant!(SupersededBySnapshot => SUPERSEDED, else reply));
         }

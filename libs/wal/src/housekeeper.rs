@@ -36,7 +36,7 @@ struct Tasks {
     /// Why the spare could not be created.
     spare_failed: Option<IoError>,
     /// Whether the disk had no space for a spare, and still has none.
-    lacks_room: bool,
+    lacks_space: bool,
     /// Trimmed segments, oldest first. They are retired in that order, each durably, so that a crash never
     /// leaves a gap.
     trimmed: VecDeque<Arc<Segment>>,
@@ -114,7 +114,7 @@ impl Housekeeper {
             if let Some(spare) = tasks.spares.pop() {
                 // The next spare gets the name of this one, so it is not begun before this one is renamed.
                 (tasks.spare_wanted, tasks.spare_awaited) = (false, false);
-                tasks.lacks_room = false;
+                tasks.lacks_space = false;
                 tasks.spare_failed = None;
                 return Ok(spare);
             }
@@ -159,20 +159,20 @@ impl Housekeeper {
     pub(crate) fn defer_spare(&self, defers: bool) {
         let mut tasks = self.state.lock();
         tasks.defers_spare = defers;
-        tasks.spare_wanted |= !defers && tasks.lacks_room;
+        tasks.spare_wanted |= !defers && tasks.lacks_space;
         self.state.changed.notify_all();
     }
 
     /// Whether the log waits for space.
     pub(crate) fn is_blocked(&self) -> bool {
         let tasks = self.state.lock();
-        (tasks.lacks_room && tasks.spare_awaited) || self.state.wait.is_waiting.load(Ordering::Relaxed)
+        (tasks.lacks_space && tasks.spare_awaited) || self.state.wait.is_waiting.load(Ordering::Relaxed)
     }
 
     /// Whether the disk has no space for the next segment, or for a write.
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(crate) fn lacks_space(&self) -> bool {
         let tasks = self.state.lock();
-        (tasks.lacks_room && tasks.spares.is_empty()) || self.state.wait.is_waiting.load(Ordering::Relaxed)
+        (tasks.lacks_space && tasks.spares.is_empty()) || self.state.wait.is_waiting.load(Ordering::Relaxed)
     }
 
     /// From now on, the log fails instead of waiting for disk space.
@@ -256,7 +256,7 @@ impl Worker {
             // Where a write into a segment needs space, a spare reserves nothing.
             let is_in_the_way = tasks.defers_spare && self.wait.is_waiting.load(Ordering::Relaxed);
             if (tasks.saves_space && tasks.spares.len() > 1) || (is_in_the_way && !tasks.spares.is_empty()) {
-                tasks.lacks_room |= is_in_the_way;
+                tasks.lacks_space |= is_in_the_way;
                 return Task::Discard(tasks.spares.remove(0));
             }
             if tasks.spare_wanted && tasks.spares.is_empty() && tasks.spare_failed.is_none() {
@@ -272,7 +272,7 @@ impl Worker {
         match spare {
             // The spare is continued later, unless a trimmed segment comes first.
             Err(error) if error.is_full() && self.wait.is_allowed.load(Ordering::Relaxed) => {
-                if !std::mem::replace(&mut tasks.lacks_room, true) {
+                if !std::mem::replace(&mut tasks.lacks_space, true) {
                     tracing::warn!(%error, source = %error.source, "no disk space for the next log segment");
                 }
                 if tasks.defers_spare && !tasks.spare_awaited {
@@ -288,7 +288,7 @@ impl Worker {
             }
             Ok(Some(spare)) => {
                 tasks.spares.push(spare);
-                tasks.lacks_room = false;
+                tasks.lacks_space = false;
             }
             Err(error) => tasks.spare_failed = Some(error),
             Ok(None) => {}

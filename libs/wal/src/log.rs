@@ -108,7 +108,7 @@ impl Log {
             disk.clone(),
             directory.clone(),
             options.segment_bytes,
-            options.wait_for_room,
+            options.wait_for_space,
         )?);
         let disk = disk.waiting(housekeeper.space_wait());
         let settings = (options.segment_bytes, options.sync);

@@ -24,7 +24,7 @@ pub struct Options {
     pub group_bytes: usize,
     /// Whether the log waits when the disk has no space for a write or for the next segment. Nothing is
     /// written during that time, and nothing is lost. Default false: the log fails.
-    pub wait_for_room: bool,
+    pub wait_for_space: bool,
     /// The storage backend. Default `None`: the file system.
     pub files: Option<Arc<dyn Files>>,
     /// Injects faults; for tests. Default none.
@@ -39,7 +39,7 @@ impl Default for Options {
             queue_batches: 4096,
             queue_bytes: 64 << 20,
             group_bytes: 4 << 20,
-            wait_for_room: false,
+            wait_for_space: false,
             files: None,
             faults: None,
         }
@@ -54,7 +54,7 @@ impl fmt::Debug for Options {
             .field("queue_batches", &self.queue_batches)
             .field("queue_bytes", &self.queue_bytes)
             .field("group_bytes", &self.group_bytes)
-            .field("wait_for_room", &self.wait_for_room)
+            .field("wait_for_space", &self.wait_for_space)
             .field("faults", &self.faults.is_some())
             .finish()
     }

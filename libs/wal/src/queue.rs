@@ -70,7 +70,7 @@ impl<I> Queue<I> {
     }
 
     /// Like [`Queue::capacity`], but waits while the queue is full.
-    pub(crate) fn wait_for_room(&self, bytes: usize) -> Capacity {
+    pub(crate) fn wait_for_capacity(&self, bytes: usize) -> Capacity {
         let mut state = self.lock();
         loop {
             match state.capacity(bytes, self.max_items, self.max_bytes) {

@@ -100,7 +100,7 @@ impl<T> Writer<T> {
     /// # Errors
     /// See [`SubmitError`].
     pub fn submit(&mut self, batch: Batch<T>) -> Result<(), SubmitError<T>> {
-        match self.queue.wait_for_room(batch_bytes(&batch.records)) {
+        match self.queue.wait_for_capacity(batch_bytes(&batch.records)) {
             Capacity::Free => self.push(batch),
             Capacity::Full | Capacity::Closed => Err(SubmitError::Closed),
         }
@@ -109,7 +109,7 @@ impl<T> Writer<T> {
     /// Whether [`Writer::try_submit`] would find space for a batch of `bytes` of payloads in `records`
     /// records.
     #[must_use]
-    pub fn has_room(&self, records: usize, bytes: usize) -> bool {
+    pub fn has_capacity(&self, records: usize, bytes: usize) -> bool {
         let overhead = records.saturating_mul(RECORD_HEADER + ALIGNMENT);
         self.queue.capacity(bytes.saturating_add(overhead)) == Capacity::Free
     }
@@ -130,10 +130,10 @@ impl<T> Writer<T> {
     }
 
     /// Whether the disk has no space for the next segment, or for a write. The log will then wait for space
-    /// ([`Options::wait_for_room`]), or for a [trim](Self::trim), whose segments are reused.
+    /// ([`Options::wait_for_space`]), or for a [trim](Self::trim), whose segments are reused.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.housekeeper.lacks_room()
+    pub fn lacks_space(&self) -> bool {
+        self.housekeeper.lacks_space()
     }
 
     /// Whether the log waits for space, and so writes nothing.

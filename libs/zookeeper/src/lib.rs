@@ -1,7 +1,7 @@
 //! ZooKeeper sessions for the programs of this project: found on any server, resumed when a connection
 //! breaks, and with time limits.
 //!
-//! [`establish`] finds a server that answers, [`Session`] wraps the client with its traps, and [`Pace`] knows
+//! [`establish`] finds a server that answers, [`Session`] wraps the client with its traps, and [`LatencyEstimator`] knows
 //! how long ZooKeeper takes.
 
 mod connect_string;
@@ -19,7 +19,7 @@ pub use connect_string::{
     ConnectString, ConnectStringError, DEFAULT_PORT, DEFAULT_ROOT, HostPort, HostPortError,
 };
 pub use numbered::{Creation, number_text};
-pub use pace::Pace;
+pub use pace::LatencyEstimator;
 pub use servers::{Expired, REMINDER_INTERVAL, Reminder, establish};
 pub use session::{ConnectError, OperationError, Session, Watch};
 pub use zookeeper_client::SessionInfo;

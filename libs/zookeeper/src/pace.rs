@@ -23,7 +23,7 @@ const ANSWERS_IN_A_CALL: u32 = 16;
 
 /// The latest measurements, shared by everything that waits for ZooKeeper.
 #[derive(Debug, Default)]
-pub struct Pace(Mutex<Measured>);
+pub struct LatencyEstimator(Mutex<Measured>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Measured {
@@ -31,45 +31,45 @@ struct Measured {
     /// nothing.
     usual: Duration,
     /// How many requests in a row were given up.
-    given_up: u32,
+    timed_out: u32,
 }
 
-impl Pace {
+impl LatencyEstimator {
     /// An answer came after this time.
     pub fn answered(&self, took: Duration) {
         self.change(|measured| {
             let faded = measured.usual.saturating_sub(measured.usual / 8);
-            *measured = Measured { usual: took.max(faded), given_up: 0 };
+            *measured = Measured { usual: took.max(faded), timed_out: 0 };
         });
     }
 
     /// No answer came within [`Self::limit`]. The next limit is longer.
-    pub fn given_up(&self) {
-        self.change(|measured| measured.given_up = measured.given_up.saturating_add(1));
+    pub fn timed_out(&self) {
+        self.change(|measured| measured.timed_out = measured.timed_out.saturating_add(1));
     }
 
     /// The time limit for one answer: at least `at_least`, several times the usual time, and doubled for each
     /// request that was given up.
     pub fn limit(&self, at_least: Duration) -> Duration {
-        let Measured { usual, given_up } = self.measured();
+        let Measured { usual, timed_out } = self.measured();
         let max_wait = at_least.max(usual.saturating_mul(4));
-        max_wait.saturating_mul(1 << given_up.min(10)).min(MAX_WAIT.max(at_least))
+        max_wait.saturating_mul(1 << timed_out.min(10)).min(MAX_WAIT.max(at_least))
     }
 
     /// The time limit for getting a session, and the session timeout to ask for: `configured`, or more if a
     /// session with such a slow ZooKeeper needs it (see `session`).
     pub fn for_session(&self, configured: Duration) -> (Duration, Duration) {
-        let Measured { usual, given_up } = self.measured();
+        let Measured { usual, timed_out } = self.measured();
         let usually = usual.saturating_mul(2);
         let doubled =
-            SILENT_SERVER_WAIT.min(configured * 2 / 5).max(usually).saturating_mul(1 << given_up.min(10));
+            SILENT_SERVER_WAIT.min(configured * 2 / 5).max(usually).saturating_mul(1 << timed_out.min(10));
         let within = doubled.min(MAX_SILENT_SERVER_WAIT.max(usually)).min(MAX_SESSION * 3 / 5);
         let needed = usual.saturating_mul(4).max(within * 5 / 3).min(MAX_SESSION);
         (within, configured.max(needed))
     }
 
     /// The time limit for a call with several answers that may take `within` at a near ZooKeeper.
-    pub fn stretch(&self, within: Duration) -> Duration {
+    pub fn scale_timeout(&self, within: Duration) -> Duration {
         within.saturating_add(self.usual().saturating_mul(ANSWERS_IN_A_CALL))
     }
 
@@ -95,14 +95,14 @@ mod tests {
 
     #[test]
     fn limits_follow_what_is_measured() {
-        let pace = Pace::default();
+        let pace = LatencyEstimator::default();
         assert_eq!(pace.limit(3 * SECOND), 3 * SECOND, "nothing is known");
         pace.answered(SECOND / 1000);
         assert_eq!(pace.limit(3 * SECOND), 3 * SECOND);
-        assert!(pace.stretch(5 * SECOND) < 6 * SECOND);
+        assert!(pace.scale_timeout(5 * SECOND) < 6 * SECOND);
         pace.answered(2 * SECOND);
         assert_eq!(pace.limit(3 * SECOND), 8 * SECOND);
-        assert_eq!(pace.stretch(5 * SECOND), 37 * SECOND);
+        assert_eq!(pace.scale_timeout(5 * SECOND), 37 * SECOND);
         pace.answered(SECOND / 1000);
         assert_eq!(pace.limit(3 * SECOND), 7 * SECOND, "one quick answer promises little");
         for _ in 0..100 {
@@ -115,17 +115,17 @@ mod tests {
 
     #[test]
     fn sessions_last_longer_where_answers_do() {
-        let pace = Pace::default();
+        let pace = LatencyEstimator::default();
         let configured = 6 * SECOND;
         assert_eq!(pace.for_session(configured), (SECOND, configured));
         assert_eq!(pace.for_session(SECOND), (SECOND * 2 / 5, SECOND));
-        pace.given_up();
-        pace.given_up();
+        pace.timed_out();
+        pace.timed_out();
         assert_eq!(pace.for_session(configured), (4 * SECOND, 4 * SECOND * 5 / 3));
         pace.answered(3 * SECOND);
         assert_eq!(pace.for_session(configured), (6 * SECOND, 12 * SECOND));
         assert_eq!(pace.for_session(60 * SECOND), (6 * SECOND, 60 * SECOND));
-        (0..9).for_each(|_| pace.given_up());
+        (0..9).for_each(|_| pace.timed_out());
         assert_eq!(pace.for_session(configured).0, MAX_SILENT_SERVER_WAIT);
         pace.answered(20 * SECOND);
         assert_eq!(pace.for_session(configured), (24 * SECOND, MAX_SESSION));
@@ -133,13 +133,13 @@ mod tests {
 
     #[test]
     fn what_was_given_up_is_waited_for_longer() {
-        let pace = Pace::default();
+        let pace = LatencyEstimator::default();
         let limits = [3, 6, 12, 24, 48, 60, 60].map(|limit| limit * SECOND);
         for limit in limits {
             assert_eq!(pace.limit(3 * SECOND), limit);
-            pace.given_up();
+            pace.timed_out();
         }
-        (0..u8::MAX).for_each(|_| pace.given_up());
+        (0..u8::MAX).for_each(|_| pace.timed_out());
         assert_eq!(pace.limit(3 * SECOND), MAX_WAIT);
         pace.answered(SECOND);
         assert_eq!(pace.limit(3 * SECOND), 4 * SECOND);

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use zookeeper_client::SessionInfo;
 
 use crate::Config;
-use crate::pace::Pace;
+use crate::pace::LatencyEstimator;
 use crate::session::{ConnectError, Session};
 
 /// How long to try one server alone before the next is tried as well.
@@ -37,7 +37,7 @@ pub struct Expired;
 /// Tries until there is a session: the earlier one, or a new one if none is named.
 pub async fn establish(
     config: &Config,
-    pace: &Arc<Pace>,
+    pace: &Arc<LatencyEstimator>,
     earlier: Option<SessionInfo>,
 ) -> Result<Session, Expired> {
     let mut reminder = Reminder::default();

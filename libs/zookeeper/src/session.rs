@@ -37,7 +37,7 @@ use zookeeper_client::{
 };
 
 use crate::Config;
-use crate::pace::Pace;
+use crate::pace::LatencyEstimator;
 use crate::thread::ClientThread;
 
 pub(crate) const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -55,7 +55,7 @@ struct Shared {
     info: SessionInfo,
     timeout: Duration,
     operation_timeout: Duration,
-    pace: Arc<Pace>,
+    pace: Arc<LatencyEstimator>,
     since: Instant,
     _reporting: AbortOnDropHandle<()>,
     /// The thread on which the client runs. It is dropped last.
@@ -74,7 +74,7 @@ struct Held {
 pub enum OperationError {
     /// The connection is gone or the session closed. No further operation is possible.
     #[error("the connection is lost")]
-    Over,
+    Closed,
     /// It may or may not have happened, and may still happen.
     #[error("{operation}: no answer within {within:?}")]
     TimedOut {
@@ -134,7 +134,7 @@ impl Session {
         config: &Config,
         server: SocketAddr,
         earlier: Option<SessionInfo>,
-        pace: &Arc<Pace>,
+        pace: &Arc<LatencyEstimator>,
     ) -> Result<Self, ConnectError> {
         let (within, session_timeout) = pace.for_session(config.session_timeout);
         let mut connector = Client::connector().with_session_timeout(session_timeout).with_fail_eagerly();
@@ -154,7 +154,7 @@ impl Session {
         });
         match timeout(within, connecting).await {
             Err(_) => {
-                pace.given_up();
+                pace.timed_out();
                 Err(ConnectError::TimedOut { server, within })
             }
             Ok(Err(ended)) => Err(ConnectError::Thread(ended.into())),
@@ -167,7 +167,12 @@ impl Session {
         }
     }
 
-    fn new(held: Held, thread: ClientThread, operation_timeout: Duration, pace: Arc<Pace>) -> Self {
+    fn new(
+        held: Held,
+        thread: ClientThread,
+        operation_timeout: Duration,
+        pace: Arc<LatencyEstimator>,
+    ) -> Self {
         let client = &held.client;
         let changes = client.state_watcher();
         let (reports, state) = watch::channel(client.state());
@@ -246,7 +251,7 @@ impl Session {
     {
         let client = match self.0.client.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
             Some(held) if !self.is_broken() => held.client.clone(),
-            _ => return Err(OperationError::Over),
+            _ => return Err(OperationError::Closed),
         };
         let (begun, within) = (Instant::now(), self.0.pace.limit(self.0.operation_timeout));
         let asked = self.0.thread.run(request(client));
@@ -257,11 +262,11 @@ impl Session {
                     self.0.pace.answered(begun.elapsed());
                     answer.map_err(|error| classify(operation, error))
                 }
-                Err(_) => Err(OperationError::Over),
+                Err(_) => Err(OperationError::Closed),
             },
             () = self.broken() => Err(OperationError::Interrupted { operation, source: ZkError::ConnectionLoss }),
             () = sleep(within) => {
-                self.0.pace.given_up();
+                self.0.pace.timed_out();
                 Err(OperationError::TimedOut { operation, within })
             }
         }
@@ -424,7 +429,7 @@ fn absent_as_none<T>(outcome: Result<T, OperationError>) -> Result<Option<T>, Op
 /// may grow, so everything that is not known to be an answer counts as "may have happened".
 fn classify(operation: &'static str, source: ZkError) -> OperationError {
     match source {
-        ZkError::SessionExpired | ZkError::ClientClosed | ZkError::AuthFailed => OperationError::Over,
+        ZkError::SessionExpired | ZkError::ClientClosed | ZkError::AuthFailed => OperationError::Closed,
         ZkError::NoNode
         | ZkError::NodeExists
         | ZkError::BadVersion

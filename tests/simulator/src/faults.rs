@@ -139,7 +139,7 @@ impl World {
             Fault::Resignation => {
                 let running = self.running();
                 if let Some(id) = self.pick(&running) {
-                    self.input(id, Input::StandDown);
+                    self.input(id, Input::StepDown);
                 }
             }
             Fault::Amnesia => self.lose_a_disk(),

@@ -12,7 +12,7 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{
-    DigestTask, Effects, Input, Keyed, LogRecord, Notice, PersistId, Recovered, Replica, StoodDown,
+    DigestTask, Effects, Input, Keyed, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
 
 use crate::clock::Clock;
@@ -342,11 +342,11 @@ impl World {
             Notice::Diverged { .. } => self.summary.diverged += 1,
             Notice::Degraded(_) => {
                 if self.healed || self.rng.bool() {
-                    self.input(id, Input::StandDown);
+                    self.input(id, Input::StepDown);
                 }
             }
             Notice::SampleVoid { .. } => self.summary.voids += 1,
-            Notice::StoodDown { reason: StoodDown::Removed, .. } => self.summary.abdications += 1,
+            Notice::SteppedDown { reason: StepDownReason::Removed, .. } => self.summary.abdications += 1,
             Notice::Reconfigured { id: by } => {
                 if let Some(process) = &mut self.node(id).process {
                     let before = std::mem::replace(&mut process.configured, by.version);
@@ -362,7 +362,7 @@ impl World {
             | Notice::Damaged(_)
             | Notice::Restoring { .. }
             | Notice::Repaired { .. } => self.on_damage_notice(id, notice),
-            Notice::Impeach { .. } => {
+            Notice::Depose { .. } => {
                 self.summary.impeachments += 1;
                 if !self.healed && self.rng.bool() {
                     self.elect(id);
@@ -370,9 +370,9 @@ impl World {
             }
             Notice::Promised { .. }
             | Notice::Following { .. }
-            | Notice::Contending { .. }
-            | Notice::StoodDown {
-                reason: StoodDown::Fenced { .. } | StoodDown::Told | StoodDown::Damaged,
+            | Notice::Campaigning { .. }
+            | Notice::SteppedDown {
+                reason: StepDownReason::Fenced { .. } | StepDownReason::Requested | StepDownReason::Damaged,
                 ..
             }
             | Notice::TooFarBehind { .. }

@@ -116,7 +116,7 @@ impl World {
         let mut rng = Rng::with_seed(seed);
         let mut plan = Plan::draw(&mut rng).reduced(reduction);
         if seed % OWN_ELECTIONS == OWN_ELECTIONS - 1 {
-            plan.settings.election = Election::Own;
+            plan.settings.election = Election::BuiltIn;
         }
         if !ADAPTIVE_TIMEOUTS.contains(&(seed % 8)) {
             (plan.settings.slowest_sync, plan.settings.own_pause) = (Duration::ZERO, Duration::MAX);
@@ -238,7 +238,7 @@ impl World {
 
     /// Whether the voters elect by themselves.
     pub(crate) const fn elects_itself(&self) -> bool {
-        matches!(self.plan.settings.election, Election::Own)
+        matches!(self.plan.settings.election, Election::BuiltIn)
     }
 
     /// The time on the clock of a node.

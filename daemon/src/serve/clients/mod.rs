@@ -63,7 +63,7 @@ impl Clients {
         (forwarded, version): (bool, u16),
         stop: &CancellationToken,
     ) -> Result<(), ConnectionError> {
-        reader.open_up(CLIENT_FRAME_LIMIT, Some(self.memory.clone()));
+        reader.set_limit(CLIENT_FRAME_LIMIT, Some(self.memory.clone()));
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
         let origin = Origin { peer: address, local: writer.local_addr()? };

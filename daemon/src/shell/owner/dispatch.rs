@@ -23,7 +23,7 @@ impl Owner {
             Event::Batch(_) => unreachable!("the inbox flattens batches"),
             Event::Peer(PeerEvent::Message { from, envelope }) => Input::Message { from, envelope },
             // The event may come from a link that was closed since.
-            Event::Peer(PeerEvent::Up(node)) if !self.links.include(node) => return,
+            Event::Peer(PeerEvent::Up(node)) if !self.links.contains(node) => return,
             Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
             Event::Peer(PeerEvent::Heard(node)) => Input::PeerHeard(node),
             Event::KnownMembers(members) => {

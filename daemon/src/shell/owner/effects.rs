@@ -96,7 +96,7 @@ impl Owner {
         }
         let members = committed.members().chain(latest.members()).chain(&self.known_members);
         let members: BTreeMap<NodeId, Member> = members.map(|member| (member.node, member.clone())).collect();
-        for gone in self.links.keep(self.cluster, &members) {
+        for gone in self.links.reconcile(self.cluster, &members) {
             self.step_replica(Input::PeerDown(gone));
         }
         self.node.set_configurations(Configurations { latest, committed });

@@ -227,7 +227,7 @@ impl Owner {
     fn apply_election_action(&mut self, action: Option<ElectionAction>) {
         match action {
             Some(ElectionAction::Lead(counter)) => self.step_replica(Input::Elected { counter }),
-            Some(ElectionAction::StepDown) => self.step_replica(Input::StandDown),
+            Some(ElectionAction::StepDown) => self.step_replica(Input::StepDown),
             None => {}
         }
     }

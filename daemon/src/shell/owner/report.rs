@@ -2,7 +2,7 @@
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_replica::{Notice, StoodDown};
+use quorumkv_replica::{Notice, StepDownReason};
 
 use super::{Owner, damage};
 
@@ -19,7 +19,7 @@ impl Owner {
             Notice::EpochTooLow { promise } => {
                 tracing::info!(%promise, "epoch too low; allocating a higher one");
             }
-            Notice::Contending { epoch } => tracing::info!(%epoch, "became candidate"),
+            Notice::Campaigning { epoch } => tracing::info!(%epoch, "became candidate"),
             Notice::Promises { epoch, granted, voters, behind } => match behind {
                 Some((source, by)) => tracing::info!(
                     %epoch, from = name(*source), versions = by,
@@ -30,14 +30,16 @@ impl Owner {
             Notice::Established { epoch, opening } => {
                 tracing::info!(%epoch, version = %opening, "became leader");
             }
-            Notice::StoodDown { epoch, reason: StoodDown::Fenced { by } } => {
+            Notice::SteppedDown { epoch, reason: StepDownReason::Fenced { by } } => {
                 tracing::warn!(%epoch, "stepped down: fenced by epoch {by}");
             }
-            Notice::StoodDown { epoch, reason: StoodDown::Told } => tracing::info!(%epoch, "stepped down"),
-            Notice::StoodDown { epoch, reason: StoodDown::Removed } => {
+            Notice::SteppedDown { epoch, reason: StepDownReason::Requested } => {
+                tracing::info!(%epoch, "stepped down")
+            }
+            Notice::SteppedDown { epoch, reason: StepDownReason::Removed } => {
                 tracing::info!(%epoch, "stepped down: removed from the cluster");
             }
-            Notice::StoodDown { epoch, reason: StoodDown::Damaged } => {
+            Notice::SteppedDown { epoch, reason: StepDownReason::Damaged } => {
                 tracing::warn!(%epoch, "stepped down: the state is damaged");
             }
             Notice::Damaged(damage) => tracing::error!("{}", damage::describe(*damage)),
@@ -49,7 +51,7 @@ impl Owner {
                 tracing::error!(%version, "the replicas' states differ, and no majority agrees");
             }
             Notice::Degraded(_) => {}
-            Notice::Impeach { epoch } => tracing::debug!(%epoch, "a majority cannot reach the leader"),
+            Notice::Depose { epoch } => tracing::debug!(%epoch, "a majority cannot reach the leader"),
             Notice::NotAVoter => tracing::warn!("elected, but not a voter; declining leadership"),
             Notice::SampleVoid { configuration } => {
                 tracing::debug!(%configuration, "read found a newer configuration; resampling");

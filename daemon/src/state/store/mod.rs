@@ -19,7 +19,7 @@ use fjall::{
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, RequestId, Version};
-use quorumkv_replica::requests::{Known, Requests};
+use quorumkv_replica::requests::{RequestStatus, Requests};
 
 use super::error::{ApplyError, OpenStateError, ReadError};
 use super::fjall_journal;
@@ -244,7 +244,7 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn lookup(&self, request: RequestId, since: Version) -> Known {
+    pub(super) fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.requests.read().expect(REQUESTS_INTACT).lookup(request, since)
     }
 

@@ -15,7 +15,7 @@ pub use state::StateView;
 
 use crate::log::Log;
 use crate::machine::{Machine, Request, Unreadable};
-use crate::requests::Known;
+use crate::requests::RequestStatus;
 use overlay::Overlay;
 
 /// Keys and their values: the state that the shell keeps, and what the log has changed since.
@@ -62,15 +62,15 @@ impl<S: StateView> Machine for Keyed<S> {
         self.overlay.applied(upto);
     }
 
-    fn under_way(&self, request: RequestId) -> Option<Version> {
+    fn unapplied_version(&self, request: RequestId) -> Option<Version> {
         self.overlay.request(request)
     }
 
-    fn lookup(&self, request: RequestId, since: Version) -> Known {
+    fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.state.lookup(request, since)
     }
 
-    fn holding(&self, key: &[u8], limit: Version, log: &Log) -> Result<KeyAnswer, Unreadable> {
+    fn key_answer(&self, key: &[u8], limit: Version, log: &Log) -> Result<KeyAnswer, Unreadable> {
         let Some((id, effect)) = self.overlay.touched(key, limit, log) else {
             return Ok(match self.state.get(key)? {
                 Some(record) => {

@@ -5,7 +5,7 @@ use quorumkv_protocol::{RequestId, Version};
 
 use crate::effects::Record;
 use crate::machine::Unreadable;
-use crate::requests::Known;
+use crate::requests::RequestStatus;
 
 /// The applied state: every committed entry up to some version, and nothing else.
 ///
@@ -23,5 +23,5 @@ pub trait StateView {
     fn configuration(&self) -> Configuration;
 
     /// The fate of a request that was sent for the first time when `since` was committed.
-    fn lookup(&self, request: RequestId, since: Version) -> Known;
+    fn lookup(&self, request: RequestId, since: Version) -> RequestStatus;
 }

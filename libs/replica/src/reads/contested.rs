@@ -114,7 +114,7 @@ impl Reader {
             if contested.answers.iter().any(|answer| answer.node == core.me && answer.standing == standing) {
                 continue;
             }
-            let Ok(key) = core.holding(&contested.read.key) else {
+            let Ok(key) = core.key_answer(&contested.read.key) else {
                 return core.integrity.found(Damage::Unreadable);
             };
             let (node, round) = (core.me, contested.rounds.sampled);

@@ -148,7 +148,7 @@ impl Reader {
         {
             // A node whose own state does not count (no vote, or damaged) has the values sent along.
             let unknown = KeyAnswer::Absent { deleted: None };
-            let own = match if counts { core.holding(&read.key) } else { Ok(unknown.clone()) } {
+            let own = match if counts { core.key_answer(&read.key) } else { Ok(unknown.clone()) } {
                 Ok(own) => own,
                 Err(Unreadable) if core.is_alone() => {
                     self.fail_unreadable(core, &read);

@@ -8,7 +8,7 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId};
 
 use super::{Replica, Role};
 use crate::contender::Contender;
-use crate::effects::{LogRecord, Notice, Reply, StoodDown};
+use crate::effects::{LogRecord, Notice, Reply, StepDownReason};
 use crate::machine::Machine;
 
 impl<M: Machine> Replica<M> {
@@ -18,7 +18,7 @@ impl<M: Machine> Replica<M> {
             return self.core.out.notice(Notice::NotAVoter);
         }
         if self.core.integrity.is_damaged() {
-            return self.core.out.notice(Notice::StoodDown { epoch, reason: StoodDown::Damaged });
+            return self.core.out.notice(Notice::SteppedDown { epoch, reason: StepDownReason::Damaged });
         }
         if epoch <= self.core.promise || epoch <= self.core.highest_seen {
             let promise = self.core.promise.max(self.core.highest_seen);
@@ -27,7 +27,7 @@ impl<M: Machine> Replica<M> {
         self.promise(epoch);
         debug_assert!(self.core.out.effects.log.contains(&LogRecord::Promise(epoch)));
         self.role = Role::Contender(Contender::new(&self.core, epoch));
-        self.core.out.notice(Notice::Contending { epoch });
+        self.core.out.notice(Notice::Campaigning { epoch });
     }
 
     /// A contender asks for this replica's promise.
@@ -85,7 +85,7 @@ impl<M: Machine> Replica<M> {
     /// Promises to follow `epoch`, durably before anything that is answered from now on, and leads no more.
     fn promise(&mut self, epoch: Epoch) {
         assert!(epoch > self.core.promise, "a promise never decreases");
-        self.stand_down(StoodDown::Fenced { by: epoch });
+        self.stand_down(StepDownReason::Fenced { by: epoch });
         self.core.promise = epoch;
         self.core.highest_seen = self.core.highest_seen.max(epoch);
         self.follower.begin(self.core.now);
@@ -95,7 +95,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Leads and contends no more. Writes that were logged go on waiting: a later leader may yet commit them.
-    pub(super) fn stand_down(&mut self, reason: StoodDown) {
+    pub(super) fn stand_down(&mut self, reason: StepDownReason) {
         let epoch = match mem::replace(&mut self.role, Role::Follower) {
             Role::Follower => return,
             Role::Contender(contender) => contender.epoch,
@@ -107,7 +107,7 @@ impl<M: Machine> Replica<M> {
         for (token, ..) in self.core.queued.drain(..) {
             self.core.out.answer(token, Reply::NotLeader { leader: None });
         }
-        self.core.out.notice(Notice::StoodDown { epoch, reason });
+        self.core.out.notice(Notice::SteppedDown { epoch, reason });
     }
 
     /// A peer has promised `promise`, which fences a node that asked it with a lower epoch. The promise of a
@@ -122,7 +122,7 @@ impl<M: Machine> Replica<M> {
             Role::Leader(leader) => leader.epoch,
         };
         if epoch == leading && promise > leading && self.core.configuration().member(from).is_some() {
-            self.stand_down(StoodDown::Fenced { by: promise });
+            self.stand_down(StepDownReason::Fenced { by: promise });
         }
     }
 }

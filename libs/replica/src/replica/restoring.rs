@@ -11,7 +11,7 @@ use quorumkv_protocol::peer::{Compared, Digest, PropagateReply, SnapshotPosition
 use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId};
 
 use super::{Replica, Role};
-use crate::effects::{LogRecord, Notice, StoodDown};
+use crate::effects::{LogRecord, Notice, StepDownReason};
 use crate::log::follow_one_another;
 use crate::machine::Machine;
 
@@ -169,7 +169,7 @@ impl<M: Machine> Replica<M> {
         if is_alone {
             return;
         }
-        self.stand_down(StoodDown::Damaged);
+        self.stand_down(StepDownReason::Damaged);
         let committed = mutant!(RepairTooOld => self.core.applied, else self.core.committed);
         self.core.integrity.set_aside(damage, committed);
         self.samples.clear();

@@ -90,10 +90,10 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
             *cluster = Cluster::with_room(number(count), usize::try_from(number(bytes)).expect("few bytes"));
         }
         ["cluster", count, "in", "real", "time"] => {
-            *cluster = Cluster::in_real_time(number(count), Election::Told);
+            *cluster = Cluster::in_real_time(number(count), Election::External);
         }
         ["cluster", count, "in", "real", "time", "electing"] => {
-            *cluster = Cluster::in_real_time(number(count), Election::Own);
+            *cluster = Cluster::in_real_time(number(count), Election::BuiltIn);
         }
         ["wait", time] => cluster.wait(milliseconds(time)),
         ["settle", nodes @ ..] => {
@@ -102,7 +102,7 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
         ["status"] => return cluster.describe(),
         ["age", id] => return vec![cluster.age(node(id))],
         ["lead", id, counter] => cluster.input(node(id), Input::Elected { counter: number(counter) }),
-        ["resign", id] => cluster.input(node(id), Input::StandDown),
+        ["resign", id] => cluster.input(node(id), Input::StepDown),
         ["copies"] => cluster.copies(),
         ["disk", id, "is", how] => cluster.input(node(id), Input::DiskFull(*how == "full")),
         ["write", id, pair] => {

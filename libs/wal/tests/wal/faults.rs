@@ -236,14 +236,14 @@ fn a_log_that_waits_for_space_continues_when_there_is_some_or_a_segment_is_trimm
             Operation::Create if full.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
             _ => Ok(()),
         };
-        let options = Options { wait_for_room: true, ..with(Arc::new(hook)) };
+        let options = Options { wait_for_space: true, ..with(Arc::new(hook)) };
         let (mut running, _) = open(directory.path(), options);
         let entries =
             |versions: std::ops::RangeInclusive<u64>| versions.map(|version| sized_entry(1, version, 270));
         running.append(entries(1..=100).collect());
         is_full.store(true, Ordering::SeqCst);
         let mut last = 100;
-        while !running.writer.lacks_room() {
+        while !running.writer.lacks_space() {
             running.submit(entries(last + 1..=last + 1).collect());
             last += 1;
             std::thread::sleep(std::time::Duration::from_millis(1));
@@ -285,15 +285,15 @@ fn a_deferred_spare_that_does_not_fit_is_removed_and_made_when_there_is_space() 
         }
     };
     is_full.store(true, Ordering::SeqCst);
-    let (mut running, _) = open(directory.path(), Options { wait_for_room: true, ..with(Arc::new(hook)) });
-    wait_for(&|| running.writer.lacks_room());
+    let (mut running, _) = open(directory.path(), Options { wait_for_space: true, ..with(Arc::new(hook)) });
+    wait_for(&|| running.writer.lacks_space());
     running.writer.defer_spare(true);
     wait_for(&|| !spare.exists());
     running.append(vec![sized_entry(1, 1, 270)]);
     assert!(!running.writer.is_blocked());
     is_full.store(false, Ordering::SeqCst);
     running.writer.defer_spare(false);
-    wait_for(&|| !running.writer.lacks_room());
+    wait_for(&|| !running.writer.lacks_space());
     assert!(spare.exists());
 }
 
@@ -309,7 +309,7 @@ fn a_log_that_waits_for_space_repeats_a_write_but_never_a_sync() {
             if fails { Err(io::ErrorKind::QuotaExceeded.into()) } else { Ok(()) }
         };
         let (mut running, _) =
-            open(directory.path(), Options { wait_for_room: true, ..with(Arc::new(hook)) });
+            open(directory.path(), Options { wait_for_space: true, ..with(Arc::new(hook)) });
         is_full.store(true, Ordering::SeqCst);
         running.submit(vec![sized_entry(1, 1, 270)]);
         if refused == Operation::Sync {
@@ -317,13 +317,13 @@ fn a_log_that_waits_for_space_repeats_a_write_but_never_a_sync() {
             assert!(running.groups.recv().is_err(), "nothing is acknowledged");
             continue;
         }
-        while !running.writer.lacks_room() {
+        while !running.writer.lacks_space() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         assert!(running.groups.try_recv().is_err(), "nothing is acknowledged yet");
         is_full.store(false, Ordering::SeqCst);
         running.groups.recv().expect("it is durable");
-        assert_eq!((running.read_all().len(), running.writer.lacks_room()), (1, false));
+        assert_eq!((running.read_all().len(), running.writer.lacks_space()), (1, false));
     }
 }
 

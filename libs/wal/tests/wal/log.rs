@@ -269,10 +269,10 @@ fn a_full_queue_gives_the_batch_back_and_has_space_after_the_next_group() {
     let mut running = start(log);
     running.submit(vec![entry(1, 1)]);
     arrived.recv().unwrap();
-    assert!(running.writer.has_room(1, 100));
+    assert!(running.writer.has_capacity(1, 100));
     running.submit(vec![entry(1, 2)]);
     running.submit(vec![entry(1, 3)]);
-    assert!(!running.writer.has_room(1, 100));
+    assert!(!running.writer.has_capacity(1, 100));
     let batch = Batch { records: vec![entry(1, 4)], ticket: 4 };
     let Err(SubmitError::Full(returned)) = running.writer.try_submit(batch.clone()) else {
         panic!("the queue is full");

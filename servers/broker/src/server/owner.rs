@@ -217,7 +217,7 @@ impl Owner {
         let cleaner = tokio::spawn(cleaner::run(Arc::clone(&self.store), cleaning.clone()));
         let ended = loop {
             self.log.push();
-            let keeps_up = self.log.keeps_up() && self.member.replica.has_room();
+            let keeps_up = self.log.keeps_up() && self.member.replica.has_capacity();
             tokio::select! {
                 changed = self.durable.changed() => {
                     if changed.is_err() {

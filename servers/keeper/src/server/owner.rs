@@ -175,7 +175,7 @@ impl Owner {
             // No new requests are accepted before the log has room for them, and before all durable
             // transactions were reported.
             let is_behind = self.keeper.is_behind();
-            let keeps_up = self.storage.keeps_up() && self.member.replica.has_room() && !is_behind;
+            let keeps_up = self.storage.keeps_up() && self.member.replica.has_capacity() && !is_behind;
             if keeps_up && !kept_up {
                 // Events that arrived while none were accepted count as well.
                 until_tick = until_tick.map(|_| sources.events.len());

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_zookeeper::{
-    Config, ConnectString, ConnectStringError, OperationError, Pace, Session, establish,
+    Config, ConnectString, ConnectStringError, LatencyEstimator, OperationError, Session, establish,
 };
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
@@ -81,7 +81,7 @@ async fn session(connect: &ConnectString) -> Result<Session, CommandError> {
         session_timeout: ZOOKEEPER_TIMEOUT,
         operation_timeout: ZOOKEEPER_TIMEOUT,
     };
-    let pace = Arc::new(Pace::default());
+    let pace = Arc::new(LatencyEstimator::default());
     match timeout(ZOOKEEPER_TIMEOUT, establish(&config, &pace, None)).await {
         Ok(Ok(session)) => Ok(session),
         _ => Err(CommandError::NoSession(connect.to_string())),

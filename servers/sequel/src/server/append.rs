@@ -66,7 +66,7 @@ impl Appender {
                             }
                             Ok(Creation::BadVersion) => position,
                             // The log is gone, which the next session reports.
-                            Ok(Creation::NoParent) | Err(u64::MAX) => return Err(OperationError::Over),
+                            Ok(Creation::NoParent) | Err(u64::MAX) => return Err(OperationError::Closed),
                             Err(trimmed) => trimmed,
                         },
                     )

@@ -20,7 +20,9 @@
 use std::sync::{Arc, OnceLock};
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use quorumkv_zookeeper::{Config, OperationError, Pace, Session, SessionInfo, establish, number_text};
+use quorumkv_zookeeper::{
+    Config, LatencyEstimator, OperationError, Session, SessionInfo, establish, number_text,
+};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 use xxhash_rust::xxh3::xxh3_64;
@@ -101,7 +103,7 @@ pub(super) async fn hold(session: &Session, root: &str) -> Result<Option<Hold>, 
 
 impl Log {
     pub(super) async fn run(mut self) {
-        let pace = Arc::new(Pace::default());
+        let pace = Arc::new(LatencyEstimator::default());
         let mut earlier: Option<SessionInfo> = None;
         while !self.events.is_closed() {
             let Ok(session) = establish(&self.config, &pace, earlier.take()).await else {

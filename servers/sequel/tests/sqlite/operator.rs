@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::config::connect_string;
 use quorumkv_tests::cluster::sequeld_binary;
 use quorumkv_tests::sequeld::{Servers, WAIT_TIMEOUT};
-use quorumkv_zookeeper::{Config, Pace, Session, establish};
+use quorumkv_zookeeper::{Config, LatencyEstimator, Session, establish};
 use tokio::runtime::Runtime;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
@@ -58,7 +58,7 @@ impl Log {
         let runtime = Runtime::new()?;
         let connect = connect_string(&servers.zookeeper)?;
         let config = Config { connect, session_timeout: WAIT_TIMEOUT, operation_timeout: WAIT_TIMEOUT };
-        let session = runtime.block_on(establish(&config, &Arc::new(Pace::default()), None));
+        let session = runtime.block_on(establish(&config, &Arc::new(LatencyEstimator::default()), None));
         let session = session.map_err(|_| anyhow::anyhow!("a new session cannot have expired"))?;
         Ok(Self { runtime, session })
     }

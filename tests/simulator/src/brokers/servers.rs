@@ -127,7 +127,7 @@ impl World {
         let recovered = server.disk.recover(state.applied);
         let members = Arc::new(Mutex::new(state.members.clone()));
         let settings = replica::Settings {
-            election: Election::Own,
+            election: Election::BuiltIn,
             compare: Duration::from_secs(1_000_000),
             ..replica::Settings::default()
         };
@@ -322,12 +322,12 @@ impl World {
                     self.summary.leaders += 1;
                     is_told = true;
                 }
-                replica::Notice::StoodDown { .. } => {
+                replica::Notice::SteppedDown { .. } => {
                     process.core.handle(now, Input::StoodDown);
                     is_told = true;
                 }
                 replica::Notice::Degraded(_) => {
-                    process.replica.handle(at, replica::Input::StandDown);
+                    process.replica.handle(at, replica::Input::StepDown);
                     is_told = true;
                 }
                 replica::Notice::Removed { .. } => panic!("{id} was removed, and nobody wanted that"),

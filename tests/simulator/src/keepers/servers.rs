@@ -147,7 +147,7 @@ impl World {
         let recovered = server.disk.recover(state.applied);
         let members = Arc::new(Mutex::new(state.members.clone()));
         let settings = replica::Settings {
-            election: Election::Own,
+            election: Election::BuiltIn,
             compare: std::time::Duration::from_secs(1_000_000),
             ..replica::Settings::default()
         };
@@ -350,14 +350,14 @@ impl World {
                     self.summary.leaders += 1;
                     is_told = true;
                 }
-                replica::Notice::StoodDown { .. } => {
+                replica::Notice::SteppedDown { .. } => {
                     let lanes = std::mem::take(&mut process.lanes);
                     process.keeper.handle(now, Input::StoodDown);
                     is_told = true;
                     lanes.into_values().for_each(|lane| self.break_lane(lane));
                 }
                 replica::Notice::Degraded(_) => {
-                    process.replica.handle(at, replica::Input::StandDown);
+                    process.replica.handle(at, replica::Input::StepDown);
                     is_told = true;
                 }
                 replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {

@@ -12,7 +12,7 @@ use quorumkv_protocol::peer::{
 };
 use quorumkv_protocol::{EntryId, Epoch, NodeId, RequestId, Version};
 use quorumkv_replica::{
-    Damage, Degraded, Effects, Input, LogPurpose, LogRead, LogRecord, Notice, Reply, StoodDown, Task,
+    Damage, Degraded, Effects, Input, LogPurpose, LogRead, LogRecord, Notice, Reply, StepDownReason, Task,
 };
 
 /// A node by its number.
@@ -303,7 +303,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::Promised { epoch: of } => format!("promised {}", epoch(*of)),
         Notice::Following { epoch: of } => format!("follows {}", epoch(*of)),
         Notice::EpochTooLow { promise } => format!("the epoch is too low: promised {}", epoch(*promise)),
-        Notice::Contending { epoch: of } => format!("contends for {}", epoch(*of)),
+        Notice::Campaigning { epoch: of } => format!("contends for {}", epoch(*of)),
         Notice::NotAVoter => "has no vote, so it does not contend".to_owned(),
         Notice::Promises { epoch: of, granted, voters, behind } => {
             let behind =
@@ -311,16 +311,16 @@ pub(crate) fn notice(notice: &Notice) -> String {
             format!("has {granted} of {voters} promises for {}{behind}", epoch(*of))
         }
         Notice::Established { epoch: of, opening } => format!("leads {} from {opening} on", epoch(*of)),
-        Notice::StoodDown { epoch: of, reason: StoodDown::Fenced { by } } => {
+        Notice::SteppedDown { epoch: of, reason: StepDownReason::Fenced { by } } => {
             format!("stood down from {}: fenced by {}", epoch(*of), epoch(*by))
         }
-        Notice::StoodDown { epoch: of, reason: StoodDown::Told } => {
+        Notice::SteppedDown { epoch: of, reason: StepDownReason::Requested } => {
             format!("stood down from {}: told to", epoch(*of))
         }
-        Notice::StoodDown { epoch: of, reason: StoodDown::Removed } => {
+        Notice::SteppedDown { epoch: of, reason: StepDownReason::Removed } => {
             format!("stood down from {}: removed", epoch(*of))
         }
-        Notice::StoodDown { epoch: of, reason: StoodDown::Damaged } => {
+        Notice::SteppedDown { epoch: of, reason: StepDownReason::Damaged } => {
             format!("stood down from {}: its state is damaged", epoch(*of))
         }
         Notice::Damaged(Damage::Unreadable) => "cannot read its state".to_owned(),
@@ -353,7 +353,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::Corruption { differing: (one, other), entry: at } => {
             format!("{} and {} differ at {}", node(*one), node(*other), id(*at))
         }
-        Notice::Impeach { epoch: of } => format!("impeaches the leader of {}", epoch(*of)),
+        Notice::Depose { epoch: of } => format!("impeaches the leader of {}", epoch(*of)),
         Notice::ProtocolViolation { node: other, what } => format!("{} is absurd: {what}", node(*other)),
     }
 }
@@ -371,7 +371,7 @@ pub(crate) fn input(input: &Input) -> String {
         Input::Applied(version) => format!("applied {version}"),
         Input::Trimmed(base) => format!("trimmed to {}", id(*base)),
         Input::Elected { counter } => format!("lead with counter {counter}"),
-        Input::StandDown => "stand down".to_owned(),
+        Input::StepDown => "stand down".to_owned(),
         Input::OnlyCopies => "all voters have older copies of their data".to_owned(),
         Input::DiskFull(true) => "the disk is nearly full".to_owned(),
         Input::DiskFull(false) => "the disk has room".to_owned(),

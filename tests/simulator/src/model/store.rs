@@ -9,7 +9,7 @@ use quorumkv_protocol::entry::{Effect, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, RequestId, Version, frame};
-use quorumkv_replica::requests::{Known, Requests, Row};
+use quorumkv_replica::requests::{RequestStatus, Requests, Row};
 use quorumkv_replica::{DigestTask, Input, Record, StateView, Unreadable};
 use serde::{Deserialize, Serialize};
 
@@ -246,7 +246,7 @@ impl StateView for Shared {
         self.0.borrow().configuration.clone()
     }
 
-    fn lookup(&self, request: RequestId, since: Version) -> Known {
+    fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.0.borrow().requests.lookup(request, since)
     }
 }

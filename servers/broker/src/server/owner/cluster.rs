@@ -146,7 +146,7 @@ impl Owner {
                 tracing::info!(%epoch, "this broker leads");
                 Input::Elected(*epoch)
             }
-            replica::Notice::StoodDown { epoch, .. } => {
+            replica::Notice::SteppedDown { epoch, .. } => {
                 tracing::info!(%epoch, "this broker leads no more");
                 Input::StoodDown
             }
@@ -167,7 +167,7 @@ impl Owner {
             replica::Notice::Degraded(replica::Degraded::DiskFull) => return false,
             replica::Notice::Degraded(_) => {
                 tracing::warn!("this broker cannot lead: too few others answer, or its disk does not");
-                self.member.handle(replica::Input::StandDown);
+                self.member.handle(replica::Input::StepDown);
                 return true;
             }
             replica::Notice::Removed { .. } => {

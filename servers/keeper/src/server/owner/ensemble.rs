@@ -190,7 +190,7 @@ impl Owner {
                 self.keeper.handle(now, Input::Elected(*epoch));
                 true
             }
-            replica::Notice::StoodDown { epoch, reason } => {
+            replica::Notice::SteppedDown { epoch, reason } => {
                 tracing::info!(%epoch, ?reason, "this server leads no more");
                 self.lanes.clear();
                 self.keeper.handle(now, Input::StoodDown);
@@ -221,7 +221,7 @@ impl Owner {
                         );
                     }
                 }
-                self.member.handle(replica::Input::StandDown);
+                self.member.handle(replica::Input::StepDown);
                 true
             }
             replica::Notice::Removed { .. } => {
