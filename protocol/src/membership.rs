@@ -182,25 +182,25 @@ impl Change {
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 pub enum Refusal {
     /// The previous change has not finished.
-    #[error("another change of the members is in flight: {entry} is not committed yet")]
+    #[error("another membership change is in progress: {entry} is not committed yet")]
     ChangeInFlight {
         /// The entry that is to be committed first.
         entry: EntryId,
     },
     /// The leader is new, and nothing of its own epoch is committed yet.
-    #[error("the leader has only just been elected, and nothing of its epoch is committed yet")]
+    #[error("the new leader has not committed an entry of its epoch yet")]
     EpochNotCommitted,
     /// The node is not a member, or not a learner where one is required.
-    #[error("node {0} is not one of those that this can be done to")]
+    #[error("node {0} is not a member, or not eligible for this change")]
     UnknownNode(NodeId),
     /// The node is already what the change would make it.
-    #[error("node {0} is a member already")]
+    #[error("node {0} is already a member")]
     AlreadyMember(NodeId),
     /// No voter would remain.
     #[error("node {0} is the last voter")]
     LastVoter(NodeId),
     /// After the change, fewer than a quorum of voters would be live.
-    #[error("of the voters that would be left {live} can be reached, and {needed} are needed")]
+    #[error("the change would leave too few live voters: {live} live, {needed} required")]
     TooFewLive {
         /// The number of voters after the change that currently respond to the leader.
         live: u32,
@@ -216,13 +216,13 @@ pub enum Refusal {
         behind: u64,
     },
     /// Another member listens there.
-    #[error("member {by} has that address")]
+    #[error("the address is already used by member {by}")]
     AddressTaken {
         /// The member.
         by: NodeId,
     },
     /// The configuration would hold too many members, or an invalid address.
-    #[error("that makes no configuration: at most {MAX_MEMBERS} members, each with an address")]
+    #[error("invalid configuration: at most {MAX_MEMBERS} members are allowed, each with an address")]
     Unsound,
 }
 

@@ -1,7 +1,7 @@
 //! Deliberate bugs, each of which the simulator must find (docs/testing/simulator.md).
 //!
-//! Where safety or progress depends on an expression, [`mutant!`] names a bug that takes its place. Without
-//! the feature `switch`, which no build for users has, only the right expression is compiled.
+//! Where safety or liveness depends on an expression, [`mutant!`] names a bug that replaces it. Without the
+//! feature `switch`, which release builds never have, only the correct expression is compiled.
 
 #[cfg(feature = "switch")]
 mod switch;
@@ -9,13 +9,12 @@ mod switch;
 #[cfg(feature = "switch")]
 pub use switch::{switch_for_this_thread, switch_from_environment};
 
-/// Stands where the code could go wrong: `mutant!(Bug => wrong, else right)` is `right`, unless that
-/// [`Mutant`] is on.
+/// Marks an injection point: `mutant!(Bug => wrong, else right)` is `right`, unless that [`Mutant`] is on.
 ///
 /// There may be a second bug before the `else`. A bug that only does something in addition has none:
 /// `mutant!(Bug => wrong);`
 ///
-/// Functions that only bugs call stand in a `wrong.rs`.
+/// Functions that only bugs call belong in a `wrong.rs`.
 #[cfg(feature = "switch")]
 #[macro_export]
 macro_rules! mutant {
@@ -38,7 +37,7 @@ macro_rules! mutant {
     };
 }
 
-/// Stands where the code could go wrong: `mutant!(Bug => wrong, else right)` is `right` in this build.
+/// Marks an injection point: `mutant!(Bug => wrong, else right)` is `right` in this build.
 #[cfg(not(feature = "switch"))]
 #[macro_export]
 macro_rules! mutant {
@@ -78,17 +77,17 @@ mutants! {
     // Votes and promises (docs/design/elections.md#takeover).
     /// A promise is answered before it is durable.
     PromiseNotDurable,
-    /// A contender asks for promises before its own is durable.
+    /// A candidate asks for promises before its own is durable.
     AsksBeforeOwnPromise,
     /// The promise is forgotten at a restart.
     PromiseForgotten,
-    /// A promise says nothing of what is in the log and not synced yet.
+    /// A promise omits unsynced entries.
     PromiseOmitsUnsynced,
-    /// The leader counts what its own log has not synced.
+    /// The leader counts its own unsynced entries.
     LeaderCountsUnsynced,
     /// A follower votes before it has synced.
     VotesBeforeSync,
-    /// The shell tells the replica of a sync only after the votes have left.
+    /// The shell reports a sync to the replica only after the votes are sent.
     SyncToldLate,
     /// An append of a lower epoch than promised is accepted.
     AcceptsBelowPromise,
@@ -100,16 +99,16 @@ mutants! {
     BestLogNotAdopted,
     /// The best log is the longest, whatever its epoch.
     BestLogByLength,
-    /// A contender goes on while a snapshot takes the place of its log.
+    /// A candidate continues while a snapshot replaces its log.
     ContendsWhileInstalling,
 
-    /// A leader counts its lease from when an answer came, not from when it asked.
+    /// A leader's lease starts at the reply instead of the request.
     LeaseFromAnswer,
 
     // Elections among the voters (docs/design/elections.md#built-in-election).
     /// The last leader follows itself after a restart.
     FollowsItself,
-    /// Only those count to have no leader who have promised the same.
+    /// Only nodes with the same promise count as leaderless.
     LeaderlessByPromise,
 
     // The log (docs/design/writes.md#replication).
@@ -119,7 +118,7 @@ mutants! {
     TruncatesAfterEveryAppend,
     /// Entries that were dropped still count as durable.
     TruncationKeepsDurable,
-    /// An append that does not fit drops everything after what the state has applied, committed or not.
+    /// A conflicting append truncates all unapplied entries, committed or not.
     TruncatesCommitted,
     /// The entry before an append is not compared.
     PreviousNotCompared,
@@ -143,24 +142,24 @@ mutants! {
     SegmentNameNotSynced,
     /// Checksums of records are not compared.
     ChecksumIgnored,
-    /// The checksum of the record before is not compared, and a torn end is not cleared: either alone is made
-    /// good by the other.
+    /// The previous record's checksum is not compared, and a torn tail is not cleared: either check alone
+    /// compensates for the other.
     PredecessorIgnored,
-    /// Damage is taken for the torn end that a crash leaves.
+    /// Corruption is mistaken for a torn tail.
     DamageTakenForTorn,
-    /// A torn end is not cleared.
+    /// A torn tail is not cleared.
     TornTailStays,
-    /// A trimmed segment is used again before it has lost its name for good.
+    /// A trimmed segment is recycled before its rename is durable.
     ReusedSegmentKeepsName,
 
     // Snapshots (docs/design/recovery.md#catching-up).
-    /// A snapshot is put in place when its first piece is there.
+    /// A snapshot is installed after its first chunk.
     SnapshotHalfApplied,
-    /// Results of requests do not come with a snapshot.
+    /// A snapshot omits the request results.
     ResultsLostInSnapshot,
-    /// A report about a chunk of an earlier pull is taken for one about this pull's.
+    /// A chunk report of an earlier pull is attributed to the current one.
     ChunkOfEarlierPull,
-    /// A snapshot of a later epoch is taken by a contender of an earlier one.
+    /// A snapshot of a later epoch is taken by a candidate of an earlier one.
     SnapshotOfLaterEpoch,
     /// A restoring follower whose log differs gives up the pull.
     RestoringGivesUp,
@@ -180,7 +179,7 @@ mutants! {
     ReadUncommittedDelete,
     /// A read returns the deciding voter's entry, committed or not.
     ReadUncommitted,
-    /// Samples show what is not synced.
+    /// Samples include unsynced entries.
     SampleShowsUnsynced,
     /// A read joins a sample that was sent before it began.
     ReadJoinsEarlierSample,
@@ -188,7 +187,7 @@ mutants! {
     SampleIgnoresConfiguration,
     /// A scan does not wait until its node holds what the sample showed.
     ScanDoesNotWait,
-    /// The node that is asked answers for all.
+    /// A read consults only the local node.
     ReadLocalOnly,
 
     // Requests (docs/design/writes.md#retries).
@@ -206,7 +205,7 @@ mutants! {
     EvaluatesAppliedOnly,
     /// A compare-and-set does not compare.
     SetsWithoutComparing,
-    /// Logged writes are called superseded when the leader stands down.
+    /// Logged writes are called superseded when the leader steps down.
     SupersededAtStandDown,
     /// Writes that a snapshot covers are called superseded.
     SupersededBySnapshot,
@@ -218,52 +217,51 @@ mutants! {
     CountsInCommitted,
     /// A configuration that was dropped from the log still counts.
     DroppedConfigurationCounts,
-    /// A change of the members does not wait for the one before it.
+    /// A membership change does not wait for the one before it.
     ChangesOverlap,
     /// A node that has lost its disk comes back under its old identity.
     AmnesiacVotes,
 
     // Damage (docs/design/recovery.md#damage).
-    /// A node whose state is damaged shows it.
+    /// A node serves reads from a damaged state.
     DamagedShowsState,
-    /// A node whose state is damaged gives it to others.
+    /// A node serves snapshots of a damaged state.
     DamagedServes,
-    /// A node whose state is damaged goes on applying.
+    /// A node whose state is damaged continues applying.
     DamagedApplies,
-    /// A damaged state is replaced by one of what it had applied, not of what it had handed out to be
-    /// applied.
+    /// A repair accepts a snapshot older than the entries already queued for applying.
     RepairTooOld,
     /// Nothing is applied after a repair.
     RepairAppliesNothing,
-    /// Entries that come end the pull of a whole state.
+    /// An append cancels the pull of a full state.
     EntriesEndRepair,
-    /// The leader's state is right, whatever the others hold.
+    /// The leader's digest is authoritative, regardless of the quorum.
     LeaderIsRight,
 
     // Ensembles of keepers (docs/keeperd/design.md). They come last: other runs look for them.
-    /// Requests over a lane that broke are sent again although its leader goes on.
+    /// Requests on a broken forwarding link are resent although the leader is unchanged.
     LaneAskedAgain,
-    /// Requests are carried out wherever their session is served by now.
+    /// Requests are executed although their session has moved to another server.
     SessionServedAnywhere,
-    /// Clients are answered although their sessions may be over.
+    /// Clients are answered although their sessions may have expired.
     SpeaksWithoutLease,
     /// A `sync` is answered at once.
     SyncAnsweredAtOnce,
-    /// A client that comes from another server is served before the log says that it has come.
+    /// A client that moves from another server is served before the move is logged.
     ResumesInThePast,
     /// Requests to the last leader are not sent again.
     NotAskedAgain,
-    /// A server that joins knows itself as a voter from the start.
+    /// A joining server considers itself a voter from the start.
     NewcomerVotes,
-    /// Servers that join together take each other for founders.
+    /// Servers that join together mistake each other for founders.
     NewcomersAreFounders,
     /// A server takes part in an ensemble before all others know that.
     BeginsBeforeAllKnow,
-    /// Servers that are not wanted go before those that are wanted have come.
+    /// Old servers are removed before the new ones have joined.
     LeavesBeforeOthersCome,
-    /// A change of the servers is answered when it begins.
+    /// A reconfiguration is acknowledged when it starts.
     ReconfigAnsweredEarly,
-    /// Servers without a leader show clients less than they have seen.
+    /// Read-only servers show clients an older state than they have seen.
     ReadOnlyShowsPast,
     /// Timeouts that wait for a sync are fixed, however slow the disks are.
     TimeoutsIgnoreSyncs,
@@ -283,13 +281,13 @@ mutants! {
     RecordsAcknowledgedEarly,
     /// Records that were sent again are appended again.
     RecordsRepeated,
-    /// A leader that others have followed goes on at the offsets that it had given out before.
+    /// A re-elected leader continues from the offsets that it assigned in its earlier epoch.
     OffsetsOfLostRecords,
     /// A broker that has lost the lead acknowledges records that are not committed.
     LostRecordsAcknowledged,
-    /// A leader that others have given up says where partitions end and groups go on.
+    /// A deposed leader reports end offsets and group offsets.
     DeposedLeaderAnswers,
-    /// A broker that lags sends consumers back to where they began.
+    /// A lagging broker makes consumers reset their offsets.
     LaggardSendsBack,
     /// A new leader knows no members of groups.
     GroupsForgotten,
@@ -307,27 +305,27 @@ mutants! {
     RetentionTrustsTimestamps,
 
     // Ordered SQL (docs/sequeld/design.md).
-    /// Sequences that have moved on without a commit stay where they are.
+    /// Sequences that advanced without a commit are not restored.
     SequencesNotRestored,
-    /// A transaction does not name the position at which the database has to be.
+    /// A transaction does not check the database's log position.
     PositionNotCompared,
-    /// The position is noted after the transaction, in another one.
+    /// The position is recorded in a separate, later transaction.
     PositionOutsideTransaction,
-    /// An error that one server has alone is taken for a request's result.
+    /// A server-local error is treated as a request's result.
     ServerErrorIsResult,
-    /// Numbers of znodes are compared without regard to their wrapping.
+    /// Znode sequence numbers are compared without wraparound.
     NumbersDoNotWrap,
-    /// A server takes clients before it has executed what its database lacks.
+    /// A server accepts clients before it has replayed the log.
     ServesBeforeReplay,
     /// A batch that is in the log twice is executed twice.
     RepeatedBatchRuns,
     /// A request that its client has named and sent again is executed again.
     NamedRequestRunsAgain,
-    /// Requests are deleted although a server lacks them.
+    /// Requests are trimmed although a server still needs them.
     TrimsWhatIsNeeded,
-    /// Sequences that have moved on in a transaction that was given up stay where they are.
+    /// Sequences that advanced in an aborted transaction are not restored.
     TroubleMovesSequences,
-    /// A committed transaction counts as being on disk.
+    /// A committed transaction is assumed to be durable.
     MemoryCountsAsDisk,
     /// Requests that do nothing take time where they are in a transaction.
     BarriersTakeTime,
@@ -335,15 +333,15 @@ mutants! {
     NamedResultsOnOneServer,
     /// A batch that ZooKeeper refuses leaves a gap in the numbers of its sender.
     RefusedBatchLeavesGap,
-    /// A server goes on serving while its database may have gone back.
+    /// A server keeps serving although its database may have lost commits.
     ServesWhatHasGoneBack,
     /// Results that were lost with the connection to the database are answered as empty ones.
     LostResultsAnswered,
     /// A server whose clock is set back waits until the old time comes again.
     PausesFollowWallClock,
-    /// An error that may be one server's is a result without asking the others.
+    /// A possibly server-local error becomes a result without consulting the other servers.
     NobodyIsConsulted,
-    /// A server that comes late to an error does not believe what the others have agreed on.
+    /// A server that reaches an error late ignores the result that the others agreed on.
     AgreementForgotten,
     /// A server executes the batch that it has in memory, although an operator has taken it out of the log.
     HeldBatchNotReadAgain,
@@ -355,7 +353,7 @@ mutants! {
     ReplayIgnoresOutcomes,
     /// A server records the outcomes of later batches although an earlier one has diverged.
     RecordsAfterDivergence,
-    /// A server asks ZooKeeper for a number although its counter has ended.
+    /// A server requests a sequence number although the counter is exhausted.
     ExhaustedCounterUsed,
 }
 
@@ -405,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_lead_back() {
+    fn names_round_trip() {
         assert_eq!(Mutant::PromiseNotDurable.name(), "promise-not-durable");
         for &mutant in Mutant::ALL {
             assert_eq!(Mutant::named(&mutant.name()), Some(mutant));

@@ -11,13 +11,13 @@ use std::path::Path;
 
 use crate::resolver::{MAX_ADDRESSES, MAX_NAMES};
 
-/// The most bytes that are read. The largest file that is written is smaller.
+/// The maximum number of bytes to read. Any file that this module writes is smaller.
 const MAX_BYTES: u64 = 4 << 20;
 
 /// The names in a file, with their addresses. Malformed lines are skipped.
 pub(crate) fn load(path: &Path) -> Vec<(String, Vec<SocketAddr>)> {
     let bytes = read(path).unwrap_or_default();
-    // A line without its end may have been cut within an address.
+    // An unterminated line may be truncated within an address.
     String::from_utf8_lossy(&bytes).split_inclusive('\n').filter_map(decode_line).take(MAX_NAMES).collect()
 }
 
@@ -40,8 +40,8 @@ pub(crate) fn encode<'a>(names: impl Iterator<Item = (&'a str, &'a [SocketAddr])
     text
 }
 
-/// Replaces the file atomically, unless it has this text already. Its directory is never created: that is
-/// the business of the server that owns it.
+/// Replaces the file atomically, unless it is unchanged. The directory is never created: it belongs to the
+/// server.
 pub(crate) fn save(path: &Path, text: &str) -> io::Result<()> {
     if read(path).unwrap_or_default() == text.as_bytes() {
         return Ok(());
@@ -51,7 +51,7 @@ pub(crate) fn save(path: &Path, text: &str) -> io::Result<()> {
     let saved =
         file.write_all(text.as_bytes()).and_then(|()| file.sync_data()).and_then(|()| fs::rename(&new, path));
     if saved.is_err() {
-        // The error of the write says more.
+        // The write error is the one to report.
         let _ = fs::remove_file(&new);
     }
     saved

@@ -28,8 +28,8 @@ pub const ADDRESSES_FILE: &str = "addresses";
 /// of nodes and their clients detects a server of another identity.
 const RESOLUTION_DELAY: Duration = Duration::from_millis(50);
 
-/// The same for ZooKeeper and PostgreSQL, unless the last lookup failed. A server that the name has left may
-/// still accept the connection, so a name server that works must win even if it is slow.
+/// The same for ZooKeeper and PostgreSQL, unless the last lookup failed. A server at a stale address may
+/// still accept the connection, so a working name server must win even if it is slow.
 const SERVICE_RESOLUTION_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a lookup may take before a failure at the last known addresses is reported. It is short, because
@@ -50,7 +50,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_to(host, port).await
 }
 
-/// As [`connect`], with the host and the port apart.
+/// As [`connect`], with separate host and port.
 ///
 /// # Errors
 /// As for [`connect`].
@@ -72,7 +72,7 @@ pub async fn connect_to_service(host: &str, port: u16) -> io::Result<TcpStream> 
     }
 }
 
-/// The addresses of `host:port`: the present ones, or the last known ones if the lookup fails or is slow.
+/// The addresses of `host:port`: the current ones, or the last known ones if the lookup fails or is slow.
 ///
 /// # Errors
 /// The name has no address, now or earlier.
@@ -149,21 +149,21 @@ async fn connect_by_name(
     if known.is_empty() {
         return attempt(lookup.answer().await?).await;
     }
-    if let Some(present) = lookup.answer_within(delay).await {
-        return attempt(present).await;
+    if let Some(current) = lookup.answer_within(delay).await {
+        return attempt(current).await;
     }
-    let has_moved = |present: &Vec<SocketAddr>| present.iter().any(|address| !known.contains(address));
+    let has_moved = |current: &Vec<SocketAddr>| current.iter().any(|address| !known.contains(address));
     let moved = async { lookup.answer().await.ok().filter(has_moved) };
     let connected = tokio::select! {
         // The old addresses may be silent, so a late answer ends the attempt on them.
         biased;
-        Some(present) = moved => return attempt(present).await,
+        Some(current) = moved => return attempt(current).await,
         connected = attempt(known.clone()) => connected,
     };
     if connected.is_err()
-        && let Some(present) = lookup.answer_within(FAILURE_DELAY).await.filter(has_moved)
+        && let Some(current) = lookup.answer_within(FAILURE_DELAY).await.filter(has_moved)
     {
-        return attempt(present).await;
+        return attempt(current).await;
     }
     connected
 }

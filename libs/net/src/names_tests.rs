@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 
-/// The deadline of what must not wait for a silent name server, which waits for ever.
+/// The deadline of what must not wait for a silent name server, which waits forever.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]

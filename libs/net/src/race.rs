@@ -1,8 +1,7 @@
 //! Connects to one of several addresses, some of which may be silent.
 //!
-//! Addresses are tried one after another, each a moment after the one before and beside it, and the first
-//! that answers is taken (RFC 8305, "Happy Eyeballs"). To wait for each in turn would take minutes where
-//! packets are dropped.
+//! Attempts start at staggered times and run concurrently; the first to succeed wins (RFC 8305, "Happy
+//! Eyeballs"). Sequential attempts would take minutes if packets are dropped.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,31 +11,30 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-/// How long an address is tried alone before the next is tried beside it; what RFC 8305 recommends.
+/// The delay before the next attempt starts, as RFC 8305 recommends.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Connects to whichever address answers first. There must be at least one.
 pub(crate) async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     match addresses[..] {
         [only] => TcpStream::connect(only).await,
-        _ => race(alternate(addresses)).await,
+        _ => race(interleave(addresses)).await,
     }
 }
 
-/// Has IPv6 and IPv4 take turns, since one of the two often works as a whole or not at all; the system's
-/// first choice stays the first.
-fn alternate(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+/// Interleaves IPv6 and IPv4, because a family often fails as a whole. The system's first choice stays first.
+fn interleave(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let Some(first) = addresses.first().copied() else { return addresses };
     let count = addresses.len();
     let (preferred, other): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == first.is_ipv6());
     let (mut preferred, mut other) = (preferred.into_iter(), other.into_iter());
-    let mut turns = Vec::with_capacity(count);
-    while turns.len() < count {
-        turns.extend(preferred.next());
-        turns.extend(other.next());
+    let mut interleaved = Vec::with_capacity(count);
+    while interleaved.len() < count {
+        interleaved.extend(preferred.next());
+        interleaved.extend(other.next());
     }
-    turns
+    interleaved
 }
 
 async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
@@ -49,8 +47,8 @@ async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
             Some(attempt) = attempts.join_next() => match attempt? {
                 Ok(stream) => return Ok(stream),
                 Err(error) => {
-                    let says_more = error.kind() == io::ErrorKind::ConnectionRefused;
-                    if says_more || failure.is_none() {
+                    let is_more_specific = error.kind() == io::ErrorKind::ConnectionRefused;
+                    if is_more_specific || failure.is_none() {
                         failure = Some(error);
                     }
                     next = Instant::now();
@@ -77,8 +75,7 @@ mod tests {
         text.iter().map(|address| address.parse().expect("an address")).collect()
     }
 
-    /// An address that answers nothing: its queue of new connections is full, so the system drops what else
-    /// comes.
+    /// An unresponsive address: its accept queue is full, so the kernel drops further connections.
     fn silent() -> (SocketAddr, Vec<Socket>) {
         let socket = || Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         let listener = socket();
@@ -102,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_address_costs_a_moment_and_not_the_connection() {
+    async fn an_unresponsive_address_only_delays_the_connection() {
         let ((silent, _held), (listening, _listener)) = (silent(), listening());
         let begun = Instant::now();
         let stream = race(vec![silent, silent, listening]).await.expect("the third is there");
@@ -111,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_where_nobody_listens_is_passed_at_once_and_named_when_all_fail() {
+    async fn a_refusing_address_is_skipped_at_once_and_reported_if_all_fail() {
         let (gone, _) = listening();
         let (listening, _listener) = listening();
         let begun = Instant::now();
@@ -125,10 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn families_take_turns_and_the_first_choice_stays_the_first() {
+    fn families_are_interleaved_starting_with_the_preferred_one() {
         let given = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "127.0.0.1:1"]);
-        let turns = addresses(&["[::1]:1", "127.0.0.1:1", "[::2]:1", "[::3]:1"]);
-        assert_eq!(alternate(given), turns);
-        assert_eq!(alternate(Vec::new()), []);
+        let interleaved = addresses(&["[::1]:1", "127.0.0.1:1", "[::2]:1", "[::3]:1"]);
+        assert_eq!(interleave(given), interleaved);
+        assert_eq!(interleave(Vec::new()), []);
     }
 }

@@ -16,13 +16,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::file;
 
-/// The most names that are remembered. Beyond it, the one that was unused for longest is forgotten.
+/// The maximum number of cached names. Beyond it, the least recently used one is evicted.
 pub(crate) const MAX_NAMES: usize = 1024;
 
-/// The most addresses that are kept of one name.
+/// The maximum number of addresses per name.
 pub(crate) const MAX_ADDRESSES: usize = 32;
 
-/// The most threads. Further lookups wait in a queue, which holds each remembered name at most once.
+/// The maximum number of threads. Further lookups wait in a queue, which holds each cached name at most once.
 const MAX_THREADS: usize = 32;
 
 /// The addresses of a name, with port 0, or the reason why there are none.
@@ -84,7 +84,7 @@ impl Resolver {
         Arc::new(Self { source: Box::new(source), state: Mutex::default(), file: Mutex::default() })
     }
 
-    /// The last known addresses of a name, and a lookup of its present ones.
+    /// The last known addresses of a name, and a lookup of its current ones.
     pub(crate) fn look_up(self: &Arc<Self>, host: &str) -> (Vec<SocketAddr>, Lookup) {
         let mut state = lock(&self.state);
         let (sender, answer) = watch::channel(None);
@@ -161,7 +161,7 @@ impl Resolver {
 }
 
 impl State {
-    /// The entry of a name, which is added if need be. `None` if all entries have lookups in progress.
+    /// The entry of a name, which is added if necessary. `None` if all entries have lookups in progress.
     fn name(&mut self, host: &str) -> Option<&mut Name> {
         if self.names.len() >= MAX_NAMES && !self.names.contains_key(host) {
             let idle = self.names.iter().filter(|(_, name)| name.pending.is_none());

@@ -2,7 +2,8 @@
 //!
 //! A node that was started at another address registers it in ZooKeeper, and has the leader change the
 //! configuration. Until that is done, the others try both addresses. (There may be no leader yet, because
-//! several nodes have moved at once.) Wrong addresses do no harm, because every node says who it is.
+//! several nodes have moved at once.) Wrong addresses do no harm, because the handshake verifies the node's
+//! id.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +14,25 @@ use tokio::sync::watch;
 
 /// The addresses of all members, as far as this node knows.
 #[derive(Debug)]
-pub struct AddressBook(watch::Sender<BTreeMap<NodeId, Places>>);
+pub struct AddressBook(watch::Sender<BTreeMap<NodeId, Addresses>>);
 
-/// The possible addresses of one member.
+/// The candidate addresses of one member.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Places {
+struct Addresses {
     /// The address in the configuration.
     configured: String,
     /// The registered address, if it is another one.
     registered: Option<String>,
     /// Whether the member was last reached at the registered address.
-    is_there: bool,
+    uses_registered: bool,
 }
 
-impl Places {
+impl Addresses {
     fn all(&self) -> impl Iterator<Item = &String> {
         [&self.configured].into_iter().chain(&self.registered)
     }
 
-    fn include(&self, address: &str) -> bool {
+    fn contains(&self, address: &str) -> bool {
         self.all().any(|place| place == address)
     }
 }
@@ -43,36 +44,39 @@ impl Default for AddressBook {
 }
 
 impl AddressBook {
-    /// An empty one.
+    /// An empty address book.
     #[must_use]
     pub fn new() -> Self {
         Self(watch::Sender::new(BTreeMap::new()))
     }
 
-    /// Takes the members' addresses from their configurations; of a member that is there twice, the last
-    /// counts.
+    /// Sets the members' configured addresses. If a member appears twice, the last entry wins.
     pub fn configure<'a>(&self, members: impl Iterator<Item = &'a Member>) {
-        let addresses: BTreeMap<NodeId, &String> =
+        let members: BTreeMap<NodeId, &String> =
             members.map(|member| (member.node, &member.address)).collect();
         self.change(|known| {
-            known.retain(|node, _| addresses.contains_key(node));
-            for (node, configured) in addresses {
+            known.retain(|node, _| members.contains_key(node));
+            for (node, configured) in members {
                 // An address that was registered before the configuration changed is out of date.
-                if known.get(&node).is_none_or(|places| places.configured != *configured) {
-                    let places = Places { configured: configured.clone(), registered: None, is_there: false };
-                    known.insert(node, places);
+                if known.get(&node).is_none_or(|addresses| addresses.configured != *configured) {
+                    let addresses = Addresses {
+                        configured: configured.clone(),
+                        registered: None,
+                        uses_registered: false,
+                    };
+                    known.insert(node, addresses);
                 }
             }
         });
     }
 
-    /// Takes the addresses that nodes have registered.
+    /// Sets the addresses that nodes have registered.
     pub fn register(&self, registered: &BTreeMap<NodeId, String>) {
         self.change(|known| {
-            for (node, places) in known {
-                let address = registered.get(node).filter(|address| **address != places.configured);
-                if places.registered.as_ref() != address {
-                    (places.registered, places.is_there) = (address.cloned(), false);
+            for (node, addresses) in known {
+                let address = registered.get(node).filter(|address| **address != addresses.configured);
+                if addresses.registered.as_ref() != address {
+                    (addresses.registered, addresses.uses_registered) = (address.cloned(), false);
                 }
             }
         });
@@ -81,14 +85,25 @@ impl AddressBook {
     /// The address to give to others that look for this member.
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         let known = self.0.borrow();
-        let places = known.get(&node)?;
-        Some(places.registered.as_ref().filter(|_| places.is_there).unwrap_or(&places.configured).clone())
+        let addresses = known.get(&node)?;
+        Some(
+            addresses
+                .registered
+                .as_ref()
+                .filter(|_| addresses.uses_registered)
+                .unwrap_or(&addresses.configured)
+                .clone(),
+        )
     }
 
     /// All possible addresses of the other members.
     pub fn peer_addresses(&self, me: NodeId) -> Vec<String> {
         let known = self.0.borrow();
-        known.iter().filter(|(node, _)| **node != me).flat_map(|(_, places)| places.all().cloned()).collect()
+        known
+            .iter()
+            .filter(|(node, _)| **node != me)
+            .flat_map(|(_, addresses)| addresses.all().cloned())
+            .collect()
     }
 
     /// Reaches a member at one of its addresses, by `attempt`. Also returns the address.
@@ -102,9 +117,9 @@ impl AddressBook {
     {
         let mut changes = self.0.subscribe();
         loop {
-            let places = changes.borrow_and_update().get(&member.node).cloned();
-            let candidates = match &places {
-                Some(places) => places.all().cloned().collect(),
+            let addresses = changes.borrow_and_update().get(&member.node).cloned();
+            let candidates = match &addresses {
+                Some(addresses) => addresses.all().cloned().collect(),
                 None => vec![member.address.clone()],
             };
             let at = |address| {
@@ -112,7 +127,8 @@ impl AddressBook {
                 let attempt = attempt(candidate.clone());
                 Box::pin(async move { Ok((attempt.await?, candidate)) })
             };
-            let is_news = |known: &BTreeMap<NodeId, Places>| known.get(&member.node) != places.as_ref();
+            let has_changed =
+                |known: &BTreeMap<NodeId, Addresses>| known.get(&member.node) != addresses.as_ref();
             tokio::select! {
                 reached = select_ok(candidates.into_iter().map(at)) => {
                     let ((reached, found), _) = reached?;
@@ -120,15 +136,15 @@ impl AddressBook {
                     return Ok((reached, found));
                 }
                 // The member may be at another address, and this attempt may take long.
-                Ok(_) = changes.wait_for(is_news) => {}
+                Ok(_) = changes.wait_for(has_changed) => {}
             }
         }
     }
 
     /// Returns when a member is known to have left the address at which it was reached.
     pub async fn left(&self, member: &Member) {
-        let has_left = |known: &BTreeMap<NodeId, Places>| {
-            known.get(&member.node).is_some_and(|places| !places.include(&member.address))
+        let has_left = |known: &BTreeMap<NodeId, Addresses>| {
+            known.get(&member.node).is_some_and(|addresses| !addresses.contains(&member.address))
         };
         // This cannot fail, because the sender is `self`.
         let _ = self.0.subscribe().wait_for(has_left).await;
@@ -136,13 +152,13 @@ impl AddressBook {
 
     fn on_found(&self, found: &Member) {
         self.change(|known| {
-            if let Some(places) = known.get_mut(&found.node) {
-                places.is_there = places.registered.as_ref() == Some(&found.address);
+            if let Some(addresses) = known.get_mut(&found.node) {
+                addresses.uses_registered = addresses.registered.as_ref() == Some(&found.address);
             }
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<NodeId, Places>)) {
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<NodeId, Addresses>)) {
         self.0.send_if_modified(|known| {
             let before = known.clone();
             change(known);
@@ -179,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_moved_is_found_where_it_says_that_it_is() {
+    async fn a_moved_member_is_reached_at_its_registered_address() {
         let address_book = configured("old:1");
         let only_at = async |place: &str| {
             let attempt = async |member: Member| if member.address == place { Ok(()) } else { Err(()) };
@@ -197,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_attempt_that_takes_long_ends_when_the_member_is_known_to_be_elsewhere() {
+    async fn a_slow_attempt_is_cancelled_when_the_address_changes() {
         let address_book = configured("silent:1");
         let silence = async |member: Member| {
             if member.address == "silent:1" {

@@ -1,21 +1,21 @@
-//! The memory for messages of clients.
+//! The memory budget for client messages.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The memory that all clients together may take.
+/// The memory that all clients together may use.
 ///
-/// A request takes memory once more of it was received than one read brings, until it is answered. (A length
-/// that is only announced keeps nobody out.) Values take memory on their way to a client. Small messages have
-/// a part of their own, so that a few large requests, finished or not, never keep the others out.
+/// A request is charged from the moment more than one read's worth has arrived until it is answered, so
+/// merely announcing a length blocks nobody. Values are charged while they are sent to a client. Small
+/// messages have a separate pool, so that a few large requests, complete or not, cannot starve them.
 #[derive(Clone, Debug)]
 pub struct Budget {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
 }
 
-/// Memory that was taken. Dropping this gives it back.
+/// Reserved memory, released on drop.
 pub type Charge = OwnedSemaphorePermit;
 
 /// The bytes in a unit of the budget.
@@ -31,13 +31,13 @@ impl Budget {
         Self { small: part(), large: part() }
     }
 
-    /// Takes memory, and waits until there is enough.
+    /// Reserves memory, waiting until enough is available.
     pub async fn charge(&self, bytes: usize) -> Charge {
         let permit = self.part(bytes).acquire_many_owned(units(bytes)).await;
         permit.expect("the semaphore is never closed")
     }
 
-    /// Takes memory if there is enough now.
+    /// Reserves memory if enough is available now.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
         self.part(bytes).try_acquire_many_owned(units(bytes)).ok()
     }

@@ -25,19 +25,19 @@ pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection whose other side acknowledges nothing for this long is considered dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The most messages in one write, and the bytes after which no more are added.
+/// The limits of one coalesced write, in messages and in bytes.
 pub const COALESCED_MESSAGES: usize = 1024;
 const COALESCED_BYTES: usize = 1 << 20;
 
 /// A write buffer that grew beyond this is freed once it is written, because there may be thousands of
 /// connections.
-const KEPT_BYTES: usize = 64 << 10;
+const RETAINED_BYTES: usize = 64 << 10;
 
 /// The same for the few connections between nodes, which carry the writes of many clients.
-const KEPT_PEER_BYTES: usize = 512 << 10;
+const RETAINED_PEER_BYTES: usize = 512 << 10;
 
-/// While a long frame arrives from a member, the owner is notified at most this often.
-const SIGNS_INTERVAL: Duration = Duration::from_millis(50);
+/// While a large frame arrives from a member, the owner is notified at most this often.
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a connection ended.
 #[derive(Debug, Error)]
@@ -52,10 +52,10 @@ pub enum ConnectionError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// Nothing was received in time.
-    #[error("no Hello came within {HELLO_TIMEOUT:?}")]
+    #[error("no Hello received within {HELLO_TIMEOUT:?}")]
     Silent,
     /// Too many other connections are without a handshake, and this one has been silent for longest.
-    #[error("no Hello came before other connections needed its place")]
+    #[error("evicted before its Hello: too many connections")]
     Evicted,
     /// The other side does not complete a frame, or does not read what it is sent.
     #[error("the connection made no progress for {PROGRESS_TIMEOUT:?}")]
@@ -66,21 +66,21 @@ pub enum ConnectionError {
 }
 
 impl ConnectionError {
-    /// Whether the other side's system answered that nobody listens there, so that the process is gone.
+    /// Whether the remote host refused the connection, which means that the process is not running.
     pub fn is_connection_refused(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 }
 
-/// The room for each read, in bytes.
+/// The buffer capacity for each read, in bytes.
 const READ_BYTES: usize = 16 << 10;
 
-/// The buffer for a frame may be this many times as large as the part that was received. To announce a long
+/// The buffer for a frame may be this many times as large as the part that was received. To announce a large
 /// frame is not enough.
 const BUFFER_GROWTH: usize = 16;
 
-/// The time limit for completing a frame that has begun, and for progress of a write. A slower peer would
-/// hold memory that others need.
+/// The timeout for completing a frame that has begun, and for progress of a write. A slower peer would hold
+/// memory that others need.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The reading half of a connection.
@@ -96,28 +96,28 @@ pub struct Reader {
     /// When the present, incomplete frame began, and how long the last one took.
     since: Option<Instant>,
     took: Duration,
-    signs: Option<Signs>,
+    liveness: Option<LivenessReporter>,
 }
 
-/// Says that the other side is alive while a long frame arrives from it, because heartbeats have to wait
-/// behind that.
-struct Signs {
+/// Reports that the peer is alive while a large frame arrives from it, because its heartbeats are queued
+/// behind that frame.
+struct LivenessReporter {
     heard: Box<dyn Fn() + Send>,
-    told: Instant,
+    last_report: Instant,
 }
 
-impl fmt::Debug for Signs {
+impl fmt::Debug for LivenessReporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Signs").field("told", &self.told).finish_non_exhaustive()
+        f.debug_struct("Signs").field("last_report", &self.last_report).finish_non_exhaustive()
     }
 }
 
-impl Signs {
+impl LivenessReporter {
     /// A part of the frame was received.
     fn heard(&mut self) {
         let now = Instant::now();
-        if now - self.told >= SIGNS_INTERVAL {
-            self.told = now;
+        if now - self.last_report >= LIVENESS_INTERVAL {
+            self.last_report = now;
             (self.heard)();
         }
     }
@@ -147,9 +147,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Calls `heard` now and then while a long frame arrives, because the other side is alive then.
+    /// Calls `heard` periodically while a large frame arrives.
     pub fn notify(&mut self, heard: impl Fn() + Send + 'static) {
-        self.signs = Some(Signs { heard: Box::new(heard), told: Instant::now() });
+        self.liveness = Some(LivenessReporter { heard: Box::new(heard), last_report: Instant::now() });
     }
 
     /// The next body, if all of it was received, and its memory, if there is enough now.
@@ -166,7 +166,7 @@ impl Reader {
         Some((body, self.charge.take()))
     }
 
-    /// Takes the next body from the buffer, if all of it was received. A long one takes the buffer's memory
+    /// Takes the next body from the buffer, if all of it was received. A large one takes the buffer's memory
     /// with it, which the connection would otherwise keep as long as it is open.
     fn take(&mut self) -> Result<Option<Bytes>, FrameError> {
         let body = self.decoder.decode(&mut self.buffer)?;
@@ -195,7 +195,7 @@ impl Reader {
                 self.took = self.since.take().map_or(Duration::ZERO, |since| since.elapsed());
                 return Ok((body, self.charge.take()));
             }
-            // Reads the rest in few pieces if its memory is accounted for, or if it comes from another node.
+            // Reads the rest in few chunks if its memory is accounted for, or if it comes from another node.
             // Growing the buffer copies what was received.
             let missing = match announced {
                 Some(length) if self.budget.is_none() || self.charge.is_some() => {
@@ -215,8 +215,8 @@ impl Reader {
             if count == 0 {
                 return Err(ConnectionError::Closed);
             }
-            if let (Some(signs), Some(_)) = (&mut self.signs, announced) {
-                signs.heard();
+            if let (Some(liveness), Some(_)) = (&mut self.liveness, announced) {
+                liveness.heard();
             }
         }
     }
@@ -239,7 +239,7 @@ pub fn split(stream: TcpStream) -> io::Result<(Reader, OwnedWriteHalf)> {
             begun: None,
             since: None,
             took: Duration::ZERO,
-            signs: None,
+            liveness: None,
         },
         write,
     ))
@@ -250,8 +250,8 @@ pub async fn receive<T: Serialize + DeserializeOwned>(reader: &mut Reader) -> Re
     Ok(receive_charged(reader).await?.0)
 }
 
-/// Receives the next message of another node. Its entries share one piece of memory. A short frame is copied,
-/// because its buffer may hold other messages. A long one takes at least half of the buffer that it came in.
+/// Receives the next message of another node. Its entries share one allocation. A small frame is copied,
+/// because its buffer may hold other messages. A large one takes at least half of the buffer that it came in.
 pub async fn receive_entries<T: Serialize + DeserializeOwned>(
     reader: &mut Reader,
 ) -> Result<T, ConnectionError> {
@@ -284,7 +284,7 @@ pub async fn send<T: Serialize>(writer: &mut OwnedWriteHalf, message: &T) -> io:
     writer.write_all(&buffer).await
 }
 
-/// Sends bytes as they are.
+/// Sends bytes without framing.
 pub async fn send_raw(writer: &mut OwnedWriteHalf, bytes: &[u8]) -> Result<(), ConnectionError> {
     timeout(PROGRESS_TIMEOUT, writer.write_all(bytes)).await.map_err(|_| ConnectionError::Stalled)??;
     Ok(())
@@ -296,7 +296,7 @@ pub async fn send_all<T: Serialize>(
     messages: impl IntoIterator<Item = T>,
     buffer: &mut BytesMut,
 ) -> Result<(), ConnectionError> {
-    send_within(writer, messages, whole, buffer, KEPT_BYTES).await
+    send_encoded(writer, messages, whole, buffer, RETAINED_BYTES).await
 }
 
 /// Like [`send_all`], to another node.
@@ -305,7 +305,7 @@ pub async fn send_all_to_peer<T: Serialize>(
     messages: impl IntoIterator<Item = T>,
     buffer: &mut BytesMut,
 ) -> Result<(), ConnectionError> {
-    send_within(writer, messages, whole, buffer, KEPT_PEER_BYTES).await
+    send_encoded(writer, messages, whole, buffer, RETAINED_PEER_BYTES).await
 }
 
 /// Like [`send_all_to_peer`], for messages between members.
@@ -314,7 +314,7 @@ pub async fn send_to_member<P: Payload>(
     frames: impl IntoIterator<Item = OutgoingFrame<P>>,
     buffer: &mut BytesMut,
 ) -> Result<(), ConnectionError> {
-    send_within(writer, frames, OutgoingFrame::encode, buffer, KEPT_PEER_BYTES).await
+    send_encoded(writer, frames, OutgoingFrame::encode, buffer, RETAINED_PEER_BYTES).await
 }
 
 /// Encodes all of a message.
@@ -325,12 +325,12 @@ fn whole<T: Serialize>(message: &T, out: &mut BytesMut) -> Option<Bytes> {
 
 /// Encodes and writes the messages. `encode` may return the end of a message, which is written without a
 /// copy.
-async fn send_within<T>(
+async fn send_encoded<T>(
     writer: &mut (impl AsyncWrite + Unpin),
     messages: impl IntoIterator<Item = T>,
     encode: impl Fn(&T, &mut BytesMut) -> Option<Bytes>,
     buffer: &mut BytesMut,
-    kept: usize,
+    retained: usize,
 ) -> Result<(), ConnectionError> {
     for message in messages {
         let end = encode(&message, buffer);
@@ -342,7 +342,7 @@ async fn send_within<T>(
         }
     }
     flush(writer, buffer).await?;
-    if buffer.capacity() > kept {
+    if buffer.capacity() > retained {
         *buffer = BytesMut::new();
     }
     Ok(())
@@ -368,7 +368,7 @@ async fn write_out(
     Ok(())
 }
 
-/// Opens a connection to another node, and shakes hands.
+/// Connects to another node and performs the handshake.
 pub async fn connect(
     address: &str,
     hello: &Hello,
@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_keeps_no_long_frames_memory() {
+    async fn a_connection_releases_the_buffer_of_a_large_frame() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("its address");
         let (near, far) = tokio::join!(TcpStream::connect(address), listener.accept());

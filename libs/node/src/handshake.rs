@@ -27,13 +27,13 @@ pub struct LocalIdentity {
     pub node: NodeId,
     /// Its cluster, once it belongs to one.
     pub cluster: Option<ClusterId>,
-    /// The commit index that clients are told.
+    /// The commit index reported to clients.
     pub committed: Version,
 }
 
 /// The part of a server that takes the connections of a [`PeerListener`].
 pub trait PeerHandler: Send + Sync + 'static {
-    /// This node at present.
+    /// This node's current identity.
     fn identity(&self) -> LocalIdentity;
 
     /// Accepts or refuses a connection by its role, and serves it to its end.
@@ -51,7 +51,7 @@ pub struct PeerListener<H> {
 /// A connection whose `Hello` has the right version and cluster, and is not answered yet.
 #[derive(Debug)]
 pub struct Handshake {
-    /// What the other side says it is.
+    /// The role that the other side claims.
     pub role: Role,
     /// The negotiated version of the protocol.
     pub version: u16,

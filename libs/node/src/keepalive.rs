@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_has_stood_down_sends_no_keepalives() {
+    fn a_node_that_has_stepped_down_sends_no_keepalives() {
         let recipients = |role, leader| {
             let promise = Epoch::new(5, NodeId::new(leader));
             [2, 3].map(|member| is_recipient(role, promise, NodeId::new(member)))

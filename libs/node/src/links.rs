@@ -22,9 +22,9 @@ use crate::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
 use crate::keepalive::is_keepalive;
 use crate::routes::{Inbound, OutgoingFrame, Routes};
 
-/// The shortest and the longest pause between attempts to connect. The pause doubles each time.
-const MIN_PAUSE: Duration = Duration::from_millis(20);
-const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// The bounds of the exponential backoff between connection attempts.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The events of a connection to another node, for the owner of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,9 +33,9 @@ pub enum PeerEvent<P = EvaluatedWrite> {
     Up(NodeId),
     /// The link to it broke.
     Down(NodeId),
-    /// Its system has refused a connection.
+    /// Its host refused a connection.
     Refused(NodeId),
-    /// A keepalive, or a part of a long message, was received from it.
+    /// A keepalive, or a part of a large message, was received from it.
     Heard(NodeId),
     /// It sent a message.
     Message {
@@ -52,9 +52,9 @@ pub enum PeerEvent<P = EvaluatedWrite> {
 pub struct Peers<E, P = EvaluatedWrite> {
     /// This node.
     pub me: NodeId,
-    /// The way for this node's messages.
+    /// The routes for this node's messages.
     pub routes: Arc<Routes<P>>,
-    /// Where the members are.
+    /// The members' addresses.
     pub address_book: Arc<AddressBook>,
     /// The queue of the owner.
     pub events: Sender<E>,
@@ -117,18 +117,18 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
     }
 }
 
-/// Keeps the link to `member` open for ever. Notifies the owner when it opens and when it breaks.
+/// Keeps the link to `member` open forever. Notifies the owner when it opens and when it breaks.
 async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterId, member: Member) {
     let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me });
     let events = &peers.events;
-    let mut pause = MIN_PAUSE;
+    let mut pause = MIN_BACKOFF;
     let mut reported = false;
     loop {
         match peers.address_book.reach(&member, |member| open(&hello, member)).await {
             Ok(((mut reader, writer), member)) => {
-                reader.notify(signs_of_life(member.node, events.clone()));
+                reader.notify(report_liveness(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
-                (pause, reported) = (MIN_PAUSE, false);
+                (pause, reported) = (MIN_BACKOFF, false);
                 let (connection, messages) = peers.routes.connect(member.node);
                 if events.send(PeerEvent::Up(member.node).into()).await.is_err() {
                     return;
@@ -149,7 +149,7 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
                     tracing::debug!(peer = %member.node, "cannot connect: {error}");
                 } else {
                     reported = true;
-                    tracing::info!(peer = %member.node, address = member.address, "cannot connect, and goes on trying: {error}");
+                    tracing::info!(peer = %member.node, address = member.address, "cannot connect, retrying: {error}");
                 }
                 if error.is_connection_refused()
                     && events.send(PeerEvent::Refused(member.node).into()).await.is_err()
@@ -158,9 +158,9 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
                 }
             }
         }
-        // Nodes that lost each other at the same moment should not retry at the same moment.
+        // Jitter keeps nodes that disconnected together from retrying together.
         sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-        pause = (pause * 2).min(MAX_PAUSE);
+        pause = (pause * 2).min(MAX_BACKOFF);
     }
 }
 
@@ -174,7 +174,7 @@ async fn open(hello: &Hello, member: Member) -> Result<(Reader, OwnedWriteHalf),
 }
 
 /// Tells the owner that a member is alive.
-fn signs_of_life<E: OwnerEvent<P>, P>(member: NodeId, owner: Sender<E>) -> impl Fn() + Send + 'static {
+fn report_liveness<E: OwnerEvent<P>, P>(member: NodeId, owner: Sender<E>) -> impl Fn() + Send + 'static {
     move || {
         // If the owner's queue is full, it has enough other messages of this member.
         let _ = owner.try_send(PeerEvent::Heard(member).into());
@@ -194,7 +194,7 @@ async fn read<E: OwnerEvent<P>, P: Payload>(
                     return ConnectionError::Closed;
                 }
             }
-            Ok(_) => return ConnectionError::Refused("it sent a request instead of a reply".to_owned()),
+            Ok(_) => return ConnectionError::Refused("expected a reply, received a request".to_owned()),
             Err(error) => return error,
         }
     }
@@ -224,7 +224,7 @@ pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     writer: OwnedWriteHalf,
 ) -> ConnectionError {
     reader.set_limit(PEER_FRAME_LIMIT, None);
-    reader.notify(signs_of_life(from, peers.events.clone()));
+    reader.notify(report_liveness(from, peers.events.clone()));
     tokio::select! {
         ended = read_requests(reader, from, &inbound, &peers.events) => ended,
         ended = write(writer, replies) => ended,
@@ -247,13 +247,13 @@ async fn read_requests<E: OwnerEvent<P>, P: Payload>(
             }
             Ok(mut envelope) if !envelope.body.is_reply() => {
                 if !inbound.mark(&mut envelope) {
-                    return ConnectionError::Refused("the number of its request is too large".to_owned());
+                    return ConnectionError::Refused("correlation id is too large".to_owned());
                 }
                 if events.send(PeerEvent::Message { from, envelope }.into()).await.is_err() {
                     return ConnectionError::Closed;
                 }
             }
-            Ok(_) => return ConnectionError::Refused("it sent a reply instead of a request".to_owned()),
+            Ok(_) => return ConnectionError::Refused("expected a request, received a reply".to_owned()),
             Err(error) => return error,
         }
     }

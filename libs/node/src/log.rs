@@ -25,7 +25,7 @@ const REPLAY_BYTES: u64 = 4 << 20;
 pub struct LogOptions {
     /// Whether the log must exist already. A member that has lost its log has forgotten its votes.
     pub must_exist: bool,
-    /// Those of its files.
+    /// The options of the write-ahead log.
     pub files: wal::Options,
     /// The bytes to keep for replicas that lag.
     pub retain_bytes: u64,
@@ -45,10 +45,10 @@ pub struct Synced {
     pub took: Duration,
 }
 
-/// Called at most once, when nothing more can become durable: the reason. The process should end.
+/// Called at most once, when nothing more can become durable: the reason. The process should exit.
 pub type OnFailure = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Comes back when a batch is durable.
+/// Returned by the log when a batch is durable.
 #[derive(Debug)]
 struct Ticket<P> {
     persist: Option<PersistId>,
@@ -102,7 +102,8 @@ pub enum OpenLogError {
 }
 
 impl OpenLogError {
-    /// Whether data of this node is lost for good. The node may have made promises that it no longer knows.
+    /// Whether data of this node is lost permanently. The node may have made promises that it no longer
+    /// knows.
     pub const fn is_loss(&self) -> bool {
         match self {
             Self::Open(error) => matches!(
@@ -162,8 +163,8 @@ impl<P: Payload> LogWriter<P> {
         let on_group = move |group: wal::DurableGroup<Ticket<P>>| {
             let last = group.tickets.iter().filter_map(|ticket| ticket.persist).next_back();
             let (records, bytes) = (group.records, group.bytes);
-            // The owner must know first. A client that hears of a write acknowledged with this vote, and asks
-            // this node, must find the write durable.
+            // Notify the owner first: a client that sees a write acknowledged with this vote and then reads
+            // from this node must find the write durable.
             on_durable(last, Synced { records, bytes, took: group.write_time + group.sync_time });
             for message in group.tickets.into_iter().flat_map(|ticket| ticket.when_durable) {
                 routes.send(message);
@@ -174,15 +175,15 @@ impl<P: Payload> LogWriter<P> {
             failed(&format!("the log cannot be written: {error}: {}", error.source));
         })?;
         let (waiting, retain_bytes) = (VecDeque::new(), options.retain_bytes);
-        let mut journal =
+        let mut log_writer =
             Self { writer, waiting, retain_bytes, on_failure, failed: false, saves_space: false };
-        let recovered = journal.recover(&found, &reader, applied)?;
-        Ok((journal, recovered))
+        let recovered = log_writer.recover(&found, &reader, applied)?;
+        Ok((log_writer, recovered))
     }
 
-    /// Describes the log for the replica. A log that does not reach up to the state is begun anew after it.
-    /// In that case, the process ended between the installation of a snapshot and its record in the log, or
-    /// before the log had synced entries that other nodes committed.
+    /// Builds the replica's view of the log. A log that ends before the state is reset to follow it. That
+    /// happens if the process exited between installing a snapshot and logging it, or before it synced
+    /// entries that other nodes committed.
     fn recover(
         &mut self,
         found: &wal::Recovered,
@@ -195,7 +196,7 @@ impl<P: Payload> LogWriter<P> {
             return Err(OpenLogError::Gap { base, applied });
         }
         if reader.mark(applied.version.get()).map(entry_id) != Some(applied) {
-            tracing::warn!(log = %entry_id(found.last), state = %applied, "the log ends before the state; it begins anew after it");
+            tracing::warn!(log = %entry_id(found.last), state = %applied, "the log ends before the state; resetting the log");
             self.submit(&[LogRecord::Base(applied)], None, Vec::new());
             let (base, last) = (applied, applied);
             return Ok(Recovered {
@@ -233,7 +234,7 @@ impl<P: Payload> LogWriter<P> {
         self.push();
     }
 
-    /// Hands over the batches that found the queue full, as far as there is room now.
+    /// Submits the waiting batches, as far as the queue has capacity.
     pub fn push(&mut self) {
         while let Some(batch) = self.waiting.pop_front() {
             if self.failed {
@@ -244,7 +245,7 @@ impl<P: Payload> LogWriter<P> {
                 Err(wal::SubmitError::Full(batch)) => return self.waiting.push_front(batch),
                 Err(wal::SubmitError::Closed) => self.fail("the log has stopped"),
                 Err(wal::SubmitError::Invalid(reason)) => {
-                    self.fail(&format!("the log refuses a record: {reason}"));
+                    self.fail(&format!("the log rejected a record: {reason}"));
                 }
             }
         }
@@ -302,7 +303,7 @@ impl<P: Payload> LogWriter<P> {
     /// out of proportion. Without them, the replica would have to be restored again and again as long as
     /// clients write.
     ///
-    /// If the disk has no room for the next segment, nothing is kept for lagging replicas, because a trimmed
+    /// If the disk has no space for the next segment, nothing is kept for lagging replicas, because a trimmed
     /// segment can be used again.
     ///
     /// Files up to the one with the number `damaged` are always dropped as soon as they are superfluous.
@@ -371,7 +372,7 @@ pub fn read_entries<P: Payload>(
     reader.read(from.get(), max_bytes)?.into_iter().map(decode).collect()
 }
 
-/// Converts a record for the log.
+/// Converts a record to the log's representation.
 fn record<P>(record: &LogRecord<P>) -> wal::Record {
     match record {
         LogRecord::Promise(epoch) => wal::Record::Promise { epoch: wal_epoch(*epoch) },
@@ -382,25 +383,25 @@ fn record<P>(record: &LogRecord<P>) -> wal::Record {
     }
 }
 
-/// An epoch, as the log has it.
+/// Converts an epoch to the log's representation.
 #[must_use]
 pub const fn wal_epoch(epoch: Epoch) -> wal::Epoch {
     wal::Epoch { counter: epoch.counter(), node: epoch.node().get() }
 }
 
-/// The place of an entry, as the log has it.
+/// Converts an entry id to the log's representation.
 #[must_use]
 pub const fn mark(id: EntryId) -> wal::Mark {
     wal::Mark { epoch: wal_epoch(id.epoch), version: id.version.get() }
 }
 
-/// An epoch of the log.
+/// Converts an epoch from the log's representation.
 #[must_use]
 pub const fn epoch(epoch: wal::Epoch) -> Epoch {
     Epoch::new(epoch.counter, NodeId::new(epoch.node))
 }
 
-/// The entry at a place of the log.
+/// Converts an entry id from the log's representation.
 #[must_use]
 pub const fn entry_id(mark: wal::Mark) -> EntryId {
     EntryId::new(epoch(mark.epoch), Version::new(mark.version))

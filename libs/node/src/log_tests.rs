@@ -29,7 +29,7 @@ fn message(number: u64) -> Outgoing {
 }
 
 struct Opened {
-    journal: LogWriter,
+    log_writer: LogWriter,
     recovered: Recovered,
     done: Receiver<PersistId>,
     routes: Arc<Routes>,
@@ -43,9 +43,9 @@ fn open_with(dir: &Path, options: LogOptions, applied: EntryId) -> Result<Opened
         let _ = last.map(|last| to_done.send(last));
     };
     let on_failure = Arc::new(|reason: &str| panic!("{reason}"));
-    let (journal, recovered) =
+    let (log_writer, recovered) =
         LogWriter::open(dir, options, applied, Arc::clone(&routes), on_durable, on_failure)?;
-    Ok(Opened { journal, recovered, done, routes })
+    Ok(Opened { log_writer, recovered, done, routes })
 }
 
 fn open(dir: &Path, applied: EntryId) -> Result<Opened, OpenLogError> {
@@ -56,18 +56,18 @@ fn open(dir: &Path, applied: EntryId) -> Result<Opened, OpenLogError> {
 fn log_up_to(last: u64) -> TempDir {
     let dir = TempDir::new().expect("a directory");
     let mut opened = open(dir.path(), EntryId::ZERO).expect("a new log");
-    opened.journal.submit(&(1..=last).map(entry).collect::<Vec<_>>(), None, Vec::new());
-    opened.journal.close();
+    opened.log_writer.submit(&(1..=last).map(entry).collect::<Vec<_>>(), None, Vec::new());
+    opened.log_writer.close();
     dir
 }
 
 #[test]
-fn what_waits_for_the_log_leaves_in_order_after_the_owner_knows_and_the_disk_has_it() {
+fn messages_are_sent_in_order_after_the_sync_is_reported() {
     let dir = TempDir::new().expect("a directory");
-    let Opened { mut journal, done, routes, .. } = open(dir.path(), EntryId::ZERO).expect("a new log");
-    let (_way, mut sent) = routes.connect(PEER);
+    let Opened { mut log_writer, done, routes, .. } = open(dir.path(), EntryId::ZERO).expect("a new log");
+    let (_outbound, mut sent) = routes.connect(PEER);
     for number in 1..=20 {
-        journal.submit(
+        log_writer.submit(
             &[entry(number)],
             Some(PersistId(number)),
             vec![message(2 * number), message(2 * number + 1)],
@@ -93,17 +93,17 @@ fn what_waits_for_the_log_leaves_in_order_after_the_owner_knows_and_the_disk_has
         let left = open(copy.path(), EntryId::ZERO).expect("a log").recovered.last;
         assert!(left >= id(number), "a message left although the log ends at {left}");
     }
-    journal.close();
+    log_writer.close();
 }
 
 #[test]
-fn a_message_that_waits_for_nothing_new_still_waits_its_turn() {
+fn a_message_of_an_empty_batch_waits_for_earlier_batches() {
     let dir = TempDir::new().expect("a directory");
-    let Opened { mut journal, routes, .. } = open(dir.path(), EntryId::ZERO).expect("a new log");
-    let (_way, mut sent) = routes.connect(PEER);
-    journal.submit(&[entry(1)], Some(PersistId(1)), vec![message(1)]);
-    journal.submit(&[], None, vec![message(2)]);
-    journal.close();
+    let Opened { mut log_writer, routes, .. } = open(dir.path(), EntryId::ZERO).expect("a new log");
+    let (_outbound, mut sent) = routes.connect(PEER);
+    log_writer.submit(&[entry(1)], Some(PersistId(1)), vec![message(1)]);
+    log_writer.submit(&[], None, vec![message(2)]);
+    log_writer.close();
     assert_eq!([1, 2].map(|_| PeerEnvelope::from(sent.try_recv().expect("a message")).correlation), [1, 2]);
 }
 
@@ -116,7 +116,7 @@ fn a_log_is_read_back_behind_the_state() {
 }
 
 #[test]
-fn a_state_that_is_ahead_of_the_log_has_the_log_start_anew_after_it() {
+fn a_log_that_ends_before_the_state_is_reset() {
     let dir = log_up_to(3);
     let recovered = open(dir.path(), id(5)).expect("the log").recovered;
     assert_eq!((recovered.base, recovered.last, recovered.applied), (id(5), id(5), id(5)));
@@ -135,11 +135,11 @@ fn a_member_whose_log_is_gone_is_refused() {
 }
 
 #[test]
-fn a_state_older_than_the_log_reaches_back_is_refused() {
+fn a_gap_between_state_and_log_is_refused() {
     let dir = TempDir::new().expect("a directory");
     let mut opened = open(dir.path(), EntryId::ZERO).expect("a new log");
-    opened.journal.submit(&[LogRecord::Base(id(10)), entry(11)], None, Vec::new());
-    opened.journal.close();
+    opened.log_writer.submit(&[LogRecord::Base(id(10)), entry(11)], None, Vec::new());
+    opened.log_writer.close();
     let error = open(dir.path(), id(9)).map(|_| ()).expect_err("a gap");
     assert!(
         matches!(error, OpenLogError::Gap { base, applied } if base == id(10) && applied == id(9)),
@@ -149,18 +149,18 @@ fn a_state_older_than_the_log_reaches_back_is_refused() {
 }
 
 #[test]
-fn a_damaged_file_goes_only_as_far_as_the_state_is_durable() {
+fn a_damaged_segment_is_trimmed_only_if_the_durable_state_covers_it() {
     let dir = log_up_to(20);
-    let Opened { mut journal, done, .. } = open(dir.path(), id(20)).expect("the log");
-    journal.roll();
-    journal.submit(&[entry(21)], Some(PersistId(1)), Vec::new());
+    let Opened { mut log_writer, done, .. } = open(dir.path(), id(20)).expect("the log");
+    log_writer.roll();
+    log_writer.submit(&[entry(21)], Some(PersistId(1)), Vec::new());
     done.recv().expect("it is durable");
-    let damaged = journal.first_segment();
-    assert_eq!(journal.reader().highest_upto(damaged), 20);
-    assert_eq!(journal.trim(id(20), None, None), EntryId::ZERO, "a short log is kept whole");
-    assert_eq!(journal.trim(id(19), None, Some(damaged)), EntryId::ZERO, "entry 20 is nowhere else");
-    assert_eq!(journal.first_segment(), damaged);
+    let damaged = log_writer.first_segment();
+    assert_eq!(log_writer.reader().highest_upto(damaged), 20);
+    assert_eq!(log_writer.trim(id(20), None, None), EntryId::ZERO, "a short log is kept whole");
+    assert_eq!(log_writer.trim(id(19), None, Some(damaged)), EntryId::ZERO, "entry 20 is nowhere else");
+    assert_eq!(log_writer.first_segment(), damaged);
     // A replica that is being restored may need it, but cannot have it.
-    assert_eq!(journal.trim(id(20), Some(Version::new(5)), Some(damaged)), id(20));
-    assert_eq!(journal.first_segment(), damaged + 1);
+    assert_eq!(log_writer.trim(id(20), Some(Version::new(5)), Some(damaged)), id(20));
+    assert_eq!(log_writer.first_segment(), damaged + 1);
 }

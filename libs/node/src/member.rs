@@ -1,6 +1,5 @@
-//! A server as a member of its ensemble: the replica, and what it needs to speak to others. It is for servers
-//! that decide about their clients' requests by themselves, and have the replica order and keep what they
-//! come to.
+//! A server's replica and its connections to the other members, for servers that evaluate requests themselves
+//! and use the replica only to order and persist the results.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use crate::keepalive::{Keepalive, is_recipient};
 use crate::{Links, PeerEvent, Peers};
 
-/// How long the servers may take to agree on a change of the members before it is tried again.
+/// How long the servers may take to agree on a membership change before it is tried again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The token of a change of the members. Those of clients' requests count from 1.
+/// The token of a membership change. Those of clients' requests count from 1.
 pub const CHANGE: Token = Token(u64::MAX);
 
 /// How long a client's `sync` may take before it is tried again.
@@ -32,7 +31,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 /// The members of the applied state.
 pub type Members = Arc<Mutex<Configuration>>;
 
-/// The server decides about requests before they come here. So the replica sees only the members.
+/// The state machine of a server that evaluates requests itself. The replica sees only its membership.
 #[derive(Debug)]
 pub struct Decided<P>(Members, PhantomData<P>);
 
@@ -65,7 +64,7 @@ pub struct Member<P: Payload> {
     /// The other members.
     others: Vec<NodeId>,
     closing: CancellationToken,
-    /// Where servers were seen, whatever the configuration says.
+    /// The observed addresses of servers, which may differ from the configured ones.
     located: BTreeMap<NodeId, String>,
     /// The moment that timestamps count from.
     origin: Instant,
@@ -106,7 +105,7 @@ impl<P: Payload> Member<P> {
         Timestamp::from_micros(u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// Tells the replica something.
+    /// Passes an input to the replica.
     pub fn handle(&mut self, input: Input<P, Infallible>) {
         if let (Input::Tick, Some(keepalive)) = (&input, &self.keepalive) {
             keepalive.tick();
@@ -115,7 +114,7 @@ impl<P: Payload> Member<P> {
         self.replica.handle(now, input);
     }
 
-    /// Tells the replica what another server says.
+    /// Passes a peer event to the replica.
     pub fn on_peer(&mut self, event: PeerEvent<P>) {
         let input = match event {
             PeerEvent::Message { from, envelope } => Input::Message { from, envelope },
@@ -129,8 +128,8 @@ impl<P: Payload> Member<P> {
         self.handle(input);
     }
 
-    /// Logs transactions. If this server leads no more, they are dropped: their clients' requests are asked
-    /// again.
+    /// Proposes transactions. If this server is no longer the leader, they are dropped and their requests are
+    /// retried.
     pub fn propose(&mut self, log: Vec<P>) {
         let now = self.now();
         for payload in log {
@@ -160,7 +159,7 @@ impl<P: Payload> Member<P> {
         self.handle(Input::Change { token: CHANGE, request, dry_run: false, deadline });
     }
 
-    /// Finds out up to where the log is committed by now.
+    /// Starts a read barrier, which completes when the state has every write committed before it.
     pub fn sync(&mut self, number: u64) {
         let deadline = self.now() + SYNC_TIMEOUT;
         self.handle(Input::Barrier { token: Token(number), deadline });
@@ -224,7 +223,7 @@ impl<P: Payload> Member<P> {
         self.reconfigured();
     }
 
-    /// Whether the log has a change of the members that is not committed.
+    /// Whether the log has a membership change that is not committed.
     #[must_use]
     pub fn is_rearranging(&self) -> bool {
         self.replica.configuration().id != self.replica.committed_configuration().id

@@ -10,11 +10,11 @@ use quorumkv_protocol::{NodeId, frame};
 use quorumkv_replica::Outgoing;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// The most messages that wait for one connection. Beyond it, messages are dropped: the protocol sends again
+/// The maximum number of queued messages per connection. Further ones are dropped; the protocol retransmits
 /// what matters.
 pub const QUEUED_MESSAGES: usize = 4096;
 
-/// The most connections that members may have open to this node. Each member needs one.
+/// The maximum number of inbound connections from members. Each member needs one.
 const MAX_INBOUND: usize = 1024;
 
 /// Copying this many bytes takes longer than another system call.
@@ -31,7 +31,7 @@ pub enum OutgoingFrame<P = EvaluatedWrite> {
     Single(PeerEnvelope<P>),
     /// A message for several members.
     Shared {
-        /// That of this member.
+        /// The correlation id for this member.
         correlation: u64,
         /// The body that all of them get.
         body: Arc<SharedBody<P>>,
@@ -56,7 +56,7 @@ impl<P: Payload> SharedBody<P> {
 }
 
 impl<P: Payload> OutgoingFrame<P> {
-    /// Appends the message as one frame. The end of a long message is returned instead of copied, and has to
+    /// Appends the message as one frame. The end of a large message is returned instead of copied, and has to
     /// be sent after the rest.
     pub fn encode(&self, out: &mut BytesMut) -> Option<Bytes> {
         match self {
@@ -89,8 +89,8 @@ impl From<OutgoingFrame> for PeerEnvelope {
 /// the one that its request came on. Messages without a connection are dropped, as if it had broken.
 ///
 /// A member may have several connections open to this node: while it replaces a broken one, or when another
-/// process claims to be that member. Its replies must not go astray then, because another request may have
-/// the same correlation there.
+/// process claims to be that member. Its replies must not be misrouted, because another request may have the
+/// same correlation there.
 #[derive(Debug)]
 pub struct Routes<P = EvaluatedWrite> {
     connections: RwLock<Connections<P>>,
@@ -135,8 +135,9 @@ impl<P: Payload> Routes<P> {
         let mut shared: Option<Arc<SharedBody<P>>> = None;
         while let Some(message) = messages.next() {
             let body = &message.envelope.body;
-            let goes_on = messages.peek().is_some_and(|next| !body.is_reply() && next.envelope.body == *body);
-            if !goes_on && shared.is_none() {
+            let is_repeated =
+                messages.peek().is_some_and(|next| !body.is_reply() && next.envelope.body == *body);
+            if !is_repeated && shared.is_none() {
                 self.send(message);
                 continue;
             }
@@ -144,7 +145,7 @@ impl<P: Payload> Routes<P> {
             let body = shared
                 .take()
                 .unwrap_or_else(|| Arc::new(SharedBody { message: body, encoded: OnceLock::new() }));
-            shared = goes_on.then(|| Arc::clone(&body));
+            shared = is_repeated.then(|| Arc::clone(&body));
             queue(to, self.connections().requests.get(&to), OutgoingFrame::Shared { correlation, body });
         }
     }
@@ -207,8 +208,8 @@ pub struct Inbound<P = EvaluatedWrite> {
 }
 
 impl<P> Inbound<P> {
-    /// Records in a request that it came over this connection. Returns false if its correlation leaves no
-    /// room for that. Members count from 1, so theirs always do.
+    /// Records in a request that it came over this connection. Returns false if its correlation has no spare
+    /// bits for that. Members count from 1, so theirs always do.
     pub fn mark(&self, request: &mut PeerEnvelope<P>) -> bool {
         let is_small = request.correlation >> CORRELATION_BITS == 0;
         request.correlation |= u64::from(self.connection) << CORRELATION_BITS;
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_gets_its_message_whether_others_get_the_same_or_not() {
+    fn shared_and_single_messages_reach_their_recipients() {
         let routes = Arc::<Routes>::default();
         let mut connections: Vec<_> = (0..4).map(|node| routes.connect(NodeId::new(node))).collect();
         let doubt = |counter| PeerMessage::Doubt { epoch: Epoch::new(counter, NodeId::new(9)) };

@@ -75,7 +75,7 @@ impl Cluster {
         self.nodes.get_mut(&node).expect("a node").handle(self.now, input);
     }
 
-    /// Carries out what the replicas say until they say no more.
+    /// Executes the replicas' effects until there are none.
     fn settle(&mut self) {
         self.now = self.now + Duration::from_micros(100);
         loop {

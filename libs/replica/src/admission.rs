@@ -1,8 +1,8 @@
-//! Admission of writes to the leader's log: a short one enters at once, a long one in its turn.
+//! Admission control for the leader's log: small writes enter at once, large ones are queued.
 //!
-//! A logged write has to be replicated before it can be answered. So long writes wait here while much is
-//! under way. Then appends are answered soon, however large the values are. No follower gets hundreds of
-//! megabytes before the next heartbeat. And a write whose time runs out here is certainly not applied.
+//! A logged write must be replicated before it can be answered, so large writes wait here while many bytes
+//! are in flight. This keeps appends fast whatever the value size, and no follower receives hundreds of
+//! megabytes ahead of the next heartbeat. A write that times out in this queue is certainly not applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use crate::effects::Token;
 use crate::machine::{Machine, Request};
 use crate::time::Timestamp;
 
-/// A value is long if the [window](crate::Settings::window_bytes) has room for less than so many of it.
-const LONG_VALUES_PER_WINDOW: usize = 256;
+/// A value is large if fewer than this many fit in the [window](crate::Settings::window_bytes).
+const LARGE_VALUES_PER_WINDOW: usize = 256;
 
-/// The long values that a leader has logged in its epoch and that are not committed.
+/// The uncommitted large values that the leader has logged in its epoch.
 #[derive(Debug, Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlightValues {
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// How long the last of those that are committed took.
-    pub(crate) took: Duration,
+    /// The commit latency of the most recently committed one.
+    pub(crate) last_latency: Duration,
 }
 
 #[derive(Debug)]
@@ -33,50 +33,49 @@ struct Entry {
     since: Timestamp,
 }
 
-impl UnderWay {
-    /// A value of so many bytes was logged.
+impl InFlightValues {
+    /// Records a logged value.
     pub(crate) fn add(&mut self, version: Version, bytes: usize, now: Timestamp) {
         self.entries.push_back(Entry { version, bytes, since: now });
         self.bytes += bytes;
     }
 
-    /// Everything up to here is committed.
+    /// Releases the values that are committed up to `upto`.
     pub(crate) fn committed(&mut self, upto: Version, now: Timestamp) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.version <= upto) {
             self.bytes -= entry.bytes;
-            self.took = now.since(entry.since);
+            self.last_latency = now.since(entry.since);
         }
     }
 
-    /// Whether a long value may be logged now. One that is alone always may.
-    pub(crate) fn has_room<M: Machine>(&self, core: &Core<M>, bytes: usize) -> bool {
-        let Self { entries, bytes: under_way, .. } = self;
-        // Half of the room for what is not applied is left to short writes: they are refused where there is
-        // none.
-        let is_applied_in_time =
+    /// Whether a large value may be logged now. Always true if none is in flight.
+    pub(crate) fn has_capacity<M: Machine>(&self, core: &Core<M>, bytes: usize) -> bool {
+        let Self { entries, bytes: in_flight, .. } = self;
+        // Half of the apply backlog is reserved for small writes, which are rejected when it is full.
+        let apply_keeps_up =
             core.log.memory_bytes() <= core.settings.backlog_bytes / 2 + core.settings.cache_bytes;
-        is_applied_in_time && (entries.is_empty() || under_way + bytes <= core.settings.window_bytes)
+        apply_keeps_up && (entries.is_empty() || in_flight + bytes <= core.settings.window_bytes)
     }
 }
 
-/// Bytes of the value that a request brings.
+/// The size of the request's value.
 pub(crate) fn value_bytes(request: &impl Request) -> usize {
     request.value_bytes().unwrap_or(0)
 }
 
 impl<M: Machine> Core<M> {
-    /// Whether a value of so many bytes is long.
-    pub(crate) const fn is_long(&self, bytes: usize) -> bool {
-        bytes > self.settings.window_bytes / LONG_VALUES_PER_WINDOW
+    /// Whether a value of this size is subject to admission control.
+    pub(crate) const fn is_large(&self, bytes: usize) -> bool {
+        bytes > self.settings.window_bytes / LARGE_VALUES_PER_WINDOW
     }
 
-    /// Has a write wait: for the epoch to be established, or for its turn.
+    /// Queues a write until the epoch is established or the write is admitted.
     pub(crate) fn queue(&mut self, token: Token, request: M::Request, deadline: Timestamp) {
         if self.queued.len() >= self.settings.reads {
             return self.refuse(token, ErrorCode::Overloaded);
         }
-        // It may wait for long. A long one has its memory for itself already.
-        let request = if self.is_long(value_bytes(&request)) { request } else { request.detached() };
+        // The wait may be long, so release the shared buffer. A large value already owns its memory.
+        let request = if self.is_large(value_bytes(&request)) { request } else { request.detached() };
         self.queued.push((token, request, deadline));
     }
 }

@@ -1,21 +1,20 @@
-//! Changes of the cluster's members, as the leader decides about them (docs/design/membership.md).
+//! Membership changes on the leader (docs/design/membership.md).
 //!
-//! Voters come and go one at a time, so that the majorities before and after a change overlap; the next
-//! change waits until the one before is committed, and the first of a leader until an entry of its own epoch
-//! is, or two leaders could build on configurations that do not overlap (Ongaro 2014, §4.1, and the author's
-//! correction of 2015).
+//! Voters are added and removed one at a time, so that the majorities before and after a change overlap. Each
+//! change waits until the previous one is committed, and a leader's first change waits until an entry of its
+//! own epoch is. Otherwise two leaders could build on configurations that do not overlap (Ongaro 2014, §4.1,
+//! and the author's correction of 2015).
 //!
-//! A replacement is two such changes, made when the new node has caught up and not before, so that one that
-//! is given up has cost nothing. In which order depends on whether the old voter can still vote. If it can,
-//! the new one votes first: N+1 voters of which all can vote tolerate at least as many failures as N, where
-//! N−1 would tolerate fewer. If it cannot, it is removed first: of N−1 voters that all can vote just as many
-//! may fail as of N with a dead one among them, and the new node, which nobody relies on then, may fail as
-//! well. Voting before the dead one is gone, it would be needed: if it then lost its memory once more, as a
-//! node without a disk does at every restart, two voters of four would be gone for ever, and with them the
-//! quorum.
+//! A replacement consists of two such changes. Both wait until the new node has caught up, so an abandoned
+//! replacement costs nothing. Their order depends on whether the old voter is live. If it is, the new node is
+//! promoted first: N+1 live voters tolerate at least as many failures as N, whereas N−1 tolerate fewer. If it
+//! is not, it is removed first: N−1 live voters tolerate as many failures as N with one dead, and the new
+//! node, on which nothing depends yet, may fail too. If it were promoted first, the quorum would depend on
+//! it. Should it then lose its state again, as a diskless node does on every restart, two of four voters
+//! would be lost permanently, and the quorum with them.
 //!
-//! A member that moves to another address stays who it is: nobody comes or goes, and no majority changes. It
-//! is a new configuration all the same, since that is where everybody finds the others.
+//! A member that changes its address keeps its identity, so no majority changes. The move still needs a new
+//! configuration, because nodes look up addresses there.
 
 use std::sync::Arc;
 
@@ -32,7 +31,7 @@ use crate::progress::Phase;
 use crate::time::Timestamp;
 
 impl Leader {
-    /// A client wants to change the members. True if they have changed.
+    /// Handles a membership change request. Returns true if the configuration changed.
     pub(crate) fn change<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -45,10 +44,10 @@ impl Leader {
             core.out.answer(token, Reply::Refused(Refusal::EpochNotCommitted));
             return false;
         }
-        if core.is_known(token, request.request, request.since, deadline) {
+        if core.handle_retry(token, request.request, request.since, deadline) {
             return false;
         }
-        match self.changed(core, &request.change, request.force) {
+        match self.validate_change(core, &request.change, request.force) {
             Ok(_) if dry_run => core.out.answer(token, Reply::Permitted),
             Ok(next) => {
                 let floor = request.floor.min(request.request.sequence);
@@ -61,8 +60,7 @@ impl Leader {
         false
     }
 
-    /// Takes the next step of a replacement, if there is one to be taken now. True if the members have
-    /// changed.
+    /// Performs the next due step of a replacement. Returns true if the configuration changed.
     pub(crate) fn drive_replacements<M: Machine>(&mut self, core: &mut Core<M>) -> bool {
         let configuration = core.configurations.latest();
         let is_due = configuration.id.version <= core.committed && !configuration.replacements.is_empty();
@@ -74,21 +72,21 @@ impl Leader {
             .iter()
             .filter_map(|replacement| self.step(core, *replacement))
             .collect();
-        let next = steps.iter().find_map(|step| self.changed(core, step, false).ok());
+        let next = steps.iter().find_map(|step| self.validate_change(core, step, false).ok());
         next.is_some_and(|next| {
             self.configure(core, None, next);
             true
         })
     }
 
-    /// The next step of a replacement, if the time for it has come.
+    /// The next step of a replacement, if it is due.
     fn step<M: Machine>(&self, core: &Core<M>, Replacement { old, new }: Replacement) -> Option<Change> {
         let configuration = core.configurations.latest();
         let old_votes = configuration.is_voter(old);
         if configuration.is_voter(new) {
             return old_votes.then_some(Change::Remove(old));
         }
-        if self.lacks(core, new).is_some() {
+        if self.promotion_lag(core, new).is_some() {
             return None;
         }
         Some(if old_votes && !self.is_live(core, old) { Change::Remove(old) } else { Change::Promote(new) })
@@ -110,8 +108,8 @@ impl Leader {
         id
     }
 
-    /// The configuration after a change, or why it is not made.
-    fn changed<M: Machine>(
+    /// The configuration after a change, or the reason for refusing it.
+    fn validate_change<M: Machine>(
         &self,
         core: &Core<M>,
         change: &Change,
@@ -132,7 +130,7 @@ impl Leader {
                     return Err(Refusal::AlreadyMember(*node));
                 }
                 let learner = take(&mut next.learners, *node).ok_or(Refusal::UnknownNode(*node))?;
-                if let Some(behind) = self.lacks(core, *node) {
+                if let Some(behind) = self.promotion_lag(core, *node) {
                     return Err(Refusal::NotCaughtUp { node: *node, behind });
                 }
                 insert(&mut next.voters, learner);
@@ -155,26 +153,25 @@ impl Leader {
         let live = next.count(|voter| self.is_live(core, voter));
         let nodes = |of: &Configuration| of.voters.iter().map(|voter| voter.node).collect::<Vec<_>>();
         if nodes(&next) != nodes(current) && live < next.quorum() && !force {
-            let small = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-            return Err(Refusal::TooFewLive { live: small(live), needed: small(next.quorum()) });
+            let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+            return Err(Refusal::TooFewLive { live: to_u32(live), needed: to_u32(next.quorum()) });
         }
         Ok(next)
     }
 
-    /// Whether this node could carry its part now: it is this node itself, or it answers the leader and its
-    /// state is whole.
+    /// Whether `node` is the leader itself, or responds to it and has an undamaged state.
     pub(crate) fn is_live<M: Machine>(&self, core: &Core<M>, node: NodeId) -> bool {
         let silence = core.settings.quorum_silence;
-        let answers = self.progress.get(&node).is_some_and(|progress| {
+        let responds = self.progress.get(&node).is_some_and(|progress| {
             progress.matched > Version::ZERO && core.now.since(progress.heard) < silence && !progress.damaged
         });
-        node == core.me || (answers && core.links.contains(&node))
+        node == core.me || (responds && core.links.contains(&node))
     }
 
-    /// How many versions a node lacks that must hold more before it votes; `None` if it holds enough: the
-    /// configuration that it is a learner in, an entry of this epoch, and nearly everything else. It must
-    /// also answer.
-    pub(crate) fn lacks<M: Machine>(&self, core: &Core<M>, node: NodeId) -> Option<u64> {
+    /// The lag, in versions, of a node that is not ready for promotion; `None` if it is ready. A ready node
+    /// is live and holds the configuration that made it a learner, an entry of this epoch, and nearly all
+    /// other entries.
+    pub(crate) fn promotion_lag<M: Machine>(&self, core: &Core<M>, node: NodeId) -> Option<u64> {
         let last = core.log.last();
         let Some(progress) = self.progress.get(&node) else { return Some(last.get()) };
         let behind = last.since(progress.matched);
@@ -184,24 +181,24 @@ impl Leader {
     }
 }
 
-/// A new member must be new, and have an address that nobody has but those whose place it takes.
-fn check_new(configuration: &Configuration, new: &Member, goes: &[NodeId]) -> Result<(), Refusal> {
+/// Checks that the id is new, and that the address is unused except by the members being replaced.
+fn check_new(configuration: &Configuration, new: &Member, replaced: &[NodeId]) -> Result<(), Refusal> {
     if configuration.member(new.node).is_some() {
         return Err(Refusal::AlreadyMember(new.node));
     }
-    let stays = |member: &&Member| !goes.contains(&member.node);
-    match configuration.members().filter(stays).find(|member| member.address == new.address) {
+    let remains = |member: &&Member| !replaced.contains(&member.node);
+    match configuration.members().filter(remains).find(|member| member.address == new.address) {
         Some(member) => Err(Refusal::AddressTaken { by: member.node }),
         None => Ok(()),
     }
 }
 
-/// Begins to replace a voter, or gives a learner's place to another node.
+/// Starts replacing a voter, or replaces a learner.
 fn replace(next: &mut Configuration, old: NodeId, new: &Member) -> Result<(), Refusal> {
-    // A learner goes at once: `old` itself, or the one that was to replace `old` so far.
+    // A learner is removed immediately: either `old` itself, or its previously designated replacement.
     let learner = match next.replacements.iter().find(|known| known.old == old) {
         _ if next.is_learner(old) => Some(old),
-        // One that votes already is not given up: `old` is about to be removed.
+        // A replacement that already votes is not abandoned: `old` is about to be removed.
         Some(known) if next.is_voter(known.new) => return Err(Refusal::UnknownNode(old)),
         known => known.map(|known| known.new),
     };
@@ -210,8 +207,8 @@ fn replace(next: &mut Configuration, old: NodeId, new: &Member) -> Result<(), Re
     if learner.is_none() && voter.is_none() {
         return Err(Refusal::UnknownNode(old));
     }
-    let goes: Vec<NodeId> = learner.into_iter().chain(voter).collect();
-    check_new(next, new, &goes)?;
+    let replaced: Vec<NodeId> = learner.into_iter().chain(voter).collect();
+    check_new(next, new, &replaced)?;
     next.learners.retain(|member| Some(member.node) != learner);
     insert(&mut next.learners, new.clone());
     next.replacements.retain(|known| Some(known.new) != learner);
@@ -220,9 +217,9 @@ fn replace(next: &mut Configuration, old: NodeId, new: &Member) -> Result<(), Re
     Ok(())
 }
 
-/// Gives a member another address. Where another member is said to be there, `force` says that this one has
-/// been seen there: then the other gets the address that is left, until it says itself where it is. So
-/// members can take each other's places.
+/// Changes a member's address. If another member is configured at that address, `force` asserts that `moved`
+/// was observed there. The other member then gets the vacated address until it reports its own. This lets
+/// members swap addresses.
 fn relocate(next: &mut Configuration, moved: &Member, force: bool) -> Result<(), Refusal> {
     let known = next.member(moved.node).ok_or(Refusal::UnknownNode(moved.node))?;
     if known.address == moved.address {
@@ -243,23 +240,23 @@ fn relocate(next: &mut Configuration, moved: &Member, force: bool) -> Result<(),
     Ok(())
 }
 
-/// A replacement is finished when the new node votes and the old one does not, and given up when the new one
-/// is gone.
+/// A replacement is finished when the new node votes and the old one does not, and abandoned when the new
+/// node is removed.
 fn forget_finished_replacements(configuration: &mut Configuration) {
-    let goes_on = |Replacement { old, new }: &Replacement| {
+    let is_unfinished = |Replacement { old, new }: &Replacement| {
         configuration.is_learner(*new) || (configuration.is_voter(*new) && configuration.is_voter(*old))
     };
-    configuration.replacements = configuration.replacements.iter().copied().filter(goes_on).collect();
+    configuration.replacements = configuration.replacements.iter().copied().filter(is_unfinished).collect();
 }
 
 fn insert(members: &mut Vec<Member>, new: Member) {
-    let place = members.partition_point(|member| member.node < new.node);
-    members.insert(place, new);
+    let index = members.partition_point(|member| member.node < new.node);
+    members.insert(index, new);
 }
 
 fn take(members: &mut Vec<Member>, node: NodeId) -> Option<Member> {
-    let place = members.iter().position(|member| member.node == node)?;
-    Some(members.remove(place))
+    let index = members.iter().position(|member| member.node == node)?;
+    Some(members.remove(index))
 }
 
 #[cfg(test)]
@@ -304,14 +301,14 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_gives_its_place_at_once() {
+    fn a_learner_is_replaced_immediately() {
         assert_eq!(replaced(7, &at(8, 7)), Ok("8, 9, 9 for 3".to_owned()));
         assert_eq!(replaced(9, &at(8, 9)), Ok("7, 8, 8 for 3".to_owned()), "and with it whom it replaces");
         assert_eq!(replaced(3, &at(8, 3)), Ok("7, 8, 8 for 3".to_owned()), "the last request counts");
         assert_eq!(
             replaced(3, &at(8, 9)),
             Ok("7, 8, 8 for 3".to_owned()),
-            "the one that goes has that address"
+            "the replaced node has that address"
         );
     }
 
@@ -327,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_moves_stays_what_it_is() {
+    fn a_relocated_member_keeps_its_role() {
         let moved = |to: &Member, force: bool| {
             let mut next = configuration();
             relocate(&mut next, to, force)?;
@@ -346,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_goes_on_until_the_new_node_votes_alone() {
+    fn a_replacement_lasts_until_only_the_new_node_votes() {
         let mut next = configuration();
         take(&mut next.voters, node(3));
         forget_finished_replacements(&mut next);
@@ -356,9 +353,9 @@ mod tests {
         forget_finished_replacements(&mut next);
         assert_eq!(next.replacements, []);
 
-        let mut given_up = configuration();
-        take(&mut given_up.learners, node(9));
-        forget_finished_replacements(&mut given_up);
-        assert_eq!(given_up.replacements, []);
+        let mut abandoned = configuration();
+        take(&mut abandoned.learners, node(9));
+        forget_finished_replacements(&mut abandoned);
+        assert_eq!(abandoned.replacements, []);
     }
 }

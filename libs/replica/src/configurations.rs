@@ -1,5 +1,5 @@
-//! The configurations of the log. Each counts from the moment it is appended, long before it is committed;
-//! where its entry is dropped again, the one before it counts (docs/design/membership.md).
+//! The configurations in the log. Each takes effect when it is appended, not when it is committed. If its
+//! entry is truncated, the previous one is active again (docs/design/membership.md).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(crate) struct Configurations {
 }
 
 impl Configurations {
-    /// Those of a log whose entries after `applied`'s are these.
+    /// Rebuilds the list from the applied configuration and the unapplied entries.
     pub(crate) fn recover<P: Payload>(applied: Configuration, unapplied: &[Arc<Entry<P>>]) -> Self {
         let mut configurations = Self { known: vec![applied] };
         for entry in unapplied {
@@ -24,7 +24,7 @@ impl Configurations {
         configurations
     }
 
-    /// The one that counts: the newest that was appended.
+    /// The active configuration: the last one appended.
     pub(crate) fn latest(&self) -> &Configuration {
         self.known.last().expect("there is always a committed configuration")
     }
@@ -34,19 +34,19 @@ impl Configurations {
         self.known.first().expect("there is always a committed configuration")
     }
 
-    /// All that may yet count, the committed one first.
+    /// All that may still become active, the committed one first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Configuration> {
         self.known.iter()
     }
 
-    /// The entry was appended. True if it brought a configuration.
+    /// Records an appended entry. Returns true if it contains a configuration.
     pub(crate) fn append<P: Payload>(&mut self, entry: &Entry<P>) -> bool {
         let configuration = entry.configuration();
         self.known.extend(configuration.cloned());
         configuration.is_some()
     }
 
-    /// Every entry after `version` was dropped. True if the configuration that counted was among them.
+    /// Drops the configurations after `version`. Returns true if the active one was among them.
     pub(crate) fn truncate_after(&mut self, version: Version) -> bool {
         let before = self.known.len();
         self.known.retain(|configuration| configuration.id.version <= version);
@@ -54,13 +54,13 @@ impl Configurations {
         self.known.len() < before
     }
 
-    /// Everything up to `version` is committed. Returns the configurations that are past, oldest first.
+    /// Commits up to `version`. Returns the superseded configurations, oldest first.
     pub(crate) fn commit(&mut self, version: Version) -> Vec<Configuration> {
         let committed = self.known.partition_point(|configuration| configuration.id.version <= version);
         self.known.drain(..committed.saturating_sub(1)).collect()
     }
 
-    /// A snapshot with this configuration took the place of the log.
+    /// Resets to the configuration of an installed snapshot.
     pub(crate) fn reset(&mut self, configuration: Configuration) {
         self.known = vec![configuration];
     }
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_appended_configuration_counts_until_it_is_dropped() {
+    fn an_appended_configuration_is_active_until_truncated() {
         let mut configurations = Configurations::recover(Configuration::UNKNOWN, &[entry(3)]);
         assert_eq!(ids(&configurations), (EntryId::ZERO, id(3)));
         let opening: Entry = Entry { id: id(4), body: Body::Open.into() };
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_configuration_takes_the_place_of_those_before_it() {
+    fn a_committed_configuration_supersedes_earlier_ones() {
         let mut configurations =
             Configurations::recover(Configuration::UNKNOWN, &[entry(3), entry(5), entry(7)]);
         assert_eq!(configurations.commit(Version::new(2)), []);

@@ -1,6 +1,6 @@
 //! The state that all roles share: the log, and everything that is derived from it.
 //!
-//! A role is lent the core, and can change nothing else of the replica. The core knows no role.
+//! A role borrows the core and can change nothing else in the replica. The core does not depend on any role.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -25,7 +25,7 @@ use crate::sync_times::SyncTimes;
 use crate::time::Timestamp;
 use crate::waiting::Waiting;
 
-/// Nearly always, at most so many entries go together.
+/// The usual upper bound on the entries in one append, for preallocation.
 const USUAL_APPEND_ENTRIES: usize = 1024;
 
 /// The state that all roles share.
@@ -34,34 +34,34 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) settings: Settings,
     pub(crate) now: Timestamp,
     pub(crate) configurations: Configurations,
-    /// The configuration that no longer has this node, once it is certain that it was removed.
+    /// The configuration that removed this node, once the removal is certain.
     pub(crate) removed: Option<EntryId>,
-    /// Whether the configuration that made this node a member was dropped, as others know; until a leader
-    /// speaks to it.
+    /// Whether peers report that the configuration which added this node was truncated. Cleared on contact
+    /// with a leader.
     pub(crate) disowned: bool,
-    /// Whether a committed configuration that this process has seen had this node.
+    /// Whether this process has seen a committed configuration that includes this node.
     pub(crate) was_member: bool,
     /// The highest epoch that this replica follows or leads; it accepts nothing from lower ones.
     pub(crate) promise: Epoch,
-    /// The highest epoch that anybody has mentioned: the election must allocate a higher one.
+    /// The highest epoch seen in any message. The election must allocate a higher one.
     pub(crate) highest_seen: Epoch,
     pub(crate) log: Log<M::Payload>,
     pub(crate) committed: Version,
     pub(crate) applied: Version,
     pub(crate) machine: M,
     pub(crate) integrity: Integrity,
-    /// Peers that requests reach.
+    /// The connected peers.
     pub(crate) links: BTreeSet<NodeId>,
-    /// Whether all voters have older copies of their data, and nothing was committed since.
-    pub(crate) only_copies: bool,
+    /// Whether all voters were restored from older copies, and nothing was committed since.
+    pub(crate) restored_from_copies: bool,
     /// Whether the disk of this node is nearly full.
     pub(crate) disk_full: bool,
     pub(crate) waiting: Waiting,
-    /// Writes that came while this node was about to lead, and long ones that wait for their turn.
+    /// Writes received during the takeover, and large writes that await admission.
     pub(crate) queued: Vec<(Token, M::Request, Timestamp)>,
-    /// Memory for the next entries that this node makes.
+    /// The encoding buffer for this node's next entries.
     pub(crate) bodies: BytesMut,
-    /// The last batch that went to the disk, and the last that is back.
+    /// The last batch submitted to the log, and the last that is durable.
     pub(crate) persist: PersistId,
     pub(crate) persisted: PersistId,
     pub(crate) syncs: SyncTimes,
@@ -69,7 +69,7 @@ pub(crate) struct Core<M: Machine> {
 }
 
 impl<M: Machine> Core<M> {
-    /// That of a replica that was just started.
+    /// Builds the core from the recovered log.
     ///
     /// # Panics
     /// If `recovered` contradicts itself or the state.
@@ -93,7 +93,7 @@ impl<M: Machine> Core<M> {
         let promise = promised.max(recovered.last.epoch);
         let was_member = applied.member(me).is_some();
         let configurations = Configurations::recover(applied, &recovered.unapplied);
-        let is_alone = configurations.latest().count(|voter| voter != me) == 0;
+        let is_sole_voter = configurations.latest().count(|voter| voter != me) == 0;
         Self {
             me,
             syncs: SyncTimes::new(settings.slowest_sync),
@@ -109,9 +109,9 @@ impl<M: Machine> Core<M> {
             committed: recovered.applied.version,
             applied: recovered.applied.version,
             machine,
-            integrity: Integrity::recover(recovered, is_alone),
+            integrity: Integrity::recover(recovered, is_sole_voter),
             links: BTreeSet::new(),
-            only_copies: false,
+            restored_from_copies: false,
             disk_full: false,
             waiting: Waiting::default(),
             queued: Vec::new(),
@@ -122,13 +122,12 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// The members: the newest configuration of the log, committed or not, which is the one that counts.
+    /// The active configuration: the newest in the log, committed or not.
     pub(crate) fn configuration(&self) -> &Configuration {
         self.configurations.latest()
     }
 
-    /// Appends an entry to the log, in memory and on its way to the disk. True if another configuration
-    /// counts from now on.
+    /// Appends an entry in memory and submits it to the disk. Returns true if the configuration changed.
     #[must_use]
     pub(crate) fn append(&mut self, entry: Arc<Entry<M::Payload>>) -> bool {
         self.machine.appended(&entry);
@@ -136,19 +135,19 @@ impl<M: Machine> Core<M> {
         let is_reconfigured = self.configurations.append(&entry);
         self.out.log(LogRecord::Entry(entry));
         if is_reconfigured {
-            self.note_configuration();
+            self.on_configuration_changed();
         }
         is_reconfigured
     }
 
-    /// Appends an entry that this node made as a leader, and that brings no configuration.
+    /// Appends an entry that this node created as leader, and that contains no configuration.
     pub(crate) fn append_own(&mut self, entry: Arc<Entry<M::Payload>>) {
         let is_reconfigured = self.append(entry);
         debug_assert!(!is_reconfigured, "a caller that appends a configuration has to act upon it");
     }
 
-    /// Drops every entry after `version`, because a leader has others there. True if another configuration
-    /// counts from now on.
+    /// Truncates the entries after `version`, which conflict with the leader's. Returns true if the
+    /// configuration changed.
     #[must_use]
     pub(crate) fn truncate_after(&mut self, version: Version) -> bool {
         for dropped in self.log.truncate_after(version) {
@@ -157,19 +156,19 @@ impl<M: Machine> Core<M> {
         let is_reconfigured =
             mutant!(DroppedConfigurationCounts => false, else self.configurations.truncate_after(version));
         if is_reconfigured {
-            self.note_configuration();
+            self.on_configuration_changed();
         }
         is_reconfigured
     }
 
-    /// Another configuration counts from now on.
-    pub(crate) fn note_configuration(&mut self) {
+    /// Reports a new active configuration.
+    pub(crate) fn on_configuration_changed(&mut self) {
         self.disowned = false;
         let id = self.configuration().id;
         self.out.notice(Notice::Reconfigured { id });
     }
 
-    /// Everything up to `version` is committed: apply it and answer who waits for it.
+    /// Commits up to `version`: applies the entries and replies to their clients.
     pub(crate) fn commit(&mut self, version: Version) {
         if version <= self.committed {
             return;
@@ -177,16 +176,16 @@ impl<M: Machine> Core<M> {
         assert!(version <= self.log.last(), "only what is in the log can be committed");
         let first = self.committed.next();
         self.committed = version;
-        self.only_copies = false;
+        self.restored_from_copies = false;
         if mutant!(DamagedApplies => true, else !self.integrity.is_damaged()) {
-            self.hand_to_state(first);
+            self.apply_from(first);
         }
         self.waiting.committed(version, &self.log, &mut self.out);
         self.commit_configurations();
     }
 
-    /// Has what is committed from `first` on applied.
-    pub(crate) fn hand_to_state(&mut self, first: Version) {
+    /// Emits the committed entries from `first` on to be applied.
+    pub(crate) fn apply_from(&mut self, first: Version) {
         let mut next = first;
         let count = usize::try_from(self.committed.since(first.previous())).expect("they are in memory");
         self.out.effects.apply.reserve(count);
@@ -218,12 +217,12 @@ impl<M: Machine> Core<M> {
         entries
     }
 
-    /// Whether the entries in memory take all the room that there is for them.
+    /// Whether the entries in memory exceed their budget.
     pub(crate) const fn is_full(&self) -> bool {
         self.log.memory_bytes() > self.settings.backlog_bytes + self.settings.cache_bytes
     }
 
-    /// This batch, and all before it, are on disk.
+    /// Marks this batch and all earlier ones as durable.
     pub(crate) fn persisted(&mut self, id: PersistId) {
         self.log.persisted(id);
         let batches = id.0.saturating_sub(self.persisted.0);
@@ -231,7 +230,7 @@ impl<M: Machine> Core<M> {
         self.persisted = self.persisted.max(id);
     }
 
-    /// How long a leader waits for the acknowledgement of a short append before it sends that again.
+    /// How long a leader waits for the acknowledgement of a small append before it retransmits.
     pub(crate) fn append_timeout(&self) -> Duration {
         self.settings.resend + self.syncs.append_allowance(self.now)
     }
@@ -248,12 +247,12 @@ impl<M: Machine> Core<M> {
         effects
     }
 
-    /// Tells a client that its request failed.
+    /// Fails a client's request.
     pub(crate) fn refuse(&mut self, token: Token, code: ErrorCode) {
         self.out.answer(token, Reply::Failed { code, differing: None, evidence: None });
     }
 
-    /// A peer said something that no correct peer says; it is ignored.
+    /// Reports a message that no correct peer sends. The message is ignored.
     pub(crate) fn protocol_violation(&mut self, node: NodeId, what: &'static str) {
         self.out.notice(Notice::ProtocolViolation { node, what });
     }

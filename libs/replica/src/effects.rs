@@ -1,4 +1,4 @@
-//! The effects that the replica asks its shell to carry out.
+//! The effects that the replica asks its shell to execute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use quorumkv_protocol::membership::Refusal;
 use quorumkv_protocol::peer::{Compare, PeerEnvelope, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
 
-/// Names a client's request between the shell and the replica. Each is answered exactly once.
+/// Identifies a client request between the shell and the replica. Each is answered exactly once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);
 
-/// Numbers the batches that were handed to the log, 1, 2, 3 …
+/// The sequence number of a batch submitted to the log, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PersistId(pub u64);
 
-/// Everything that a round of inputs came to. The shell carries out the fields in any order and side by side,
-/// with one exception that is the structure of this type: `when_durable` waits for `log`.
+/// The effects of a batch of inputs. The shell may execute the fields concurrently and in any order, with one
+/// exception: `when_durable` waits for `log`.
 #[derive(Debug)]
 pub struct Effects<P = EvaluatedWrite> {
     /// Append these to the log, in order, then report [`Input::Persisted`](crate::Input::Persisted) with
     /// `persist`.
     pub log: Vec<LogRecord<P>>,
-    /// Names this batch of `log` and `when_durable`; set exactly if one of them is not empty.
+    /// Identifies this batch of `log` and `when_durable`; set if and only if one of them is non-empty.
     pub persist: Option<PersistId>,
     /// Send these only when `log`, and the `log` of all batches before, is durable. Any input that they may
     /// have caused is handled after [`Input::Persisted`](crate::Input::Persisted): a vote may be what
@@ -33,12 +33,11 @@ pub struct Effects<P = EvaluatedWrite> {
     pub when_durable: Vec<Outgoing<P>>,
     /// Send these at once.
     pub sends: Vec<Outgoing<P>>,
-    /// Look at the state as it is when exactly this task's version is applied. Earlier ones that have not
-    /// come to that are void.
+    /// Digest the state at exactly this task's version. Cancels earlier digests that are still pending.
     pub digest: Option<DigestTask>,
     /// These are committed: apply them to the state in order, then report
     /// [`Input::Applied`](crate::Input::Applied). They may lead past the version of `digest`, which the shell
-    /// carries out first.
+    /// executes first.
     pub apply: Vec<Arc<Entry<P>>>,
     /// Answer these clients.
     pub replies: Vec<(Token, Reply)>,
@@ -67,38 +66,38 @@ impl<P> Default for Effects<P> {
 /// A message to a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing<P = EvaluatedWrite> {
-    /// Whom it is for.
+    /// The recipient.
     pub to: NodeId,
     /// The message. A reply goes back over the connection that its request came on, or is dropped with it.
     pub envelope: PeerEnvelope<P>,
 }
 
-/// Something to be kept in the log.
+/// A record to persist in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogRecord<P = EvaluatedWrite> {
     /// The highest epoch promised so far.
     Promise(Epoch),
     /// An accepted entry. It replaces every entry at its version and after.
     Entry(Arc<Entry<P>>),
-    /// A snapshot up to this entry is now the state: everything before this record is void, but the promise.
+    /// A snapshot up to this entry was installed. It invalidates all earlier records except the promise.
     Base(EntryId),
 }
 
 /// The answer to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The write, or the change of the members, is committed.
+    /// The write, or the membership change, is committed.
     Written {
         /// The outcome of the write.
         outcome: Outcome,
         /// The version of its entry.
         version: Version,
     },
-    /// The value of the key that was to be read.
+    /// The result of a read.
     Read {
         /// The value, or `None` if the key is absent.
         value: Option<Versioned>,
-        /// How it was found, if that was asked for.
+        /// The evidence for the result, if requested.
         evidence: Option<Evidence>,
     },
     /// The state of this node is fresh enough for the snapshot that was asked for.
@@ -108,54 +107,54 @@ pub enum Reply {
         /// The leader, if it is known.
         leader: Option<NodeId>,
     },
-    /// The members are not changed; nothing was logged.
+    /// The membership change was refused; nothing was logged.
     Refused(Refusal),
-    /// The change of the members would be made; nothing was logged.
+    /// The dry run of a membership change succeeded; nothing was logged.
     Permitted,
     /// The request failed.
     Failed {
-        /// Why, and with it what is certain about a write.
+        /// The cause, which also determines whether a write may have been applied.
         code: ErrorCode,
         /// For corruption: the two members that hold different data under one id.
         differing: Option<(NodeId, NodeId)>,
-        /// For reads: what was seen.
+        /// For reads: the replies observed.
         evidence: Option<Evidence>,
     },
 }
 
-/// Work for the background.
+/// A background task.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Task {
     /// Read entries from the log on disk and report [`Input::LogRead`](crate::Input::LogRead).
     ReadLog(LogRead),
-    /// Read a piece of the state and send it as
+    /// Read a chunk of the state and send it as
     /// [`PropagateReply::Chunk`](quorumkv_protocol::peer::PropagateReply).
     ServeChunk {
-        /// The node that asks.
+        /// The requesting node.
         to: NodeId,
         /// The correlation of its request.
         correlation: u64,
         /// The epoch of its request.
         epoch: Epoch,
-        /// Where to go on; `None` begins a new snapshot.
+        /// Where to resume; `None` starts a new snapshot.
         resume: Option<SnapshotPosition>,
     },
-    /// Store this piece of a snapshot beside the state and report
+    /// Store this chunk of a snapshot beside the state and report
     /// [`Input::ChunkWritten`](crate::Input::ChunkWritten), or
-    /// [`Input::ChunkRejected`](crate::Input::ChunkRejected). Pieces are stored one after the other, and each
-    /// is reported exactly once, in that order. A piece with an empty cursor begins the snapshot anew.
+    /// [`Input::ChunkRejected`](crate::Input::ChunkRejected). Chunks are stored one after the other, and each
+    /// is reported exactly once, in that order. A chunk with an empty cursor restarts the snapshot.
     WriteChunk(SnapshotChunk),
-    /// Put the complete snapshot in the place of the state, durably, after everything handed to `apply` so
-    /// far, then report [`Input::Installed`](crate::Input::Installed).
+    /// Durably replace the state with the complete snapshot, after everything passed to `apply` so far, then
+    /// report [`Input::Installed`](crate::Input::Installed).
     Install {
         /// The snapshot.
         snapshot: EntryId,
     },
 }
 
-/// A part of the state after one entry is to be digested, and reported with
-/// [`Input::Digested`](crate::Input::Digested). If the state never is exactly there any more, nothing is
-/// reported.
+/// A request to digest a range of the state as of one entry, and to report
+/// [`Input::Digested`](crate::Input::Digested). Nothing is reported if the state has already passed that
+/// entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DigestTask {
     /// The leader's epoch.
@@ -194,7 +193,7 @@ pub enum LogPurpose {
     },
 }
 
-/// An event for people and for the election.
+/// An event for logs, metrics and the election.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
     /// This node promised to follow an epoch that another node wants to open.
@@ -202,7 +201,7 @@ pub enum Notice {
         /// The epoch.
         epoch: Epoch,
     },
-    /// A leader is followed for the first time in its epoch.
+    /// This node heard from the leader of an epoch for the first time.
     Following {
         /// Its epoch.
         epoch: Epoch,
@@ -212,9 +211,9 @@ pub enum Notice {
         /// The epoch that was promised.
         promise: Epoch,
     },
-    /// The election chose this node, which has no vote by its log or was removed: another must lead.
+    /// The election chose this node, but it is not a voter according to its log, or was removed.
     NotAVoter,
-    /// This node asks for promises.
+    /// This node requests promises.
     Campaigning {
         /// Its epoch.
         epoch: Epoch,
@@ -237,22 +236,22 @@ pub enum Notice {
         /// The opening entry's version.
         opening: Version,
     },
-    /// This node led or contended, and no longer does.
+    /// This node is no longer leader or candidate.
     SteppedDown {
         /// The epoch that it led or wanted to lead.
         epoch: Epoch,
         /// Why.
         reason: StepDownReason,
     },
-    /// The leader thinks that another node would serve better: the shell may resign.
+    /// The leader is degraded, and another node would serve better. The shell may resign.
     Degraded(Degraded),
-    /// A quorum of voters, this node among them, doubts that the leader of this epoch is still there.
-    /// Repeated while it does. The election gives its place to the next in line.
+    /// A quorum of voters, including this node, suspects the leader of this epoch. Repeated while that holds.
+    /// The election replaces the leader with the next in line.
     Depose {
         /// The epoch that this node has promised.
         epoch: Epoch,
     },
-    /// A replica's log differed from the leader's and is brought in line from here.
+    /// A follower's log diverged from the leader's and is being repaired.
     Diverged {
         /// The replica.
         node: NodeId,
@@ -266,7 +265,7 @@ pub enum Notice {
     },
     /// This node receives a snapshot.
     Restoring {
-        /// From whom.
+        /// The sending node.
         source: NodeId,
     },
     /// This node installed a snapshot.
@@ -279,27 +278,27 @@ pub enum Notice {
         /// How many rounds it has sampled.
         rounds: u32,
     },
-    /// A sample met a replica whose configuration is newer, or one that shows this node's own to be void: its
-    /// reads sample again.
+    /// A replica's configuration is newer than this node's, or invalidates it. The affected reads sample
+    /// again.
     SampleVoid {
         /// The replica's configuration.
         configuration: EntryId,
     },
-    /// Another configuration counts from now on, committed or not: see
+    /// A new configuration is active, committed or not: see
     /// [`Replica::configuration`](crate::Replica::configuration). The shell keeps links to all its members.
     Reconfigured {
         /// Its entry.
         id: EntryId,
     },
-    /// A configuration is committed for good.
+    /// A configuration is committed permanently.
     ConfigurationCommitted {
         /// Its entry.
         id: EntryId,
     },
-    /// This node was removed from the cluster, for certain. It refuses clients from now on; its process may
-    /// end as soon as the effects that this comes with are carried out.
+    /// This node's removal is certain. It rejects clients from now on, and its process may exit once the
+    /// accompanying effects are executed.
     Removed {
-        /// The configuration that no longer has it.
+        /// The configuration that removed it.
         since: EntryId,
     },
     /// Two members hold different data under one entry id.
@@ -309,29 +308,30 @@ pub enum Notice {
         /// The entry.
         entry: EntryId,
     },
-    /// This node's state is damaged. If there are other voters, it is not used from now on, but for votes,
-    /// which need only the log, and is replaced by the leader's; else what can be read of it still is.
+    /// This node's state is damaged. If there are other voters, the state is quarantined until the leader's
+    /// replaces it; the node still votes, which needs only the log. A sole voter keeps serving whatever is
+    /// readable.
     Damaged(Damage),
     /// The damaged state was replaced by a snapshot.
     Repaired {
         /// The last entry that it covers.
         snapshot: EntryId,
     },
-    /// The state of a replica differs from that of a quorum; it was told so.
+    /// The state of a replica differs from that of a quorum. The replica was notified.
     Differs {
         /// The replica.
         node: NodeId,
         /// After this version.
         version: Version,
     },
-    /// The states of the replicas differ, and no quorum has the same: nobody can tell which is right.
+    /// The states of the replicas differ and no quorum agrees, so the correct one is unknown.
     Undecided {
-        /// The replicas, with those that agree side by side.
+        /// The replicas, grouped by digest.
         groups: Vec<Vec<NodeId>>,
         /// After this version.
         version: Version,
     },
-    /// A peer said something that no correct peer says; it was ignored.
+    /// A peer sent a message that no correct peer sends. It was ignored.
     ProtocolViolation {
         /// The peer.
         node: NodeId,
@@ -340,7 +340,7 @@ pub enum Notice {
     },
 }
 
-/// Why a node stopped leading or contending.
+/// Why a leader or candidate stepped down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StepDownReason {
     /// A higher promise was seen.
@@ -348,7 +348,7 @@ pub enum StepDownReason {
         /// The promise.
         by: Epoch,
     },
-    /// The shell said so.
+    /// The shell requested it.
     Requested,
     /// It was removed from the cluster.
     Removed,
@@ -365,7 +365,7 @@ pub enum Damage {
     Differs,
 }
 
-/// Why a leader thinks that another node would serve better.
+/// Why a leader is degraded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Degraded {
     /// Too few members have answered for this long.
@@ -377,7 +377,7 @@ pub enum Degraded {
     },
     /// Its own log has not synced for this long.
     LogStalled(Duration),
-    /// Its disk is nearly full, and that of a voter which keeps up is not.
+    /// Its disk is nearly full, while an up-to-date voter has free space.
     DiskFull,
 }
 
@@ -399,7 +399,7 @@ impl Record {
         Self { id, value, checksum }
     }
 
-    /// CRC32C of the value, as it was when the record was made. Samples of reads carry it, so it is kept.
+    /// CRC32C of the value when the record was created. Cached, because read samples carry it.
     #[must_use]
     pub const fn checksum(&self) -> u32 {
         self.checksum

@@ -1,14 +1,13 @@
-//! The election that voters hold by themselves, in keeperd and brokerd
-//! (docs/design/elections.md#built-in-election).
+//! The built-in election of keeperd and brokerd (docs/design/elections.md#built-in-election).
 //!
-//! A member without a live leader says so to the voters, with the end of its log. Where a quorum says so, the
-//! voter with the best log contends at once, and the others after it one by one, in case it fails. A member
-//! that is the only one to miss the leader does not contend, so one that was cut off disturbs nobody when it
-//! is back. A learner says it too: the log of another may have made it a voter already. For the same reason, a
-//! member also replies to a non-voter with a better log, which may hold that node's promotion.
+//! A member without a live leader announces this to the voters, with its last entry. Once a quorum is
+//! leaderless, the voter with the best log campaigns at once, and the others follow one by one in case it
+//! fails. As with Raft's pre-vote, a member that alone misses the leader does not campaign, so it causes no
+//! disruption after a partition. Learners announce too, because another node's log may already contain their
+//! promotion. For the same reason, a member also replies to a non-voter with a better log.
 //!
-//! All of this gives progress only. A contender adopts the best log before it leads, and two that contend at
-//! the same time are told apart by their epochs.
+//! This affects liveness only. A candidate adopts the best log before it leads, and concurrent candidates are
+//! ordered by their epochs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,28 +20,28 @@ use crate::core::Core;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
-/// How often a voter repeats that it has no leader.
-const SAYING_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a voter repeats its announcement.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long it counts that another has said so.
-const SAYING_LIFETIME: Duration = Duration::from_millis(350);
+/// How long another node's announcement is valid.
+const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_millis(350);
 
-/// Heartbeats that a voter leaves to each that is better.
-const HEARTBEATS_FOR_BETTER: u32 = 2;
+/// The heartbeat intervals that a voter waits for each voter with a better log.
+const HEARTBEATS_PER_RANK: u32 = 2;
 
-/// This voter's knowledge of the others that have no leader.
+/// Tracks which members are leaderless.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
-    /// The last entries of those that have said that they have no leader, and when they last did.
+    /// The last entry of each leaderless member, and the time of its last announcement.
     others: BTreeMap<NodeId, (EntryId, Timestamp)>,
-    /// When this voter last said so.
-    said: Option<Timestamp>,
+    /// The time of this voter's last announcement.
+    announced: Option<Timestamp>,
     /// Since when a quorum has no leader.
     since: Option<Timestamp>,
 }
 
 impl Candidacy {
-    /// Another voter follows nobody.
+    /// Records another member's announcement.
     pub(crate) fn on_leaderless<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -57,17 +56,17 @@ impl Candidacy {
         self.others.insert(from, (last, core.now));
     }
 
-    /// Says that this voter has no leader, if that is so. Returns the epoch for which it is to contend, when
-    /// its turn has come.
-    pub(crate) fn turn<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
+    /// Announces that this voter is leaderless, if it is. Returns the epoch to campaign for when its turn has
+    /// come.
+    pub(crate) fn poll<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
         if !is_leaderless {
-            (self.said, self.since) = (None, None);
+            (self.announced, self.since) = (None, None);
             return None;
         }
-        if self.said.is_none_or(|said| core.now.since(said) >= SAYING_INTERVAL) {
-            self.say(core);
+        if self.announced.is_none_or(|announced| core.now.since(announced) >= ANNOUNCE_INTERVAL) {
+            self.announce(core);
         }
-        self.others.retain(|_, (_, said)| core.now.since(*said) <= SAYING_LIFETIME);
+        self.others.retain(|_, (_, announced)| core.now.since(*announced) <= ANNOUNCEMENT_LIFETIME);
         let configuration = core.configurations.latest();
         if !core.is_voter()
             || !configuration.is_quorum(|voter| voter == core.me || self.others.contains_key(&voter))
@@ -81,18 +80,18 @@ impl Candidacy {
         let is_better =
             |voter: NodeId| self.others.get(&voter).is_some_and(|(last, _)| (*last, voter) > mine);
         let better = u32::try_from(configuration.count(is_better)).unwrap_or(u32::MAX);
-        // A voter that is connected and has not spoken yet may have the best log.
+        // A voter that is connected and has not announced yet may have the best log.
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
-        if core.now.since(since) < pause + heartbeat * HEARTBEATS_FOR_BETTER * better {
+        if core.now.since(since) < pause + heartbeat * HEARTBEATS_PER_RANK * better {
             return None;
         }
         self.since = None;
         Some(Epoch::new(core.highest_seen.counter() + 1, core.me))
     }
 
-    fn say<M: Machine>(&mut self, core: &mut Core<M>) {
-        self.said = Some(core.now);
+    fn announce<M: Machine>(&mut self, core: &mut Core<M>) {
+        self.announced = Some(core.now);
         let (promise, last) = (core.promise, core.log.last_id());
         let voters = &core.configurations.latest().voters;
         let maybe_promoted = self.others.iter().filter_map(|(node, (their_last, _))| {

@@ -1,5 +1,4 @@
-//! Following: what a replica knows of the leader of the epoch that it promised, and which of its entries it
-//! accepts.
+//! The follower role: the known position of the leader, and the rules for accepting its entries.
 
 use std::sync::Arc;
 
@@ -20,33 +19,33 @@ pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     /// When it was last heard.
     pub(crate) heard: Timestamp,
-    /// When this node last asked whether it still is a member, because it had not heard the leader for long.
+    /// When this node last checked its membership after a long silence of the leader.
     pub(crate) inquired: Timestamp,
-    /// Its last version, as it last said.
+    /// The leader's last reported version.
     pub(crate) last: Version,
-    /// The last version that it, or a leader before it, has called committed.
+    /// The highest commit version reported by this leader or an earlier one.
     pub(crate) committed: Version,
     /// Up to here the log is known to equal the leader's.
     pub(crate) matched: Version,
-    /// When the leader said that so much is committed, until the state holds it.
+    /// A reported commit version that is not applied yet, and the time of the report.
     awaited: Option<(Version, Timestamp)>,
-    /// When the leader last said that no more is committed than the state holds by now.
+    /// The time of the last report whose commit version is applied.
     pub(crate) fresh: Option<Timestamp>,
 }
 
-/// The place of an append in the log: the entry after which its entries go, and those that are not committed
-/// here; or the version at which the logs differ, and the last entry at or before it that may match.
-pub(crate) type Placed<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (Version, EntryId)>;
+/// The position of an append in the log: the preceding entry and the entries not committed locally. On a
+/// conflict: the version at which the logs differ, and the last entry at or before it that may match.
+pub(crate) type Placement<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (Version, EntryId)>;
 
 impl Follower {
-    /// Another epoch was promised. Only the position of the former leader is still of use.
+    /// Resets the follower for a newly promised epoch, keeping only the former leader's position.
     pub(crate) fn begin(&mut self, now: Timestamp) {
         let Self { fresh, last, committed, .. } = *self;
         *self = Self { fresh, last, committed, inquired: now, ..Self::default() };
     }
 
-    /// The leader of the promised epoch has said something.
-    pub(crate) fn hear<M: Machine>(&mut self, core: &mut Core<M>, leader: NodeId, epoch: Epoch) {
+    /// Records a message from the leader of the promised epoch.
+    pub(crate) fn on_leader_message<M: Machine>(&mut self, core: &mut Core<M>, leader: NodeId, epoch: Epoch) {
         self.heard = core.now;
         core.disowned = false;
         if self.leader.is_none() {
@@ -55,21 +54,21 @@ impl Follower {
         }
     }
 
-    /// The leader has said how far its log reaches, and how far it is committed.
+    /// Records the leader's last version and commit version.
     pub(crate) fn on_leader_position(&mut self, last: Version, committed: Version, now: Timestamp) {
         self.last = last;
         self.awaited.get_or_insert((committed, now));
     }
 
-    /// Notes how fresh the state is, if it holds by now what the leader has said to be committed.
+    /// Updates the freshness of the state once the awaited commit version is applied.
     pub(crate) fn refresh(&mut self, applied: Version) {
-        if let Some((_, said)) = self.awaited.take_if(|(committed, _)| *committed <= applied) {
-            self.fresh = Some(said);
+        if let Some((_, reported)) = self.awaited.take_if(|(committed, _)| *committed <= applied) {
+            self.fresh = Some(reported);
         }
     }
 
-    /// Everything up to `committed` is committed in the leader's log: here, as far as the logs are known to
-    /// be equal. While a snapshot `is_installing`, that is not known.
+    /// Adopts the leader's commit version, as far as the logs are known to match. While a snapshot
+    /// `is_installing`, no match is known.
     pub(crate) fn commit<M: Machine>(&mut self, core: &mut Core<M>, committed: Version, is_installing: bool) {
         self.last = self.last.max(committed);
         self.committed = self.committed.max(committed);
@@ -82,16 +81,15 @@ impl Follower {
 }
 
 impl<M: Machine> Core<M> {
-    /// Finds the place of an append in the log.
-    pub(crate) fn place(&mut self, append: Append<M::Payload>) -> Placed<M::Payload> {
+    /// Locates an append in the log.
+    pub(crate) fn place(&mut self, append: Append<M::Payload>) -> Placement<M::Payload> {
         let at = append.previous.version;
         // The entries that are committed here are in the log of every later leader, so the logs match there
         // without a comparison.
         let differs = at > self.committed && !self.log.holds(append.previous);
         if mutant!(PreviousNotCompared => false, else differs) {
             mutant!(TruncatesCommitted => self.log.truncate_after(self.applied));
-            // The committed entry here stands in the leader's log too, so the search ends there at the
-            // latest.
+            // The local committed entry is in the leader's log too, which bounds the search.
             return Err((at, self.log.last_possible_match(append.previous).unwrap_or(self.log.base())));
         }
         let previous = if at > self.committed { append.previous } else { self.committed_id() };
@@ -99,7 +97,7 @@ impl<M: Machine> Core<M> {
         Ok((previous, entries.collect()))
     }
 
-    /// Answers an append, once everything that the answer speaks of is durable.
+    /// Replies to an append once everything that the reply acknowledges is durable.
     pub(crate) fn answer_append(
         &mut self,
         to: NodeId,
@@ -115,27 +113,27 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// Tells a node that this one follows a higher epoch.
+    /// Rejects a request from an epoch below the promise.
     pub(crate) fn refuse_vote(&mut self, to: NodeId, correlation: u64, epoch: Epoch) {
         let refused = VoteReply::Refused { epoch, promise: self.promise };
         self.out.reply(to, correlation, PeerMessage::VoteReply(refused));
     }
 
-    /// Whether a correct peer could speak for this epoch: it is that peer's own, and not absurdly far ahead.
+    /// Whether a correct peer could send this epoch: it is the peer's own, and not implausibly far ahead.
     pub(crate) fn is_credible(&mut self, from: NodeId, epoch: Epoch) -> bool {
         if epoch.node() != from {
-            self.protocol_violation(from, "it speaks for an epoch that is not its own");
+            self.protocol_violation(from, "message carries the epoch of another node");
             return false;
         }
         if !epoch.is_plausible_after(self.highest_seen) {
-            self.protocol_violation(from, "its epoch is too far ahead to be true");
+            self.protocol_violation(from, "epoch is implausibly far ahead");
             return false;
         }
         self.highest_seen = self.highest_seen.max(epoch);
         true
     }
 
-    /// Whether entries that another node sent cannot stand in one log with what is committed here.
+    /// Whether received entries conflict with the locally committed log.
     pub(crate) fn contradicts_commit(&self, entries: &[Arc<Entry<M::Payload>>]) -> bool {
         let committed = self.committed_id();
         entries.iter().any(|entry| {
@@ -145,8 +143,8 @@ impl<M: Machine> Core<M> {
         })
     }
 
-    /// Whether so much waits to be applied that nothing more can be taken in. Uncommitted entries do not
-    /// count: the next append may be the one that commits them, and leaders bound their number.
+    /// Whether the apply backlog is too large to accept more entries. Uncommitted entries do not count: the
+    /// next append may be the one that commits them, and leaders bound their number.
     pub(crate) fn is_backlogged(&self) -> bool {
         mutant!(BacklogRefusesCommit => true, else self.applied < self.committed) && self.is_full()
     }

@@ -13,10 +13,10 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use crate::effects::{LogRead, PersistId, Token};
 use crate::time::Timestamp;
 
-/// Something that happened.
+/// An event for the replica.
 #[derive(Clone, Debug)]
 pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
-    /// Time has passed. The shell says so every few milliseconds.
+    /// A timer tick, sent every few milliseconds.
     Tick,
     /// A peer sent a message.
     Message {
@@ -29,10 +29,10 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     PeerUp(NodeId),
     /// The link to a peer broke, so messages that were sent over it may be lost.
     PeerDown(NodeId),
-    /// A peer is alive, but can say nothing else for now: a part of a long message has come from it, or a
-    /// keepalive while it is busy.
+    /// A peer is alive but its messages are delayed: a keepalive or a part of a large message arrived from
+    /// it.
     PeerHeard(NodeId),
-    /// The system of a peer has refused a connection: its process does not run.
+    /// A peer's host refused a connection, so its process is not running.
     PeerRefused(NodeId),
     /// Everything up to and including this batch of [`Effects::log`](crate::Effects::log) is durable.
     Persisted(PersistId),
@@ -45,52 +45,52 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
         /// Greater than that of every epoch that was ever allocated.
         counter: u64,
     },
-    /// Give up leading or contending.
+    /// Step down as leader or candidate.
     StepDown,
-    /// The data of all voters are older copies, as this node's are: only all of them know which goes
-    /// furthest.
+    /// All voters, including this node, were restored from older copies, so a takeover needs all their
+    /// promises.
     OnlyCopies,
-    /// The disk of this node is nearly full, or has room again.
+    /// Whether the disk of this node is nearly full.
     DiskFull(bool),
-    /// A client wants to change something.
+    /// A client's write.
     Write {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
         /// The request.
         request: R,
-        /// When the client stops waiting.
+        /// The client's deadline.
         deadline: Timestamp,
     },
     /// A client wants to change the cluster's members. Answered with
     /// [`Reply::Written`](crate::Reply::Written) once the change is committed, or with
     /// [`Reply::Refused`](crate::Reply::Refused).
     Change {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
         /// The request.
         request: ChangeRequest,
-        /// Whether only to say if it would be done: [`Reply::Permitted`](crate::Reply::Permitted).
+        /// Whether to only validate the change: [`Reply::Permitted`](crate::Reply::Permitted).
         dry_run: bool,
-        /// When the client stops waiting.
+        /// The client's deadline.
         deadline: Timestamp,
     },
     /// A client wants to read a key, linearizably.
     Read {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
         /// The key.
         key: Bytes,
-        /// Whether the answer is to show who said what.
+        /// Whether to include each member's reply as evidence.
         evidence: bool,
-        /// When the client stops waiting.
+        /// The client's deadline.
         deadline: Timestamp,
     },
     /// A client wants to read several keys of one snapshot, linearizably: answered with
     /// [`Reply::Ready`](crate::Reply::Ready) as soon as the state of this node is fresh enough.
     Barrier {
-        /// Names the request.
+        /// Identifies the request.
         token: Token,
-        /// When the client stops waiting.
+        /// The client's deadline.
         deadline: Timestamp,
     },
     /// Entries were read from the log on disk, as [`Task::ReadLog`](crate::Task::ReadLog) asked.
@@ -132,7 +132,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
 }
 
-/// A node's log as it is found at the start. All of it is durable.
+/// A node's log as recovered at startup. All of it is durable.
 #[derive(Clone, Debug)]
 pub struct Recovered<P = EvaluatedWrite> {
     /// The highest epoch promised.
@@ -147,8 +147,8 @@ pub struct Recovered<P = EvaluatedWrite> {
     pub applied: EntryId,
     /// All entries after `applied`, in order.
     pub unapplied: Vec<Arc<Entry<P>>>,
-    /// Whether the state was found to be [damaged](crate::Notice::Damaged) before the node ended, and was not
-    /// repaired.
+    /// Whether the state was found to be [damaged](crate::Notice::Damaged) before the node exited, and was
+    /// not repaired.
     pub damaged: bool,
 }
 
@@ -168,63 +168,61 @@ impl<P> Recovered<P> {
     }
 }
 
-/// The source of the decision which node is to lead.
+/// How the leader is elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Election {
-    /// Somebody outside, by [`Input::Elected`]. The replicas say when a leader is to be
-    /// [impeached](crate::Notice::Depose).
+    /// By an external service, through [`Input::Elected`]. The replicas report when a leader should be
+    /// [deposed](crate::Notice::Depose).
     #[default]
     External,
-    /// The voters themselves.
+    /// By the voters themselves.
     BuiltIn,
 }
 
-/// Times and sizes.
+/// Timeouts and limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The source of the decision which node is to lead.
+    /// How the leader is elected.
     pub election: Election,
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,
-    /// How long a leader may be silent before a follower doubts that it is there: several heartbeats.
+    /// How long a leader may be silent before a follower suspects it: several heartbeats.
     pub failover: Duration,
     /// How long a request to a peer may go unanswered before it is sent again.
     pub resend: Duration,
-    /// How long a leader goes on without hearing a quorum before it wants to stand down.
+    /// How long a leader may lack a quorum before it reports itself as degraded.
     pub quorum_silence: Duration,
-    /// How long a leader's own log may take to sync before it wants to stand down.
+    /// How long a sync of the leader's log may take before it reports itself as degraded.
     pub sync_stall: Duration,
     /// Timeouts that wait for a sync grow with the measured sync times, up to syncs of this length. With
     /// zero, they are fixed.
     pub slowest_sync: Duration,
-    /// A longer gap between two ticks is a pause of this node. A leader or contender does not count it as
+    /// A longer gap between two ticks is a pause of this node. A leader or candidate does not count it as
     /// silence of the others.
     pub own_pause: Duration,
-    /// Shortest time after which a read asks another member in place of one that has not answered.
+    /// The minimum delay before a read is hedged to another member.
     pub hedge: Duration,
-    /// How long a replica holds back the answer to a sample until it has passed what the asker named.
+    /// How long a replica may delay a sample reply while it waits for the requested entry.
     pub park: Duration,
-    /// Appends to one peer without an answer. Beyond it, entries gather for the next append.
+    /// The maximum number of unacknowledged appends per peer. Beyond it, entries are batched.
     pub pipeline: usize,
     /// Bytes of entries in one append.
     pub append_bytes: usize,
-    /// Bytes of long values that may wait to be committed before the next has to wait for its turn.
+    /// The maximum uncommitted bytes of large values. Beyond it, large writes are queued.
     pub window_bytes: usize,
-    /// Bytes of entries that may wait to be committed and applied. Beyond it, writes are refused as overload.
-    /// A state must not lack as much after its process was killed, or the node would be overloaded when it
-    /// starts again.
+    /// The maximum bytes of unapplied entries. Beyond it, writes are rejected as overload. The state must
+    /// lose less than this in a crash, or the node would restart overloaded.
     pub backlog_bytes: usize,
     /// Bytes of applied entries that stay in memory for replicas that lag a little.
     pub cache_bytes: usize,
     /// Reads that may be in flight. Beyond it, reads are refused as overload.
     pub reads: usize,
-    /// How often the leader has a part of all states compared. After the last part it rests for ten times as
+    /// The interval between rounds of the consistency check. After a full pass, the pause is ten times as
     /// long.
     pub compare: Duration,
     /// Bytes of keys and values in one part.
     pub compare_bytes: u32,
-    /// Versions of the leader's log that a learner may lack and still be promoted: so few that it soon has
-    /// them.
+    /// The maximum lag, in versions, at which a learner can be promoted.
     pub catch_up: u64,
 }
 

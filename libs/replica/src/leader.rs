@@ -1,4 +1,4 @@
-//! Leading an epoch: evaluating and committing writes, and telling all that there is a leader.
+//! The leader role: evaluates and commits writes, and sends heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::{Heartbeat, HeartbeatReply, PeerMessage, Propagate};
 use quorumkv_protocol::{Encoded, EntryId, Epoch, ErrorCode, NodeId, RequestId, Version};
 
-use crate::admission::{UnderWay, value_bytes};
+use crate::admission::{InFlightValues, value_bytes};
 use crate::comparison::Comparison;
 use crate::core::Core;
 use crate::effects::{Damage, Degraded, Notice, Reply, Token};
@@ -35,7 +35,7 @@ pub(crate) struct Leader {
     warned: Timestamp,
     /// The end of the last pause that excuses a stall of the log.
     resumed: Timestamp,
-    pub(crate) under_way: UnderWay,
+    pub(crate) in_flight: InFlightValues,
     pub(crate) comparison: Comparison,
 }
 
@@ -58,20 +58,19 @@ impl Leader {
             rounds: Rounds::default(),
             warned: now,
             resumed: now,
-            under_way: UnderWay::default(),
+            in_flight: InFlightValues::default(),
             comparison: Comparison::new(compared),
         }
     }
 
-    /// A replica's log probably meets the leader's at `here`; `None`: before all that the leader's log still
-    /// holds.
+    /// Starts probing a replica's log at `here`; `None` means before the start of the leader's log.
     pub(crate) fn expect(&mut self, node: NodeId, here: Option<EntryId>) {
         if let Some(progress) = self.progress.get_mut(&node) {
             progress.probe_after(here.unwrap_or(EntryId::ZERO));
         }
     }
 
-    /// Another configuration counts from its entry on, which is the last of the log.
+    /// Updates the tracked peers for the configuration in the last log entry.
     pub(crate) fn reconfigured<M: Machine>(&mut self, core: &Core<M>) {
         let (configuration, last) = (core.configuration(), core.log.last());
         for (&node, progress) in &mut self.progress {
@@ -90,8 +89,7 @@ impl Leader {
 }
 
 impl<M: Machine> Core<M> {
-    /// Gives up writes for which the epoch was not established in time, or whose turn did not come: nothing
-    /// of them was logged.
+    /// Fails queued writes whose deadline has passed. None of them was logged.
     pub(crate) fn expire_queued(&mut self, is_established: bool) {
         let code = if is_established { ErrorCode::Overloaded } else { ErrorCode::NoQuorum };
         for (token, ..) in self.queued.extract_if(.., |&mut (_, _, deadline)| deadline <= self.now) {
@@ -100,35 +98,35 @@ impl<M: Machine> Core<M> {
         }
     }
 
-    /// The entry with which this leader's log goes on.
+    /// Creates the leader's next entry.
     pub(crate) fn next_entry(&mut self, payload: M::Payload) -> Arc<Entry<M::Payload>> {
         let id = EntryId::new(self.promise, self.log.last().next());
         Arc::new(Entry { id, body: Encoded::new(Body::Write(payload), &mut self.bodies) })
     }
 
-    /// The state is damaged where a request needs to see it. Where there are others, one of them is about to
-    /// lead.
+    /// Fails a request that needs a damaged part of the state. If there are other voters, one of them is
+    /// about to take over.
     pub(crate) fn cannot_evaluate(&mut self, token: Token) {
         self.integrity.found(Damage::Unreadable);
-        if self.is_alone() {
+        if self.is_sole_voter() {
             self.refuse(token, ErrorCode::Corruption);
         } else {
             self.out.answer(token, Reply::NotLeader { leader: None });
         }
     }
 
-    /// Whether the request has its place in the log, or had it: then it is answered with what it came to, as
-    /// soon as that is committed.
-    pub(crate) fn is_known(
+    /// Deduplicates a request. Returns true if it is a retry, which gets the original result once that is
+    /// committed, or if it has expired.
+    pub(crate) fn handle_retry(
         &mut self,
         token: Token,
         request: RequestId,
         since: Version,
         deadline: Timestamp,
     ) -> bool {
-        let under_way = mutant!(UnderWayNotLookedUp => None, else self.machine.unapplied_version(request));
-        if let Some(version) = under_way {
-            let entry = self.log.entry(version).expect("the overlay speaks of entries in memory");
+        let unapplied = mutant!(UnderWayNotLookedUp => None, else self.machine.unapplied_version(request));
+        if let Some(version) = unapplied {
+            let entry = self.log.entry(version).expect("unapplied entries are in memory");
             if mutant!(RetryAnsweredEarly => true, else version <= self.committed) {
                 self.out.answer(token, written(entry));
             } else {
@@ -148,8 +146,8 @@ impl<M: Machine> Core<M> {
 }
 
 impl Leader {
-    /// Takes a write into the log of an established leader, or has it wait for its turn.
-    pub(crate) fn take_in<M: Machine>(
+    /// Proposes a write on an established leader, or queues it for admission.
+    pub(crate) fn on_write<M: Machine>(
         &mut self,
         core: &mut Core<M>,
         token: Token,
@@ -157,34 +155,34 @@ impl Leader {
         deadline: Timestamp,
     ) {
         let bytes = value_bytes(&request);
-        if !core.is_long(bytes) {
+        if !core.is_large(bytes) {
             self.propose(core, token, request, deadline);
-        } else if core.is_known(token, request.id(), request.since(), deadline) {
-            // It was sent again, and has its place in the log.
+        } else if core.handle_retry(token, request.id(), request.since(), deadline) {
+            // A retry of a logged request.
         } else if deadline <= core.now {
             core.refuse(token, ErrorCode::Overloaded);
-        } else if core.queued.is_empty() && self.under_way.has_room(core, bytes) {
+        } else if core.queued.is_empty() && self.in_flight.has_capacity(core, bytes) {
             self.propose(core, token, request, deadline);
         } else {
             core.queue(token, request, deadline);
         }
     }
 
-    /// Logs what has waited for its turn, as far as there is room by now.
+    /// Proposes queued writes as far as the window allows.
     pub(crate) fn admit<M: Machine>(&mut self, core: &mut Core<M>) {
-        self.under_way.committed(core.committed, core.now);
+        self.in_flight.committed(core.committed, core.now);
         if !self.is_established() {
             return;
         }
-        // A write with less time left than the last one took would probably end as unknown.
-        let in_time = core.now + self.under_way.took;
+        // A write with less time left than the last commit took would probably end with an unknown outcome.
+        let expected_commit = core.now + self.in_flight.last_latency;
         while core
             .queued
             .first()
-            .is_some_and(|(_, request, _)| self.under_way.has_room(core, value_bytes(request)))
+            .is_some_and(|(_, request, _)| self.in_flight.has_capacity(core, value_bytes(request)))
         {
             let (token, request, deadline) = core.queued.remove(0);
-            if deadline > in_time {
+            if deadline > expected_commit {
                 self.propose(core, token, request, deadline);
             } else {
                 core.refuse(token, ErrorCode::Overloaded);
@@ -192,7 +190,7 @@ impl Leader {
         }
     }
 
-    /// Gives a request its place in the log, unless it has one already.
+    /// Appends a request to the log, unless it is a retry.
     pub(crate) fn propose<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -200,7 +198,7 @@ impl Leader {
         request: M::Request,
         deadline: Timestamp,
     ) {
-        if core.is_known(token, request.id(), request.since(), deadline) {
+        if core.handle_retry(token, request.id(), request.since(), deadline) {
             return;
         }
         if core.is_full() {
@@ -210,22 +208,22 @@ impl Leader {
             return core.refuse(token, ErrorCode::DiskFull);
         }
         let (asked, bytes) = (request.id(), value_bytes(&request));
-        let is_long = core.is_long(bytes);
+        let is_large = core.is_large(bytes);
         let Ok(payload) = core.machine.evaluate(request, &core.log) else {
             return core.cannot_evaluate(token);
         };
         let entry = core.next_entry(payload);
         let id = entry.id;
-        if is_long {
-            self.under_way.add(id.version, bytes, core.now);
+        if is_large {
+            self.in_flight.add(id.version, bytes, core.now);
         }
         mutant!(AnsweredBeforeCommit => core.out.answer(token, written(&entry)),
             else core.waiting.add(token, id, asked, deadline));
         core.append_own(entry);
     }
 
-    /// Whether the disk of this node, or of a voter that was heard lately, is nearly full. One is enough: a
-    /// node whose log cannot grow ends, and the cluster would lose its nodes one by one.
+    /// Whether the disk of this node, or of a recently heard voter, is nearly full. One is enough: a node
+    /// whose log cannot grow exits, and the cluster would lose its nodes one by one.
     pub(crate) fn is_disk_full<M: Machine>(&self, core: &Core<M>) -> bool {
         let silence = core.settings.quorum_silence;
         let is_full = |(&node, peer): (&NodeId, &Progress)| {
@@ -234,20 +232,18 @@ impl Leader {
         core.disk_full || self.progress.iter().any(is_full)
     }
 
-    /// Commits what enough replicas hold, and sends everybody what they miss. True if the members have
-    /// changed.
+    /// Advances the commit version and replicates to all peers. Returns true if the configuration changed.
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>) -> bool {
         self.advance_commit(core);
         self.admit(core);
         let is_reconfigured = self.drive_replacements(core);
-        self.comparison.judge(core, self.epoch, self.progress.keys().copied());
+        self.comparison.finish_round(core, self.epoch, self.progress.keys().copied());
         let peers: Vec<NodeId> =
             self.progress.keys().copied().filter(|node| core.links.contains(node)).collect();
         for peer in peers {
             self.replicate(core, peer);
         }
-        // A node whose removal is committed has been told so by now, if it could be reached. If not, it will
-        // ask.
+        // A reachable node whose removal is committed has been notified by now. An unreachable one will ask.
         self.progress.retain(|_, progress| progress.leaving.is_none_or(|removed| removed > core.committed));
         is_reconfigured
     }
@@ -283,7 +279,7 @@ impl Leader {
         if newly_established && core.removed.is_none() {
             for (token, request, deadline) in std::mem::take(&mut core.queued) {
                 if deadline > core.now {
-                    self.take_in(core, token, request, deadline);
+                    self.on_write(core, token, request, deadline);
                 } else {
                     core.refuse(token, ErrorCode::NoQuorum);
                 }
@@ -313,26 +309,26 @@ impl Leader {
         progress.disk_full = reply.disk_full;
         progress.damaged = reply.damaged;
         if let Some(compared) = reply.compared {
-            self.comparison.answered(from, compared);
+            self.comparison.on_reply(from, compared);
         }
-        let Phase::Restoring { told } = &mut progress.phase else { return };
+        let Phase::Restoring { notified } = &mut progress.phase else { return };
         if reply.durable.version >= core.log.base().version && core.log.holds(reply.durable) {
             progress.probe_after(reply.durable);
-        } else if !reply.restoring && core.now.since(*told) >= resend {
-            *told = core.now;
+        } else if !reply.restoring && core.now.since(*notified) >= resend {
+            *notified = core.now;
             core.out.send(from, PeerMessage::Propagate(Propagate::Restore { epoch: self.epoch }));
         }
     }
 
     /// The link to a replica broke.
-    pub(crate) fn lost_link(&mut self, node: NodeId) {
+    pub(crate) fn on_peer_down(&mut self, node: NodeId) {
         if let Some(progress) = self.progress.get_mut(&node) {
             progress.disconnected();
             self.comparison.forget(node);
         }
     }
 
-    /// A part of a long message has come from a replica.
+    /// Records a sign of life from a replica.
     pub(crate) fn heard(&mut self, node: NodeId, now: Timestamp) {
         if let Some(progress) = self.progress.get_mut(&node) {
             progress.heard = now;
@@ -371,7 +367,7 @@ impl Leader {
             epoch: self.epoch,
             committed: core.committed,
             last: core.log.last(),
-            compare: self.comparison.ask(),
+            compare: self.comparison.request(),
         };
         self.rounds.begin(core.out.last_correlation() + 1, core.now);
         for &node in self.progress.keys() {
@@ -379,8 +375,8 @@ impl Leader {
         }
     }
 
-    /// The last moment at which certainly no other epoch was established after this one: a quorum has
-    /// answered a heartbeat that was sent then, and had promised no other by that time.
+    /// The latest time at which no later epoch can have been established: a quorum acknowledged a heartbeat
+    /// sent at that time without having promised another epoch.
     pub(crate) fn lease<M: Machine>(&self, core: &Core<M>) -> Timestamp {
         let configuration = core.configurations.latest();
         let confirmed = |voter: &Member| match self.progress.get(&voter.node) {
@@ -393,7 +389,7 @@ impl Leader {
         confirmed[configuration.quorum() - 1]
     }
 
-    /// Says so if another node would serve better.
+    /// Reports whether this leader is degraded.
     fn check_own_health<M: Machine>(&mut self, core: &mut Core<M>) {
         let silence = core.settings.quorum_silence;
         let configuration = core.configurations.latest();
@@ -408,7 +404,7 @@ impl Leader {
         let degraded = match core.syncs.waiting(core.now) {
             _ if heard < needed => Degraded::NoQuorum { heard, needed },
             stalled if !is_excused && self.is_stall(core, stalled) => Degraded::LogStalled(stalled),
-            _ if core.disk_full && self.has_roomier_voter(core) => Degraded::DiskFull,
+            _ if core.disk_full && self.has_voter_with_space(core) => Degraded::DiskFull,
             _ => return,
         };
         self.warned = core.now;
@@ -431,13 +427,13 @@ impl Leader {
         latencies.get(configuration.quorum() - 1).copied()
     }
 
-    /// Whether another voter keeps up, and has room on its disk.
-    fn has_roomier_voter<M: Machine>(&self, core: &Core<M>) -> bool {
-        let has_room = |peer: &Progress| {
+    /// Whether another voter is up to date and has free disk space.
+    fn has_voter_with_space<M: Machine>(&self, core: &Core<M>) -> bool {
+        let has_space = |peer: &Progress| {
             !peer.disk_full
                 && core.now.since(peer.heard) < core.settings.quorum_silence
                 && core.log.last().since(peer.matched) <= core.settings.catch_up
         };
-        core.configuration().count(|voter| self.progress.get(&voter).is_some_and(has_room)) > 0
+        core.configuration().count(|voter| self.progress.get(&voter).is_some_and(has_space)) > 0
     }
 }

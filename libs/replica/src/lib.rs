@@ -1,30 +1,28 @@
 //! The replication state machine of quorumkv, without IO: inputs in, one batch of effects out.
 //!
 //! A [`Replica`] owns no clock, random source, socket, file or task; the shell (the daemon, or a simulator)
-//! brings it everything that happens as an [`Input`] and carries out the [`Effects`]. The one ordering that
-//! safety needs, nothing is acknowledged before it is durable, is a field of the effects:
-//! [`Effects::when_durable`].
+//! delivers every event as an [`Input`] and executes the [`Effects`]. The one ordering that safety needs,
+//! nothing is acknowledged before it is durable, is a field of the effects: [`Effects::when_durable`].
 //!
 //! The protocol in short (docs/design/README.md explains it):
 //!
-//! 1. The election outside names a node: [`Input::Elected`]. It asks a quorum to promise its epoch (Raft's
-//!    term), and adopts the best log among theirs: `contender`.
+//! 1. An external election picks a node: [`Input::Elected`]. It asks a quorum to promise its epoch (Raft's
+//!    term), and adopts the best log among theirs: `candidate`.
 //! 2. The leader turns each write into an entry, sends it to all, and commits it once a quorum has it on
 //!    disk: `leader`, `replication`, and `follower` on the other side.
 //! 3. Any node answers reads, by asking a quorum what it holds: `reads`, and `samples` on the other side.
-//! 4. A replica that lacks too much fetches it as entries or as a snapshot: `pull`.
+//! 4. A replica that is far behind fetches entries or a snapshot: `pull`.
 //!
 //! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is [`Keyed`], in `kv`.
 //!
-//! Each role, and each task that does not depend on the role, is an object of its own. It is lent the `core`,
-//! which all share, and can change nothing else; only `replica` knows all of them. ARCHITECTURE.md says what
-//! each file is for.
+//! Each role, and each task that is independent of the role, is a separate type. It borrows the shared `core`
+//! and can change nothing else; only `replica` knows all of them. ARCHITECTURE.md describes each file.
 
 mod admission;
+mod candidate;
 mod changes;
 mod comparison;
 mod configurations;
-mod contender;
 mod core;
 mod effects;
 mod election;

@@ -1,5 +1,5 @@
-//! The replica's view of its log: which entry stands at which version, how much of it is durable, and the
-//! entries that are still needed in memory.
+//! The replica's view of its log: the id at each version, the durable prefix, and the entries still needed in
+//! memory.
 
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
@@ -28,7 +28,7 @@ pub struct Log<P = EvaluatedWrite> {
     tail_bytes: usize,
     /// Everything up to here is on disk.
     durable: Version,
-    /// Batches on their way to the disk: each with the version up to which the log is durable after it.
+    /// Batches being persisted, each with the version up to which it makes the log durable.
     persisting: VecDeque<(PersistId, Version)>,
 }
 
@@ -85,9 +85,8 @@ impl<P: Payload> Log<P> {
         self.id_at(id.version) == Some(id)
     }
 
-    /// The last entry of this log that may also stand in a log which has `id`: it lies at or before `id`'s
-    /// version and in no later epoch, because along a log epochs never decrease. `None` if all that is known
-    /// of this log lies after.
+    /// The last entry of this log that may also be in a log containing `id`: at or before `id`'s version and
+    /// in no later epoch, because epochs never decrease along a log. `None` if that would precede `base`.
     pub(crate) fn last_possible_match(&self, id: EntryId) -> Option<EntryId> {
         // The first run that is too new ends the part in which to look.
         let runs = self.runs.partition_point(|&(epoch, _)| epoch <= id.epoch);
@@ -146,8 +145,7 @@ impl<P: Payload> Log<P> {
         dropped
     }
 
-    /// Starts anew after a snapshot: nothing is known but that everything up to `base` is durable in the
-    /// state.
+    /// Resets the log after a snapshot, which makes everything up to `base` durable in the state.
     pub(crate) fn reset(&mut self, base: EntryId) {
         self.base = base;
         self.last = base.version;
@@ -209,9 +207,9 @@ pub fn footprint<P>(entry: &Entry<P>) -> usize {
     ENTRY_OVERHEAD + entry.body.bytes().len()
 }
 
-/// Whether entries that a peer sent follow `previous` one by one, in epochs that never decrease and are among
-/// `epochs`, and can be applied.
-pub(crate) fn follow_one_another<P: Payload>(
+/// Whether received entries follow `previous` consecutively, have non-decreasing epochs within `epochs`, and
+/// can be applied.
+pub(crate) fn is_valid_sequence<P: Payload>(
     previous: EntryId,
     entries: &[Arc<Entry<P>>],
     epochs: impl RangeBounds<Epoch>,

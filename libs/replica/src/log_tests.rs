@@ -29,7 +29,7 @@ fn log(counters: &[u64]) -> Log {
 }
 
 #[test]
-fn a_fresh_log_holds_only_the_place_before_its_first_entry() {
+fn a_fresh_log_holds_only_its_base() {
     let log = log(&[]);
     assert_eq!((log.base(), log.last_id()), (EntryId::ZERO, EntryId::ZERO));
     assert_eq!(log.id_at(Version::new(1)), None);
@@ -58,7 +58,7 @@ fn truncation_returns_what_it_drops_newest_first() {
 }
 
 #[test]
-fn logs_meet_at_or_before_the_last_entry_that_is_not_too_new() {
+fn logs_match_at_or_before_the_last_entry_of_no_later_epoch() {
     let log = log(&[1, 1, 4, 4, 5]);
     assert_eq!(log.last_possible_match(id(5, 9)), Some(id(5, 5)));
     assert_eq!(log.last_possible_match(id(4, 9)), Some(id(4, 4)));
@@ -90,7 +90,7 @@ fn a_batch_makes_durable_what_was_appended_before_it() {
 }
 
 #[test]
-fn a_batch_from_before_a_truncation_says_nothing_about_what_replaced_its_entries() {
+fn a_batch_from_before_a_truncation_does_not_make_replacements_durable() {
     let mut log = log(&[1, 1, 1]);
     log.persisting(PersistId(1));
     log.truncate_after(Version::new(1));
@@ -104,7 +104,7 @@ fn a_batch_from_before_a_truncation_says_nothing_about_what_replaced_its_entries
 }
 
 #[test]
-fn a_batch_from_before_a_snapshot_says_nothing_about_what_follows_it() {
+fn a_batch_from_before_a_snapshot_does_not_make_later_entries_durable() {
     let mut log = log(&[1, 1, 1, 1]);
     log.persisting(PersistId(1));
     log.reset(id(3, 2));
@@ -133,7 +133,7 @@ fn a_log_cannot_be_trimmed_to_an_entry_that_it_does_not_hold() {
 }
 
 #[test]
-fn only_applied_entries_leave_the_memory() {
+fn only_applied_entries_are_evicted() {
     let mut log = log(&[1, 1, 1, 1]);
     log.release(Version::new(2), 0);
     assert_eq!(log.first_in_memory(), Version::new(3));

@@ -1,4 +1,4 @@
-//! The seam between the core and what it replicates.
+//! The interface between the core and the replicated state machine.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -15,20 +15,21 @@ use crate::requests::RequestStatus;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unreadable;
 
-/// Gives entries their meaning. The core orders, replicates and commits them; only its machine looks inside.
+/// The replicated state machine. The core orders, replicates and commits entries; only the machine interprets
+/// them.
 ///
-/// The shell applies entries to the state. A machine sees that state, and beside it what the log holds and
-/// the state does not yet. One that decides about its requests before they come here
-/// ([`Replica::propose`](crate::Replica::propose)) has nothing to keep: the defaults are for that.
+/// The shell applies entries to the state. A machine sees that state and the unapplied entries. One whose
+/// requests are evaluated outside the replica ([`Replica::propose`](crate::Replica::propose)) tracks nothing,
+/// and can use the default methods.
 pub trait Machine {
     /// The content of its entries.
     type Payload: Payload;
     /// The requests of clients to the leader; [`Infallible`] if they ask the shell.
     type Request: Request;
 
-    /// The configuration after the last applied entry: the newest that was applied or came with a snapshot,
-    /// and before there was one the first of the cluster, or [`Configuration::UNKNOWN`] if this node has not
-    /// been told it. All nodes of a cluster begin with the same one.
+    /// The applied configuration: the newest one applied or installed with a snapshot. Before that, the
+    /// cluster's initial configuration, which is the same on all nodes, or [`Configuration::UNKNOWN`] if this
+    /// node has not learned it.
     fn configuration(&self) -> Configuration;
 
     /// Evaluates a request after everything in the log, committed or not.
@@ -50,12 +51,12 @@ pub trait Machine {
     /// The state holds everything up to here.
     fn applied(&mut self, _upto: Version) {}
 
-    /// The entry after the state that a request became.
+    /// The version of a request's entry, if it is logged but not applied.
     fn unapplied_version(&self, _request: RequestId) -> Option<Version> {
         None
     }
 
-    /// The fate of a request that was sent for the first time when `since` was committed.
+    /// The status of a request that was first sent when `since` was committed.
     fn lookup(&self, _request: RequestId, _since: Version) -> RequestStatus {
         RequestStatus::Fresh
     }
@@ -82,10 +83,10 @@ pub trait Request: Clone + fmt::Debug {
     /// A version that the client knew to be committed before it sent this for the first time.
     fn since(&self) -> Version;
 
-    /// Bytes of the value that it brings; `None` if it brings none.
+    /// The size of its value; `None` if it has none.
     fn value_bytes(&self) -> Option<usize>;
 
-    /// A copy in memory of its own, for keeping.
+    /// A copy that shares no buffer, for long-term storage.
     #[must_use]
     fn detached(self) -> Self;
 }

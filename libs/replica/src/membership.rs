@@ -1,11 +1,11 @@
-//! This node's own membership: it follows the log, and a removed node has to learn that it was removed.
+//! This node's membership, as derived from its log, and the detection of its removal.
 //!
-//! A node takes its part from the newest configuration of its own log, and yet must not shut itself off from
-//! others because of it: that configuration may be dropped again, or be outdated (Ongaro 2014, §4.2). So a
-//! node follows any leader. A node that votes in any configuration that may yet count, from the committed one
-//! on, grants to any contender. The contender counts the grants in its own newest configuration. Only a
-//! committed configuration is certain: a node that is no member of the committed configuration, and names one
-//! that cannot count any more, is told so and comes to rest, or it would fence leaders for ever.
+//! A node takes its role from the newest configuration in its log, but must not reject other nodes on that
+//! basis: the configuration may be truncated or outdated (Ongaro 2014, §4.2). So a node follows any leader,
+//! and promises to any candidate if it votes in any configuration from the committed one on. The candidate
+//! counts the promises in its own newest configuration. Only a committed configuration is certain. A node
+//! that is absent from it, and names a configuration that can no longer become active, is told so and stops;
+//! otherwise it would fence leaders indefinitely.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Configuration;
@@ -26,19 +26,19 @@ impl<M: Machine> Core<M> {
         self.removed.is_none() && !self.disowned && self.configuration().is_voter(self.me)
     }
 
-    /// Whether this node belongs to the cluster by any configuration that may yet count.
+    /// Whether this node belongs to the cluster by any configuration that may still become active.
     pub(crate) fn is_member(&self) -> bool {
         let mut known = self.configurations.iter();
         self.removed.is_none() && !self.disowned && known.any(|known| known.member(self.me).is_some())
     }
 
-    /// Whether what this node holds may be shown, and counts.
-    pub(crate) fn shows_state(&self) -> bool {
+    /// Whether this node's state may answer samples.
+    pub(crate) fn serves_reads(&self) -> bool {
         self.is_voter() && mutant!(DamagedShowsState => true, else !self.integrity.is_damaged())
     }
 
     /// Whether no other node votes, by a configuration that may count.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         let others = |known: &Configuration| known.count(|voter| voter != self.me);
         self.configurations.iter().any(|known| others(known) == 0)
     }
@@ -58,9 +58,9 @@ impl<M: Machine> Core<M> {
         self.out.notice(Notice::ConfigurationCommitted { id: committed.id });
     }
 
-    /// Whether to promise to a contender that counts votes in this configuration.
+    /// Whether to promise to a candidate that counts votes in this configuration.
     ///
-    /// A learner has no vote to give, but a contender with a newer configuration may know that it is a voter
+    /// A learner has no vote to give, but a candidate with a newer configuration may know that it is a voter
     /// by now.
     pub(crate) fn may_promise(&self, configuration: EntryId) -> bool {
         let mut known = self.configurations.iter();
@@ -69,12 +69,12 @@ impl<M: Machine> Core<M> {
         self.removed.is_none() && (votes || may_vote)
     }
 
-    /// The committed configuration that does not have the asker, if the one that it names cannot count any
-    /// more: its place in the log is decided, or it is of an epoch that is over there, as epochs in a log
-    /// never decrease.
-    pub(crate) fn excluding(&self, asker: NodeId, its: EntryId) -> Option<EntryId> {
+    /// The committed configuration that excludes the sender, if the one it `named` can no longer become
+    /// active: either its version is committed, or its epoch is below the committed entry's, and epochs never
+    /// decrease along a log.
+    pub(crate) fn excluded_by(&self, sender: NodeId, named: EntryId) -> Option<EntryId> {
         let committed = self.configurations.committed();
-        let is_past = its.version <= self.committed || its <= self.committed_id();
-        (is_past && committed.member(asker).is_none()).then_some(committed.id)
+        let is_past = named.version <= self.committed || named <= self.committed_id();
+        (is_past && committed.member(sender).is_none()).then_some(committed.id)
     }
 }

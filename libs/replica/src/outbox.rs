@@ -19,13 +19,13 @@ impl<P> Default for Outbox<P> {
 }
 
 impl<P> Outbox<P> {
-    /// A number that names a request of this node.
+    /// Allocates a correlation id for a request.
     pub(crate) const fn next_correlation(&mut self) -> u64 {
         self.correlation += 1;
         self.correlation
     }
 
-    /// The last of these numbers.
+    /// The last allocated correlation id.
     pub(crate) const fn last_correlation(&self) -> u64 {
         self.correlation
     }
@@ -36,8 +36,7 @@ impl<P> Outbox<P> {
         self.send_as(to, correlation, body);
     }
 
-    /// Sends a request under a number that is known already: several nodes are asked the same, or one is
-    /// asked again.
+    /// Sends a request with an existing correlation id, for a broadcast or a retry.
     pub(crate) fn send_as(&mut self, to: NodeId, correlation: u64, body: PeerMessage<P>) {
         self.effects.sends.push(Outgoing { to, envelope: PeerEnvelope { correlation, body } });
     }

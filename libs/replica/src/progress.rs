@@ -9,10 +9,10 @@ use quorumkv_protocol::{EntryId, Version};
 use crate::input::Settings;
 use crate::time::Timestamp;
 
-/// Bytes that a slow replica takes in a microsecond.
+/// The assumed throughput of a slow replica.
 const SLOW_BYTES_PER_MICROSECOND: usize = 8;
 
-/// How far one replica is.
+/// The replication progress of one replica.
 #[derive(Debug)]
 pub(crate) struct Progress {
     /// Everything up to here is durable there and equal to the leader's log.
@@ -25,8 +25,8 @@ pub(crate) struct Progress {
     bytes_in_flight: usize,
     /// When the last answer that moved `matched` came, or the first append after a pause went.
     advanced: Timestamp,
-    /// The commit that it was last told.
-    pub(crate) told: Version,
+    /// The last commit version sent to it.
+    pub(crate) commit_sent: Version,
     /// When it last answered anything.
     pub(crate) heard: Timestamp,
     /// `heard`, advanced by the leader's own pauses since.
@@ -37,28 +37,28 @@ pub(crate) struct Progress {
     pub(crate) confirmed: Timestamp,
     /// Whether entries for it are being read from the disk.
     pub(crate) reading: bool,
-    /// Whether its disk is nearly full, as it last said.
+    /// Whether its disk is nearly full, as last reported.
     pub(crate) disk_full: bool,
-    /// Whether its state is damaged, as it last said.
+    /// Whether its state is damaged, as last reported.
     pub(crate) damaged: bool,
-    /// The configuration that no longer has it. It is told of that until it is committed, then no more.
+    /// The configuration that removes it. Replication continues until that is committed.
     pub(crate) leaving: Option<Version>,
 }
 
-/// How the leader treats a replica.
+/// The replication mode of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Phase {
-    /// It is not known where the logs meet: one append at a time until one is accepted.
+    /// The match point is unknown: one append at a time until one is accepted.
     Probing {
         /// When the last probe was sent; `None` if the next may go at once.
         sent: Option<Timestamp>,
     },
-    /// Appends follow one another without waiting.
+    /// Appends are pipelined.
     Streaming,
     /// It needs a snapshot.
     Restoring {
-        /// When it was last told so.
-        told: Timestamp,
+        /// When it was last told to restore.
+        notified: Timestamp,
     },
 }
 
@@ -71,7 +71,7 @@ impl Progress {
             in_flight: VecDeque::new(),
             bytes_in_flight: 0,
             advanced: now,
-            told: Version::ZERO,
+            commit_sent: Version::ZERO,
             heard: now,
             excused: now,
             latency: None,
@@ -98,7 +98,7 @@ impl Progress {
         self.excused = now.min(self.heard.max(self.excused) + pause);
     }
 
-    /// The logs may meet at `here`.
+    /// Starts probing after `here`.
     pub(crate) fn probe_after(&mut self, here: EntryId) {
         self.next = here.version.next();
         self.phase = Phase::Probing { sent: None };
@@ -126,21 +126,22 @@ impl Progress {
             }
             Phase::Streaming => {
                 // A heartbeat has to wait for all that was sent before it.
-                let is_much = !self.in_flight.is_empty() && self.bytes_in_flight >= settings.window_bytes;
-                self.next <= last && self.in_flight.len() < settings.pipeline && !is_much
+                let is_window_full =
+                    !self.in_flight.is_empty() && self.bytes_in_flight >= settings.window_bytes;
+                self.next <= last && self.in_flight.len() < settings.pipeline && !is_window_full
             }
             Phase::Restoring { .. } => false,
         }
     }
 
-    /// How long an answer is waited for: what is long takes its time, on the way and to the disk.
+    /// The reply timeout, extended by the time to transfer and write the bytes in flight.
     fn answer_timeout(&self, timeout: Duration) -> Duration {
         timeout + Duration::from_micros((self.bytes_in_flight / SLOW_BYTES_PER_MICROSECOND) as u64)
     }
 
-    /// An append of so many bytes with entries up to `upto` goes out.
+    /// Records a sent append with entries up to `upto`.
     pub(crate) fn sent(&mut self, upto: Version, bytes: usize, committed: Version, now: Timestamp) {
-        self.told = committed;
+        self.commit_sent = committed;
         match &mut self.phase {
             Phase::Probing { sent } => {
                 *sent = Some(now);
@@ -159,7 +160,7 @@ impl Progress {
         }
     }
 
-    /// It holds everything up to `durable`.
+    /// Records an acknowledgement up to `durable`.
     pub(crate) fn accepted(&mut self, durable: Version, now: Timestamp) {
         self.matched = self.matched.max(durable);
         self.next = self.next.max(self.matched.next());
@@ -171,11 +172,10 @@ impl Progress {
         }
     }
 
-    /// Its log differs at `at`, and may meet the leader's at `hint`. False if this answers an append that is
-    /// no longer of interest.
+    /// Records a conflict at `at`; the logs may match at `hint`. Returns false if the reply is stale.
     pub(crate) fn diverged(&mut self, at: Version, hint: EntryId) -> bool {
         let current = match self.phase {
-            // Appends that were sent after the one that did not fit are refused one by one.
+            // The appends that followed the conflicting one are each rejected too.
             Phase::Probing { .. } => at == self.next.previous(),
             Phase::Streaming => at >= self.matched,
             Phase::Restoring { .. } => false,
@@ -186,7 +186,7 @@ impl Progress {
         current
     }
 
-    /// The next entries cannot be sent now, so this waits a while.
+    /// Backs off, because the next entries cannot be sent now.
     pub(crate) fn pause(&mut self, now: Timestamp) {
         self.phase = Phase::Probing { sent: Some(now) };
         self.forget_in_flight();
@@ -206,7 +206,7 @@ impl Progress {
         self.forget_in_flight();
     }
 
-    /// Whether appends have gone unanswered for so long that they are taken for lost.
+    /// Whether the appends in flight have timed out.
     pub(crate) fn is_stuck(&self, now: Timestamp, timeout: Duration) -> bool {
         mutant!(LostAppendsNotResent => return false);
         self.phase == Phase::Streaming

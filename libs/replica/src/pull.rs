@@ -1,8 +1,7 @@
-//! Getting what this replica misses from another: entries, or a snapshot where the other's log no longer
-//! reaches back.
+//! Catch-up from another replica: by entries, or by a snapshot if the source has trimmed them.
 //!
-//! A new leader pulls the best log of its quorum; a follower pulls when its leader tells it to restore. And
-//! the other side: serving those who pull.
+//! A candidate pulls the best log of its quorum; a follower pulls when its leader tells it to restore. This
+//! module also has the serving side.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use crate::effects::{LogPurpose, LogRead, Task};
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
-/// A pull under way.
+/// A pull in progress.
 #[derive(Debug)]
 struct Pull {
     source: NodeId,
@@ -34,25 +33,24 @@ struct Pull {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// A fetch is on its way.
+    /// A fetch is in flight.
     Asking,
     /// A chunk is being stored: this one, counted as in [`Chunks`].
     Writing(u64),
-    /// The snapshot is being put in the place of the state. There is no way back from here.
+    /// The snapshot is being installed. This cannot be cancelled.
     Installing,
 }
 
-/// Counts chunks that were handed out to be stored. They are stored one after the other and reported in
-/// order, so a report is told from one about a chunk of an earlier pull, which may even have been of the same
-/// snapshot.
+/// Counts the chunks submitted for storage. They are stored and reported in order, so the count distinguishes
+/// a report from one that belongs to an earlier pull, even of the same snapshot.
 #[derive(Default, Debug)]
 struct Chunks {
-    handed: u64,
+    submitted: u64,
     reported: u64,
 }
 
 impl Chunks {
-    /// The next chunk is reported: the pull that waits for it, if that still goes on.
+    /// Counts a report. Returns the pull that waits for it, if that is still active.
     fn reported<'a>(&mut self, pull: &'a mut Option<Pull>) -> Option<&'a mut Pull> {
         self.reported += 1;
         let is_this = |phase| {
@@ -63,10 +61,10 @@ impl Chunks {
     }
 }
 
-/// Fetches without an answer after which a new leader looks for another source.
+/// Unanswered fetches after which a candidate looks for another source.
 const MAX_UNANSWERED_FETCHES: u32 = 3;
 
-/// No snapshot lies beyond this: it would use up the versions.
+/// A snapshot beyond this version would exhaust the version space.
 const MAX_SNAPSHOT_VERSION: Version = Version::new(1 << 62);
 
 impl Pull {
@@ -96,8 +94,8 @@ impl Puller {
         self.pull.is_some()
     }
 
-    /// Whether a snapshot is about to replace the log: until it has, the log can be neither changed nor
-    /// spoken for.
+    /// Whether a snapshot is about to replace the log. Until then, the log must be neither changed nor
+    /// reported.
     pub(crate) fn is_installing(&self) -> bool {
         self.pull.as_ref().is_some_and(|pull| pull.phase == Phase::Installing)
     }
@@ -108,8 +106,8 @@ impl Puller {
         self.fetch(core);
     }
 
-    /// Fetches the whole state of `source` in the place of a damaged one.
-    pub(crate) fn begin_whole<M: Machine>(&mut self, core: &mut Core<M>, source: NodeId, epoch: Epoch) {
+    /// Fetches the full state of `source` to replace a damaged one.
+    pub(crate) fn begin_full<M: Machine>(&mut self, core: &mut Core<M>, source: NodeId, epoch: Epoch) {
         self.pull = Some(Pull { whole: true, ..Pull::new(source, epoch) });
         self.fetch(core);
     }
@@ -121,20 +119,20 @@ impl Puller {
         }
     }
 
-    /// The pull has come to its end.
+    /// Ends the pull.
     pub(crate) fn end(&mut self) {
         self.pull = None;
     }
 
     /// Appends extend the log again, so a pull that only served that purpose is not needed.
-    pub(crate) fn entries_came(&mut self) {
+    pub(crate) fn on_entries_appended(&mut self) {
         if self.pull.as_ref().is_some_and(|pull| mutant!(EntriesEndRepair => true, else !pull.whole)) {
             self.cancel();
         }
     }
 
-    /// The source does what it was asked: asks it for what follows.
-    pub(crate) fn go_on<M: Machine>(&mut self, core: &mut Core<M>) {
+    /// The source responded: fetch the next batch.
+    pub(crate) fn advance<M: Machine>(&mut self, core: &mut Core<M>) {
         if let Some(pull) = &mut self.pull {
             pull.unanswered = 0;
         }
@@ -162,13 +160,13 @@ impl Puller {
         self.pull.as_ref().is_some_and(is_asked)
     }
 
-    /// Whether entries of this node are waited for.
+    /// Whether entries are expected from this node.
     pub(crate) fn wants_entries(&self, from: NodeId, epoch: Epoch) -> bool {
         self.is_asked(from, epoch) && self.pull.as_ref().is_some_and(|pull| !pull.whole)
     }
 
-    /// The source sent a piece of a snapshot. Returns the later epoch that the source follows by now, if it
-    /// does: then this pull's is over.
+    /// Handles a snapshot chunk. If the source already follows a later epoch, returns that epoch, which
+    /// supersedes this pull's.
     pub(crate) fn on_chunk<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -180,17 +178,17 @@ impl Puller {
             return None;
         }
         if crc32c::crc32c(&chunk.data) != chunk.checksum {
-            core.protocol_violation(from, "a piece of its snapshot does not match its checksum");
+            core.protocol_violation(from, "snapshot chunk has a checksum mismatch");
             return None;
         }
         let snapshot = chunk.position.snapshot;
         if snapshot.version > MAX_SNAPSHOT_VERSION {
-            core.protocol_violation(from, "its snapshot lies absurdly far ahead");
+            core.protocol_violation(from, "snapshot version is implausibly far ahead");
             return None;
         }
         if mutant!(SnapshotOfLaterEpoch => false, else snapshot.epoch > epoch) {
-            // The source has followed a later leader since it was asked, and its state with it: entries of
-            // that epoch have no place in a log that is to be opened in this one.
+            // The source has followed a later leader since the request. Entries of that epoch must not enter
+            // a log that is opened in this one.
             return Some(snapshot.epoch);
         }
         if !core.needs_snapshot(snapshot) {
@@ -204,13 +202,13 @@ impl Puller {
         }
         pull.unanswered = 0;
         pull.position = Some(chunk.position.clone());
-        self.chunks.handed += 1;
-        pull.phase = Phase::Writing(self.chunks.handed);
+        self.chunks.submitted += 1;
+        pull.phase = Phase::Writing(self.chunks.submitted);
         core.out.effects.tasks.push(Task::WriteChunk(chunk));
         None
     }
 
-    /// A piece was stored: ask for the next, or put the whole in place.
+    /// A chunk was stored: fetch the next one, or install the snapshot.
     pub(crate) fn chunk_written<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -231,7 +229,7 @@ impl Puller {
         }
     }
 
-    /// A snapshot could not be stored: begin anew at the next fetch.
+    /// A snapshot could not be stored: restart at the next fetch.
     pub(crate) fn chunk_rejected(&mut self) {
         if let Some(pull) = self.chunks.reported(&mut self.pull) {
             pull.position = None;
@@ -248,15 +246,15 @@ impl Puller {
         }
     }
 
-    /// Asks again where no answer has come. True if the source is given up, which only a contender does: a
-    /// follower has only its leader to ask, and goes on, from where it is, until there is another.
-    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>, contends: bool) -> bool {
+    /// Retries an unanswered fetch. Returns true if the source is abandoned, which only a candidate does: a
+    /// follower can only ask its leader, and keeps retrying until the leader changes.
+    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>, is_candidate: bool) -> bool {
         let Some(pull) = &mut self.pull else { return false };
         if pull.phase != Phase::Asking || core.now.since(pull.asked) < core.settings.resend {
             return false;
         }
         pull.unanswered += 1;
-        if pull.unanswered >= MAX_UNANSWERED_FETCHES && contends {
+        if pull.unanswered >= MAX_UNANSWERED_FETCHES && is_candidate {
             self.pull = None;
             return true;
         }
@@ -266,11 +264,10 @@ impl Puller {
 }
 
 impl<M: Machine> Core<M> {
-    /// Whether a snapshot brings anything: entries that are not committed here, or a state in the place of a
-    /// damaged one.
+    /// Whether a snapshot has entries that are not committed locally, or repairs a damaged state.
     fn needs_snapshot(&self, snapshot: EntryId) -> bool {
-        let mends = self.integrity.is_mended_by(snapshot.version) && self.log.holds(snapshot);
-        snapshot.version > self.committed || mends
+        let repairs = self.integrity.is_repaired_by(snapshot.version) && self.log.holds(snapshot);
+        snapshot.version > self.committed || repairs
     }
 
     /// Sends another replica what follows its log.
@@ -283,10 +280,10 @@ impl<M: Machine> Core<M> {
         resume: Option<SnapshotPosition>,
         whole: bool,
     ) {
-        let misleads = mutant!(DamagedServes => false, else self.integrity.misleads());
+        let may_be_incorrect = mutant!(DamagedServes => false, else self.integrity.may_be_incorrect());
         let previous = match self.log.last_possible_match(after) {
             Some(previous) if resume.is_none() && !whole => previous,
-            _ if misleads => {
+            _ if may_be_incorrect => {
                 return self.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
             }
             Some(_) | None => {

@@ -1,6 +1,6 @@
-//! One replica: which of its parts handles what.
+//! The replica: dispatches each input to the responsible component.
 //!
-//! Only this module knows all roles. A role is lent the [`Core`] that all share, and can change nothing else.
+//! Only this module knows all roles. A role borrows the [`Core`] that all share, and can change nothing else.
 //! The files below `replica/` handle the events that concern several parts at once.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use quorumkv_protocol::peer::{
 };
 use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId};
 
-use crate::contender::Contender;
+use crate::candidate::Candidate;
 use crate::core::Core;
 use crate::effects::{Damage, Effects, LogPurpose, LogRead, Reply, StepDownReason, Token};
 use crate::election::Candidacy;
@@ -35,11 +35,10 @@ mod status;
 
 pub use status::{Load, Membership, PeerProgress, Status};
 
-/// A replica of a machine: told what happened, it says what to do.
+/// A replica of a state machine: it consumes [`Input`]s and produces [`Effects`].
 ///
-/// The shell calls [`handle`](Self::handle) for everything that has happened and then [`flush`](Self::flush)
-/// once, so that all that came together goes out together: one append for many writes, one sample for many
-/// reads.
+/// The shell calls [`handle`](Self::handle) for every pending event and then [`flush`](Self::flush) once,
+/// which batches the work: one append for many writes, one sample for many reads.
 pub struct Replica<M: Machine> {
     core: Core<M>,
     role: Role,
@@ -57,15 +56,14 @@ pub struct Replica<M: Machine> {
 #[allow(clippy::large_enum_variant, reason = "a replica has only one")]
 enum Role {
     Follower,
-    Contender(Contender),
+    Candidate(Candidate),
     Leader(Leader),
 }
 
 impl<M: Machine> Replica<M> {
-    /// A replica that was just started. It is a member if the configuration of its log says so; else it
-    /// waits, promises nothing and answers no samples until a leader has made it one. A node that lost what
-    /// it had on disk is a new node: it must not start with its old identity, whose promises and votes it has
-    /// forgotten.
+    /// Creates a replica from its recovered log. Unless the log's configuration includes it, it promises
+    /// nothing and answers no samples until a leader adds it. A node that lost its disk must start with a new
+    /// identity, because it has forgotten its promises and votes.
     ///
     /// # Panics
     /// If `recovered` contradicts itself or the machine.
@@ -82,7 +80,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Takes in something that happened at `now`.
+    /// Handles an event that occurred at `now`.
     pub fn handle(&mut self, now: Timestamp, input: Input<M::Payload, M::Request>) {
         self.core.now = self.core.now.max(now);
         match input {
@@ -90,23 +88,23 @@ impl<M: Machine> Replica<M> {
             Input::Message { from, envelope } => self.receive(from, envelope),
             Input::PeerUp(node) => {
                 self.core.links.insert(node);
-                if let Role::Contender(contender) = &mut self.role {
-                    contender.ask_again(node);
+                if let Role::Candidate(candidate) = &mut self.role {
+                    candidate.on_peer_up(node);
                 }
             }
             Input::PeerDown(node) => self.peer_down(node),
             Input::PeerHeard(node) => self.peer_heard(node),
             Input::PeerRefused(node) => {
                 if self.detector.on_refused(&self.core, node) {
-                    self.look_for_leader();
+                    self.check_leader();
                 }
             }
             Input::Persisted(id) => self.core.persisted(id),
             Input::Applied(version) => self.mark_applied(version),
             Input::Trimmed(base) => self.core.log.trim(base),
-            Input::Elected { counter } => self.contend(Epoch::new(counter, self.core.me)),
-            Input::StepDown => self.stand_down(StepDownReason::Requested),
-            Input::OnlyCopies => self.core.only_copies = true,
+            Input::Elected { counter } => self.campaign(Epoch::new(counter, self.core.me)),
+            Input::StepDown => self.step_down(StepDownReason::Requested),
+            Input::OnlyCopies => self.core.restored_from_copies = true,
             Input::DiskFull(full) => self.core.disk_full = full,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
             Input::Change { token, request, dry_run, deadline } => {
@@ -129,8 +127,8 @@ impl<M: Machine> Replica<M> {
 
     /// The effects of all inputs since the last call. `entropy` is a random number.
     pub fn flush(&mut self, entropy: u64) -> Effects<M::Payload> {
-        if let Role::Contender(contender) = &mut self.role
-            && let Some(leader) = contender.drive(&mut self.core, &mut self.puller)
+        if let Role::Candidate(candidate) = &mut self.role
+            && let Some(leader) = candidate.drive(&mut self.core, &mut self.puller)
         {
             self.role = Role::Leader(leader);
         }
@@ -141,7 +139,7 @@ impl<M: Machine> Replica<M> {
         }
         self.leave_if_removed();
         if self.core.removed.is_some() {
-            self.stand_down(StepDownReason::Removed);
+            self.step_down(StepDownReason::Removed);
         }
         self.reader.drive(&mut self.core, entropy);
         self.samples.drive(&mut self.core);
@@ -149,8 +147,8 @@ impl<M: Machine> Replica<M> {
         self.core.take_effects()
     }
 
-    /// Logs what the shell has decided, after everything that is in the log. Gives it back if this node does
-    /// not lead an established epoch.
+    /// Appends a payload that the shell has evaluated. Returns it if this node does not lead an established
+    /// epoch.
     ///
     /// # Errors
     /// The payload: nothing was logged.
@@ -166,21 +164,20 @@ impl<M: Machine> Replica<M> {
         Ok(id)
     }
 
-    /// Whether there is room for more entries that are not committed and applied. [`Self::propose`] does not
-    /// ask.
+    /// Whether the backlog of unapplied entries is within its limit. [`Self::propose`] does not check this.
     pub const fn has_capacity(&self) -> bool {
         !self.core.is_full()
     }
 
-    /// The machine that gives this replica's entries their meaning.
+    /// The state machine.
     pub const fn machine(&self) -> &M {
         &self.core.machine
     }
 
     fn receive(&mut self, from: NodeId, envelope: PeerEnvelope<M::Payload>) {
-        // A sender that is no member here may be one in a configuration that this log does not have yet.
+        // A sender that is not a member here may be one in a configuration that this log does not have yet.
         if from == self.core.me {
-            return self.core.protocol_violation(from, "it has this node's identity");
+            return self.core.protocol_violation(from, "peer has this node's id");
         }
         let correlation = envelope.correlation;
         match envelope.body {
@@ -191,8 +188,8 @@ impl<M: Machine> Replica<M> {
                 self.on_append(from, correlation, append, VoteReply::Write);
             }
             PeerMessage::VoteReply(VoteReply::Granted { epoch, last, committed }) => {
-                if let Role::Contender(contender) = &mut self.role {
-                    contender.on_granted(&mut self.core, from, epoch, last, committed);
+                if let Role::Candidate(candidate) = &mut self.role {
+                    candidate.on_granted(&mut self.core, from, epoch, last, committed);
                 } else {
                     self.core.syncs.promises_received(self.core.now, epoch);
                 }
@@ -242,11 +239,11 @@ impl<M: Machine> Replica<M> {
             PeerMessage::NotMember { since, named } => self.on_not_member(since, named),
             PeerMessage::Doubt { epoch } => {
                 let heard = self.heard();
-                self.detector.on_doubt(&mut self.core, from, epoch, heard);
+                self.detector.on_suspicion(&mut self.core, from, epoch, heard);
             }
             PeerMessage::Leaderless { promise, last } => {
                 self.candidacy.on_leaderless(&mut self.core, from, promise, last);
-                self.look_for_leader();
+                self.check_leader();
             }
         }
     }
@@ -259,37 +256,37 @@ impl<M: Machine> Replica<M> {
         if mutant!(OwnPauseIsSilence => false, else pause > self.core.settings.own_pause) {
             match &mut self.role {
                 Role::Follower => {}
-                Role::Contender(contender) => contender.resume(self.core.now, pause),
+                Role::Candidate(candidate) => candidate.resume(self.core.now, pause),
                 Role::Leader(leader) => leader.resume(&self.core, pause),
             }
         }
         match &mut self.role {
             Role::Follower => {}
-            Role::Contender(contender) => contender.tick(&mut self.core),
+            Role::Candidate(candidate) => candidate.tick(&mut self.core),
             Role::Leader(leader) => leader.tick(&mut self.core),
         }
         self.tick_membership();
         self.detector.tick(self.core.now);
-        self.look_for_leader();
+        self.check_leader();
         self.tick_pull();
         self.reader.tick(&mut self.core);
     }
 
-    /// Has another leader named if the one that there was is gone: by the election outside, or by the voters.
-    fn look_for_leader(&mut self) {
+    /// Triggers an election, external or built-in, if the leader has failed.
+    fn check_leader(&mut self) {
         let heard = self.heard();
         match self.core.settings.election {
-            Election::External => self.detector.doubt(&mut self.core, heard),
+            Election::External => self.detector.suspect(&mut self.core, heard),
             Election::BuiltIn => {
                 let is_leaderless = self.detector.is_leaderless(&self.core, heard);
-                if let Some(epoch) = self.candidacy.turn(&mut self.core, is_leaderless) {
-                    self.contend(epoch);
+                if let Some(epoch) = self.candidacy.poll(&mut self.core, is_leaderless) {
+                    self.campaign(epoch);
                 }
             }
         }
     }
 
-    /// Whether this node neither leads nor contends.
+    /// Whether this node is a follower.
     const fn follows(&self) -> bool {
         matches!(self.role, Role::Follower)
     }
@@ -299,10 +296,10 @@ impl<M: Machine> Replica<M> {
         self.follows().then_some(self.follower.heard)
     }
 
-    /// A node is alive, but its next heartbeat or reply is delayed by a long message or a long step.
+    /// A node is alive, but its next heartbeat or reply is delayed by a large message or a long step.
     fn peer_heard(&mut self, node: NodeId) {
         if node == self.core.promise.node() {
-            self.detector.spoke(self.core.now);
+            self.detector.on_leader_activity(self.core.now);
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.heard(node, self.core.now);
@@ -312,29 +309,29 @@ impl<M: Machine> Replica<M> {
     fn peer_down(&mut self, node: NodeId) {
         self.core.links.remove(&node);
         if let Role::Leader(leader) = &mut self.role {
-            leader.lost_link(node);
+            leader.on_peer_down(node);
         }
-        self.reader.lost_link(node);
+        self.reader.on_peer_down(node);
     }
 
-    /// A client wants to change something.
+    /// Handles a client's write.
     fn write(&mut self, token: Token, request: M::Request, deadline: Timestamp) {
         match &mut self.role {
             _ if self.core.removed.is_some() => self.core.refuse(token, ErrorCode::NotMember),
             Role::Follower => self.core.out.answer(token, Reply::NotLeader { leader: self.follower.leader }),
             Role::Leader(leader) if leader.is_established() => {
-                leader.take_in(&mut self.core, token, request, deadline);
+                leader.on_write(&mut self.core, token, request, deadline);
             }
-            Role::Contender(_) | Role::Leader(_) => self.core.queue(token, request, deadline),
+            Role::Candidate(_) | Role::Leader(_) => self.core.queue(token, request, deadline),
         }
     }
 
-    /// A client wants to change the members.
+    /// Handles a membership change request.
     fn change(&mut self, token: Token, request: &ChangeRequest, dry_run: bool, deadline: Timestamp) {
         match &mut self.role {
             _ if self.core.removed.is_some() => self.core.refuse(token, ErrorCode::NotMember),
             Role::Follower => self.core.out.answer(token, Reply::NotLeader { leader: self.follower.leader }),
-            Role::Contender(_) => {
+            Role::Candidate(_) => {
                 self.core.out.answer(token, Reply::Refused(Refusal::EpochNotCommitted));
             }
             Role::Leader(leader) => {
@@ -345,7 +342,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Entries came from the disk.
+    /// Handles entries that were read from disk.
     fn log_read(&mut self, read: &LogRead, entries: Vec<Arc<Entry<M::Payload>>>) {
         match (&read.purpose, &mut self.role) {
             (&LogPurpose::Fetch { correlation, epoch }, _) => {

@@ -1,4 +1,4 @@
-//! Leading an epoch: sending each replica what it misses, and hearing what it holds.
+//! Log replication on the leader: sends appends and handles their acknowledgements.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::machine::Machine;
 use crate::progress::Phase;
 
 impl Leader {
-    /// Sends one replica what it misses, as far as its pipeline permits.
+    /// Sends a replica its missing entries, as far as its pipeline allows.
     pub(crate) fn replicate<M: Machine>(&mut self, core: &mut Core<M>, to: NodeId) {
         let base = core.log.base();
         loop {
@@ -25,7 +25,7 @@ impl Leader {
             }
             let next = progress.next;
             if next <= base.version {
-                progress.phase = Phase::Restoring { told: core.now };
+                progress.phase = Phase::Restoring { notified: core.now };
                 core.out.notice(Notice::TooFarBehind { node: to });
                 return core.out.send(to, PeerMessage::Propagate(Propagate::Restore { epoch: self.epoch }));
             }
@@ -46,7 +46,7 @@ impl Leader {
             let entries = core.entries_from(next, core.settings.append_bytes);
             self.send_entries(core, to, entries);
         }
-        self.tell_commit(core, to);
+        self.send_commit(core, to);
     }
 
     /// Sends `entries`, which begin with the next that the replica misses.
@@ -73,16 +73,16 @@ impl Leader {
         core.out.send(to, message);
     }
 
-    /// Tells a replica that keeps up what is committed, if no append has. While more is under way, the next
-    /// append does, or this when all of it is committed: a message for each commit would cost as much as the
-    /// appends. A node that is being removed may not be there by then.
-    fn tell_commit<M: Machine>(&mut self, core: &mut Core<M>, to: NodeId) {
+    /// Sends the commit version to a streaming replica if no append has carried it. While entries are
+    /// uncommitted, this is deferred: a message for each commit would cost as much as the appends. It is not
+    /// deferred for a node that is being removed, which may be gone by then.
+    fn send_commit<M: Machine>(&mut self, core: &mut Core<M>, to: NodeId) {
         let Some(progress) = self.progress.get_mut(&to) else { return };
         let is_due = core.committed == core.log.last() || progress.leaving.is_some();
-        if is_due && progress.phase == Phase::Streaming && progress.told < core.committed {
-            progress.told = core.committed;
-            let told = Propagate::Committed { epoch: self.epoch, committed: core.committed };
-            core.out.send(to, PeerMessage::Propagate(told));
+        if is_due && progress.phase == Phase::Streaming && progress.commit_sent < core.committed {
+            progress.commit_sent = core.committed;
+            let message = Propagate::Committed { epoch: self.epoch, committed: core.committed };
+            core.out.send(to, PeerMessage::Propagate(message));
         }
     }
 
@@ -98,14 +98,14 @@ impl Leader {
         match *reply {
             AppendReply::Accepted { epoch, durable } if epoch == self.epoch => {
                 if durable > last {
-                    return core.protocol_violation(from, "it holds more than the leader ever sent");
+                    return core.protocol_violation(from, "acknowledged entries that were never sent");
                 }
                 progress.heard = core.now;
                 progress.accepted(durable, core.now);
             }
             AppendReply::Diverged { epoch, at, hint } if epoch == self.epoch => {
                 progress.heard = core.now;
-                // Where the logs meet before all that this one still holds, only a snapshot helps.
+                // If the logs match only before the start of this one, the replica needs a snapshot.
                 let here = core.log.last_possible_match(hint).unwrap_or(EntryId::ZERO);
                 if here.version < at && progress.diverged(at, here) {
                     core.out.notice(Notice::Diverged { node: from, from: here.version });
@@ -115,7 +115,7 @@ impl Leader {
         }
     }
 
-    /// Entries for a replica that lags came from the disk.
+    /// Sends the entries that were read from disk for a lagging replica.
     pub(crate) fn on_log_read<M: Machine>(
         &mut self,
         core: &mut Core<M>,

@@ -1,14 +1,14 @@
-//! Results of recent requests, which make retries harmless (docs/design/writes.md#retries).
+//! The deduplication table, which makes retries idempotent (docs/design/writes.md#retries).
 //!
-//! The table is part of the replicated state: it depends on nothing but the sequence of applied entries, so
-//! it is the same on every replica, whether that replayed the log or joined by a snapshot. It is bounded by
-//! forgetting, and forgetting is safe because a request that might be a retry of something forgotten is told
-//! so ([`RequestStatus::Expired`]) instead of being run again.
+//! The table is part of the replicated state. It depends only on the sequence of applied entries, so it is
+//! the same on every replica, whether that replayed the log or installed a snapshot. Eviction bounds its
+//! size, and is safe because a possible retry of an evicted request is rejected ([`RequestStatus::Expired`])
+//! instead of executed again.
 
 mod order;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as Place;
+use std::collections::btree_map::Entry as MapEntry;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Answered, Entry, Outcome};
@@ -18,14 +18,14 @@ use smallvec::SmallVec;
 
 use order::Order;
 
-/// Most results that are remembered, over all clients: about 12 MiB of memory. All replicas of a cluster must
-/// agree on it, which is why it is no setting.
+/// The maximum number of results over all clients: about 12 MiB of memory. Not configurable, because all
+/// replicas must agree on it.
 pub const MAX_RESULTS: usize = 100_000;
 
 /// The results of recent requests.
 ///
-/// A result is forgotten when its client says that the request is finished (its floor passes it), or when
-/// there are too many and it is the oldest. A client without results is forgotten altogether.
+/// A result is removed when its client's floor passes it, or evicted when it is the oldest in a full table. A
+/// client without results is removed too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Requests {
     clients: BTreeMap<ClientId, Client>,
@@ -41,18 +41,18 @@ struct Client {
     /// Requests below this sequence number are finished.
     floor: u64,
     /// By sequence number.
-    results: BTreeMap<u64, Kept>,
+    results: BTreeMap<u64, StoredResult>,
 }
 
 /// A result that is remembered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Kept {
+struct StoredResult {
     /// The floor of its client when it came. The stored result must not depend on the time of storing.
     floor: u64,
     done: Done,
 }
 
-impl Kept {
+impl StoredResult {
     const fn row(&self, request: RequestId) -> Row {
         let Self { floor, done: Done { version, outcome } } = *self;
         Row { request, floor, version, outcome }
@@ -68,7 +68,7 @@ pub struct Done {
     pub outcome: Outcome,
 }
 
-/// The table's knowledge of a request.
+/// The status of a request in the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RequestStatus {
     /// It was applied: this is its result.
@@ -138,19 +138,19 @@ impl Requests {
         self.order.len() == 0
     }
 
-    /// The highest version whose result was forgotten for lack of room.
+    /// The highest version whose result was evicted.
     #[must_use]
     pub const fn horizon(&self) -> Version {
         self.horizon
     }
 
-    /// The fate of `request`, whose client knew `since` to be committed before it sent the request for the
+    /// The status of `request`, whose client knew `since` to be committed before it sent the request for the
     /// first time: any result of the request has a higher version.
     #[must_use]
     pub fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         let client = self.clients.get(&request.client);
-        if let Some(kept) = client.and_then(|client| client.results.get(&request.sequence)) {
-            return RequestStatus::Done(kept.done);
+        if let Some(stored) = client.and_then(|client| client.results.get(&request.sequence)) {
+            return RequestStatus::Done(stored.done);
         }
         // A client that was forgotten altogether lost its last result at the horizon, after all its others:
         // so if the request was ever applied, that was at or before the horizon.
@@ -162,7 +162,7 @@ impl Requests {
         }
     }
 
-    /// Takes in the next entry of the log and says what changed.
+    /// Applies the next log entry and returns the changes.
     ///
     /// A request that has a result changes nothing: the first result is the one that was answered. A leader
     /// never logs such an entry, nor one whose floor is above its own sequence number, nor one below its
@@ -173,14 +173,14 @@ impl Requests {
         let mut changes = Changes::default();
 
         let client = self.clients.entry(id).or_default();
-        let Place::Vacant(place) = client.results.entry(sequence) else { return changes };
+        let MapEntry::Vacant(slot) = client.results.entry(sequence) else { return changes };
         // Not true of a client that was unknown.
         if client.floor > sequence {
             return changes;
         }
         client.floor = client.floor.max(floor.min(sequence));
         let (floor, version) = (client.floor, entry.id.version);
-        place.insert(Kept { floor, done: Done { version, outcome } });
+        slot.insert(StoredResult { floor, done: Done { version, outcome } });
         while let Some(first) = client.results.first_entry()
             && *first.key() < floor
         {
@@ -214,7 +214,7 @@ impl Requests {
     /// All results, ordered by request: together with the [horizon](Self::horizon) they are the whole table.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         self.clients.iter().flat_map(|(&client, known)| {
-            known.results.iter().map(move |(&sequence, kept)| kept.row(RequestId { client, sequence }))
+            known.results.iter().map(move |(&sequence, stored)| stored.row(RequestId { client, sequence }))
         })
     }
 
@@ -234,13 +234,13 @@ impl Requests {
         mutant!(ResultsLostInSnapshot => return Ok(()));
         let Row { request, floor, version, outcome } = row;
         let client = self.clients.get(&request.client);
-        let is_known = client.is_some_and(|client| client.results.contains_key(&request.sequence));
-        if is_known || self.order.len() == self.capacity || !self.order.restore(version, request) {
+        let handle_retry = client.is_some_and(|client| client.results.contains_key(&request.sequence));
+        if handle_retry || self.order.len() == self.capacity || !self.order.restore(version, request) {
             return Err(row);
         }
         let client = self.clients.entry(request.client).or_default();
         client.floor = client.floor.max(floor);
-        client.results.insert(request.sequence, Kept { floor, done: Done { version, outcome } });
+        client.results.insert(request.sequence, StoredResult { floor, done: Done { version, outcome } });
         Ok(())
     }
 

@@ -64,7 +64,7 @@ fn finished_requests_are_forgotten_and_expire() {
 }
 
 #[test]
-fn a_floor_never_sinks_and_never_passes_its_own_request() {
+fn a_floor_never_decreases_and_never_passes_its_own_request() {
     let mut requests = Requests::new();
     requests.apply(&entry(1, request(7, 5), 99));
     assert_eq!(requests.lookup(request(7, 5), Version::ZERO), done(1), "its own result stays");
@@ -75,7 +75,7 @@ fn a_floor_never_sinks_and_never_passes_its_own_request() {
 }
 
 #[test]
-fn the_oldest_result_makes_room() {
+fn the_oldest_result_is_evicted() {
     let mut requests = Requests::with_capacity(2);
     requests.apply(&entry(1, request(7, 1), 1));
     requests.apply(&entry(2, request(8, 1), 1));
@@ -99,7 +99,7 @@ fn the_oldest_result_makes_room() {
 }
 
 #[test]
-fn rows_that_are_no_table_are_refused() {
+fn inconsistent_rows_are_rejected() {
     let mut requests = Requests::with_capacity(2);
     assert_eq!(requests.restore_row(row(1, request(7, 1), 1)), Ok(()));
     for bad in [row(2, request(7, 1), 1), row(1, request(7, 2), 1)] {

@@ -1,7 +1,6 @@
-//! Answering samples: the questions that a quorum read asks the members ([`reads`](crate::reads) is the
-//! asking side).
+//! The responder side of quorum reads ([`reads`](crate::reads) is the coordinator).
 //!
-//! Answers speak of durable entries only: an entry that is not synced yet proves nothing.
+//! Answers cover durable entries only: an unsynced entry proves nothing.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe, PeerMessage, ReadSample, ReadSampleReply, Standing};
@@ -12,7 +11,7 @@ use crate::effects::Damage;
 use crate::machine::{Machine, Unreadable};
 use crate::time::Timestamp;
 
-/// Most samples that wait for this replica to pass an entry. Beyond it they are answered at once.
+/// The maximum number of delayed samples. Beyond it, they are answered at once.
 const MAX_DELAYED: usize = 4096;
 
 /// Bytes of values in an answer after which no further value is sent. With one more of the longest, and the
@@ -41,15 +40,14 @@ impl Samples {
         self.delayed.len()
     }
 
-    /// Forgets them: this node has nothing to show.
+    /// Drops all delayed samples.
     pub(crate) fn clear(&mut self) {
         self.delayed.clear();
     }
 
-    /// A reader asks what this replica holds.
+    /// Handles a sample request.
     ///
-    /// A member that has no vote shows nothing that could be counted, but tells an asker whose configuration
-    /// is outdated so.
+    /// A non-voter's answer is never counted, but it tells a reader that its configuration is outdated.
     pub(crate) fn on_sample<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -57,7 +55,7 @@ impl Samples {
         correlation: u64,
         sample: ReadSample,
     ) {
-        if let Some(since) = core.excluding(from, sample.configuration) {
+        if let Some(since) = core.excluded_by(from, sample.configuration) {
             return core.out.reply(
                 from,
                 correlation,
@@ -80,7 +78,7 @@ impl Samples {
         }
     }
 
-    /// Answers the samples that have waited for what has happened by now.
+    /// Answers the delayed samples that are ready or have timed out.
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>) {
         if self.delayed.is_empty() {
             return;
@@ -101,7 +99,7 @@ impl<M: Machine> Core<M> {
         let answer = |probe: &KeyProbe| {
             Ok(match self.key_answer(&probe.key)? {
                 KeyAnswer::Present { id, checksum, value: Some(value) } => {
-                    // A value that would make the answer too long is left out; the asker asks again about
+                    // A value that would make the answer too long is left out; the reader asks again about
                     // that key alone.
                     let is_wanted = probe.held != Some(id) && value_bytes < MAX_REPLY_BYTES;
                     value_bytes += if is_wanted { value.len() } else { 0 };
@@ -118,7 +116,7 @@ impl<M: Machine> Core<M> {
         self.out.reply(to, correlation, PeerMessage::ReadSampleReply(reply));
     }
 
-    /// Where this replica's durable log stands.
+    /// The position of this replica's durable log.
     pub(crate) fn standing(&self) -> Standing {
         let last = self.log.id_at(self.durable()).expect("what is durable is in the log");
         Standing { last, promise: self.promise, committed: self.committed }

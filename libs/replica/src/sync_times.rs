@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 /// The estimate is the longest of this many syncs.
 const WINDOW: usize = 4;
 
-/// A takeover waits for the contender's sync and then for a voter's, which may be queued behind another.
+/// A takeover waits for the candidate's sync and then for a voter's, which may be queued behind another.
 const SYNCS_PER_TIMEOUT: u32 = 3;
 
 /// A measurement expires after this long. A takeover with the slowest disks that are tolerated is shorter.
@@ -110,14 +110,14 @@ impl SyncTimes {
         self.estimate(now) * SYNCS_PER_TIMEOUT
     }
 
-    /// Added to a contender's timeout for a quorum of promises. The sync in progress counts, since it may be
+    /// Added to a candidate's timeout for a quorum of promises. The sync in progress counts, since it may be
     /// the first slow one, but only until it has `stalled`.
-    pub(crate) fn contender_allowance(&self, now: Timestamp, stalled: Duration) -> Duration {
+    pub(crate) fn candidate_allowance(&self, now: Timestamp, stalled: Duration) -> Duration {
         let in_progress = self.waiting(now).min(stalled).min(self.limit);
         self.estimate(now).max(self.promises.current(now)) * SYNCS_PER_TIMEOUT + in_progress
     }
 
-    /// Added to a voter's timeout for a contender, which sends regular signs of life only after it has
+    /// Added to a voter's timeout for a candidate, which sends regular signs of life only after it has
     /// received the voter's promise.
     pub(crate) fn voter_allowance(&self, now: Timestamp) -> Duration {
         self.waiting(now).min(self.limit).max(self.recent[0].current(now))
@@ -156,7 +156,7 @@ mod tests {
         let (mut times, later) = (SyncTimes::new(20 * SECOND), Timestamp::ZERO + 1000 * SECOND);
         times.submitted(Timestamp::ZERO, true);
         assert_eq!(times.stall_allowance(None), Duration::ZERO);
-        assert_eq!(times.contender_allowance(later, 5 * SECOND), 5 * SECOND);
+        assert_eq!(times.candidate_allowance(later, 5 * SECOND), 5 * SECOND);
         assert_eq!(times.voter_allowance(later), 20 * SECOND);
         times.completed(later, 1);
         assert_eq!(times.stall_allowance(None), 60 * SECOND);
@@ -177,7 +177,7 @@ mod tests {
         let (mut times, ended) = (SyncTimes::new(20 * SECOND), Timestamp::ZERO + 20 * SECOND);
         times.promises_requested(Timestamp::ZERO, Epoch::ZERO);
         times.promises_received(ended, Epoch::ZERO);
-        assert_eq!(times.contender_allowance(ended, 5 * SECOND), 60 * SECOND);
-        assert_eq!(times.contender_allowance(ended + LIFETIME, 5 * SECOND), Duration::ZERO);
+        assert_eq!(times.candidate_allowance(ended, 5 * SECOND), 60 * SECOND);
+        assert_eq!(times.candidate_allowance(ended + LIFETIME, 5 * SECOND), Duration::ZERO);
     }
 }

@@ -14,10 +14,10 @@ use crate::outbox::Outbox;
 use crate::requests::{Done, RequestStatus};
 use crate::time::Timestamp;
 
-/// How often deadlines are looked at: a client's answer may come this much late.
+/// How often deadlines are checked: a client's answer may come this much late.
 const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 
-/// Waiting clients, in the order of their entries' versions. They stay when the leader stands down, because a
+/// Waiting clients, in the order of their entries' versions. They stay when the leader steps down, because a
 /// later leader may yet commit what this one logged.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
@@ -35,12 +35,12 @@ pub(crate) struct Waiter {
 
 impl Waiting {
     pub(crate) fn add(&mut self, token: Token, entry: EntryId, request: RequestId, deadline: Timestamp) {
-        // Nearly always the last; not so for the retry of a request that is under way.
+        // Nearly always the last; not so for the retry of a request that is in progress.
         let at = self.after(entry.version);
         self.by_version.insert(at, Waiter { token, entry, request, deadline });
     }
 
-    /// Where those begin that wait for later entries.
+    /// The index of the first waiter for an entry after `version`.
     fn after(&self, version: Version) -> usize {
         match self.by_version.back() {
             Some(last) if last.entry.version > version => {
@@ -50,7 +50,7 @@ impl Waiting {
         }
     }
 
-    /// Everything in `log` up to `version` is committed: answers whose fate that decides.
+    /// Replies to the waiters whose outcome is decided by the commit up to `version`.
     pub(crate) fn committed<P: Payload>(&mut self, version: Version, log: &Log<P>, out: &mut Outbox<P>) {
         while let Some(waiter) = self.by_version.pop_front_if(|waiter| waiter.entry.version <= version) {
             let entry = log.entry(waiter.entry.version).expect("entries that are not applied are in memory");
@@ -64,7 +64,7 @@ impl Waiting {
         }
     }
 
-    /// The state jumped to a snapshot: what it knows of requests decides about those that it covers.
+    /// Replies to the waiters that an installed snapshot covers, from its deduplication table.
     pub(crate) fn jumped<M: Machine>(
         &mut self,
         snapshot: Version,
@@ -81,7 +81,7 @@ impl Waiting {
         }
     }
 
-    /// Answers whose deadline has come: the entry is in the log, and may yet be committed.
+    /// Fails waiters past their deadline with an unknown outcome: their entries may still be committed.
     pub(crate) fn expire<P>(&mut self, now: Timestamp, out: &mut Outbox<P>) {
         if now.since(self.scanned) < EXPIRY_SCAN {
             return;

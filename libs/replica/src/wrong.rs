@@ -10,7 +10,7 @@ use crate::waiting::{SUPERSEDED, Waiting};
 
 impl Leader {
     /// Leads without an opening entry.
-    pub(crate) const fn open_at_once(&mut self) {
+    pub(crate) const fn skip_opening(&mut self) {
         self.established = true;
     }
 }
@@ -26,7 +26,7 @@ impl<M: Machine> Core<M> {
 }
 
 impl Waiting {
-    /// Calls everything superseded, which it need not be.
+    /// Wrongly fails all waiters as superseded.
     pub(crate) fn give_up<P>(&mut self, out: &mut Outbox<P>) {
         for waiter in self.by_version.drain(..) {
             out.answer(waiter.token, SUPERSEDED);

@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_named() {
+    fn every_error_has_a_specific_message() {
         for (text, message) in [
             ("", "there is no ZooKeeper server"),
             ("/kv", "there is no ZooKeeper server"),

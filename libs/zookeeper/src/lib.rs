@@ -1,12 +1,11 @@
-//! ZooKeeper sessions for the programs of this project: found on any server, resumed when a connection
-//! breaks, and with time limits.
+//! ZooKeeper sessions with server discovery, resumption after a lost connection, and timeouts.
 //!
-//! [`establish`] finds a server that answers, [`Session`] wraps the client with its traps, and [`LatencyEstimator`] knows
-//! how long ZooKeeper takes.
+//! [`establish`] finds a responsive server, [`Session`] wraps the client library and works around its
+//! pitfalls, and [`LatencyEstimator`] adapts the timeouts.
 
 mod connect_string;
-mod numbered;
-mod pace;
+mod latency;
+mod sequential;
 mod servers;
 mod session;
 mod thread;
@@ -18,21 +17,20 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 pub use connect_string::{
     ConnectString, ConnectStringError, DEFAULT_PORT, DEFAULT_ROOT, HostPort, HostPortError,
 };
-pub use numbered::{Creation, number_text};
-pub use pace::LatencyEstimator;
+pub use latency::LatencyEstimator;
+pub use sequential::{Creation, number_text};
 pub use servers::{Expired, REMINDER_INTERVAL, Reminder, establish};
 pub use session::{ConnectError, OperationError, Session, Watch};
 pub use zookeeper_client::SessionInfo;
 
-/// Where ZooKeeper is, and how long to wait for it.
+/// The ZooKeeper servers and timeouts.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The servers, and the znode that holds everything of this cluster.
     pub connect: ConnectString,
-    /// ZooKeeper ends our session after not hearing us for this time. The servers have bounds of their own (2
-    /// and 20 of their ticks) and may grant more or less.
+    /// The requested session timeout. The servers clamp it to between 2 and 20 of their ticks.
     pub session_timeout: Duration,
-    /// The time limit of one operation. Where operations usually take long, the limit is several times that.
+    /// The timeout of one operation. Where operations usually take long, the limit is several times that.
     pub operation_timeout: Duration,
 }
 

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use zookeeper_client::SessionInfo;
 
 use crate::Config;
-use crate::pace::LatencyEstimator;
+use crate::latency::LatencyEstimator;
 use crate::session::{ConnectError, Session};
 
 /// How long to try one server alone before the next is tried as well.
@@ -27,25 +27,25 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// seconds.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How often to report a failure that goes on.
+/// How often a persistent failure is reported.
 pub const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The earlier session has expired.
 #[derive(Debug)]
 pub struct Expired;
 
-/// Tries until there is a session: the earlier one, or a new one if none is named.
+/// Retries until it has a session: the `previous` one if given, otherwise a new one.
 pub async fn establish(
     config: &Config,
-    pace: &Arc<LatencyEstimator>,
-    earlier: Option<SessionInfo>,
+    latency: &Arc<LatencyEstimator>,
+    previous: Option<SessionInfo>,
 ) -> Result<Session, Expired> {
     let mut reminder = Reminder::default();
     let mut servers = Servers::new(config);
     loop {
         let probed = servers.next().await;
         let error = match probed.outcome {
-            Ok(address) => match Session::connect(config, address, earlier.clone(), pace).await {
+            Ok(address) => match Session::connect(config, address, previous.clone(), latency).await {
                 Ok(session) => return Ok(session),
                 Err(ConnectError::Expired) => return Err(Expired),
                 Err(error) => error.to_string(),
@@ -117,7 +117,7 @@ fn probe(server: Server, pause: Duration) -> BoxFuture<'static, Probed> {
     })
 }
 
-/// Limits how often a failure that goes on is reported.
+/// Rate-limits the reports of a persistent failure.
 #[derive(Debug, Default)]
 pub struct Reminder(Option<Instant>);
 

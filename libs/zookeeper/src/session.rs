@@ -1,5 +1,5 @@
-//! One ZooKeeper session on one connection. It has only the operations that we need, each with a time limit,
-//! and with errors that say what is known about the outcome.
+//! One ZooKeeper session on one connection. It has only the operations that we need, each with a timeout, and
+//! with errors that say what is known about the outcome.
 //!
 //! This file works around these properties of zookeeper-client 0.11.2:
 //!
@@ -37,11 +37,12 @@ use zookeeper_client::{
 };
 
 use crate::Config;
-use crate::pace::LatencyEstimator;
+use crate::latency::LatencyEstimator;
 use crate::thread::ClientThread;
 
 pub(crate) const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
-const CONTENDER: CreateOptions<'static> = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
+const EPHEMERAL_SEQUENTIAL: CreateOptions<'static> =
+    CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
 
 /// A session and its connection, which is not replaced when it breaks. Clones share both.
 #[derive(Clone, Debug)]
@@ -50,12 +51,12 @@ pub struct Session(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     /// Taken when the session is closed.
-    client: Mutex<Option<Held>>,
+    client: Mutex<Option<ClientHandle>>,
     state: watch::Receiver<SessionState>,
     info: SessionInfo,
     timeout: Duration,
     operation_timeout: Duration,
-    pace: Arc<LatencyEstimator>,
+    latency: Arc<LatencyEstimator>,
     since: Instant,
     _reporting: AbortOnDropHandle<()>,
     /// The thread on which the client runs. It is dropped last.
@@ -64,7 +65,7 @@ struct Shared {
 
 /// A client, and the task that keeps its session open.
 #[derive(Debug)]
-struct Held {
+struct ClientHandle {
     client: Client,
     holder: JoinHandle<()>,
 }
@@ -80,7 +81,7 @@ pub enum OperationError {
     TimedOut {
         /// The operation.
         operation: &'static str,
-        /// The time limit.
+        /// The timeout.
         within: Duration,
     },
     /// It may or may not have happened.
@@ -108,11 +109,11 @@ pub enum ConnectError {
     #[error("the earlier session has expired")]
     Expired,
     /// The server accepted the connection, but gave no session in time.
-    #[error("{server} gave no session within {within:?}")]
+    #[error("{server} did not grant a session within {within:?}")]
     TimedOut {
         /// The server.
         server: SocketAddr,
-        /// The time limit.
+        /// The timeout.
         within: Duration,
     },
     /// The server could no longer be reached, or refused.
@@ -124,7 +125,7 @@ pub enum ConnectError {
         source: ZkError,
     },
     /// The client's thread could not be started, or has ended.
-    #[error("no thread for the ZooKeeper client: {0}")]
+    #[error("the ZooKeeper client thread is unavailable: {0}")]
     Thread(std::io::Error),
 }
 
@@ -133,47 +134,47 @@ impl Session {
     pub async fn connect(
         config: &Config,
         server: SocketAddr,
-        earlier: Option<SessionInfo>,
-        pace: &Arc<LatencyEstimator>,
+        previous: Option<SessionInfo>,
+        latency: &Arc<LatencyEstimator>,
     ) -> Result<Self, ConnectError> {
-        let (within, session_timeout) = pace.for_session(config.session_timeout);
+        let (within, session_timeout) = latency.for_session(config.session_timeout);
         let mut connector = Client::connector().with_session_timeout(session_timeout).with_fail_eagerly();
         if within > session_timeout * 2 / 5 {
             connector = connector.with_connection_timeout(session_timeout * 3 / 5);
         }
-        let takes_up = earlier.is_some();
-        if let Some(earlier) = earlier {
-            connector = connector.with_session(earlier);
+        let is_resuming = previous.is_some();
+        if let Some(previous) = previous {
+            connector = connector.with_session(previous);
         }
         let thread = ClientThread::start().map_err(ConnectError::Thread)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let connecting = thread.run(async move {
             let client = connector.connect(&as_name(server)).await?;
             let holder = tokio::spawn(hold(client.clone()));
-            Ok(Held { client, holder })
+            Ok(ClientHandle { client, holder })
         });
         match timeout(within, connecting).await {
             Err(_) => {
-                pace.timed_out();
+                latency.timed_out();
                 Err(ConnectError::TimedOut { server, within })
             }
             Ok(Err(ended)) => Err(ConnectError::Thread(ended.into())),
-            Ok(Ok(Err(ZkError::SessionExpired))) if takes_up => Err(ConnectError::Expired),
+            Ok(Ok(Err(ZkError::SessionExpired))) if is_resuming => Err(ConnectError::Expired),
             Ok(Ok(Err(source))) => Err(ConnectError::Failed { server, source }),
-            Ok(Ok(Ok(held))) => {
-                pace.answered(begun.elapsed());
-                Ok(Self::new(held, thread, config.operation_timeout, Arc::clone(pace)))
+            Ok(Ok(Ok(handle))) => {
+                latency.answered(started.elapsed());
+                Ok(Self::new(handle, thread, config.operation_timeout, Arc::clone(latency)))
             }
         }
     }
 
     fn new(
-        held: Held,
+        handle: ClientHandle,
         thread: ClientThread,
         operation_timeout: Duration,
-        pace: Arc<LatencyEstimator>,
+        latency: Arc<LatencyEstimator>,
     ) -> Self {
-        let client = &held.client;
+        let client = &handle.client;
         let changes = client.state_watcher();
         let (reports, state) = watch::channel(client.state());
         Self(Arc::new(Shared {
@@ -181,10 +182,10 @@ impl Session {
             info: client.session().clone(),
             timeout: client.session_timeout(),
             operation_timeout,
-            pace,
+            latency,
             since: Instant::now(),
             _reporting: thread.run(report(changes, reports)),
-            client: Mutex::new(Some(held)),
+            client: Mutex::new(Some(handle)),
             thread,
         }))
     }
@@ -225,11 +226,12 @@ impl Session {
     /// Closes the session, which deletes its znodes at once. Returns true when it is over. Returns false if
     /// that is unknown at the deadline, or if there is no connection. The session then expires.
     ///
-    /// An operation under way can break the connection, because its answer would come after the close, which
-    /// is never. The client then connects again and hears that the session has expired, which is as good.
+    /// An operation in progress can break the connection, because its answer would come after the close,
+    /// which is never. The client then connects again and hears that the session has expired, which is as
+    /// good.
     pub async fn close(self, deadline: Instant) -> bool {
-        if let Some(held) = self.0.client.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            held.holder.abort();
+        if let Some(handle) = self.0.client.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            handle.holder.abort();
         }
         let mut state = self.0.state.clone();
         if *state.borrow() == SessionState::Disconnected {
@@ -241,32 +243,32 @@ impl Session {
     }
 
     /// Runs one operation on the client's thread.
-    pub(crate) async fn run<T: Send + 'static, Asked>(
+    pub(crate) async fn run<T: Send + 'static, Request>(
         &self,
         operation: &'static str,
-        request: impl FnOnce(Client) -> Asked,
+        request: impl FnOnce(Client) -> Request,
     ) -> Result<T, OperationError>
     where
-        Asked: Future<Output = Result<T, ZkError>> + Send + 'static,
+        Request: Future<Output = Result<T, ZkError>> + Send + 'static,
     {
         let client = match self.0.client.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
-            Some(held) if !self.is_broken() => held.client.clone(),
+            Some(handle) if !self.is_broken() => handle.client.clone(),
             _ => return Err(OperationError::Closed),
         };
-        let (begun, within) = (Instant::now(), self.0.pace.limit(self.0.operation_timeout));
-        let asked = self.0.thread.run(request(client));
+        let (started, within) = (Instant::now(), self.0.latency.limit(self.0.operation_timeout));
+        let response = self.0.thread.run(request(client));
         tokio::select! {
             biased;
-            answer = asked => match answer {
+            answer = response => match answer {
                 Ok(answer) => {
-                    self.0.pace.answered(begun.elapsed());
+                    self.0.latency.answered(started.elapsed());
                     answer.map_err(|error| classify(operation, error))
                 }
                 Err(_) => Err(OperationError::Closed),
             },
             () = self.broken() => Err(OperationError::Interrupted { operation, source: ZkError::ConnectionLoss }),
             () = sleep(within) => {
-                self.0.pace.timed_out();
+                self.0.latency.timed_out();
                 Err(OperationError::TimedOut { operation, within })
             }
         }
@@ -302,7 +304,7 @@ impl Session {
     /// reply, the caller must look for the znode.
     pub async fn create_contender(&self, folder: &str, prefix: &str) -> Result<String, OperationError> {
         let path = format!("{folder}/{prefix}");
-        let create = |client: Client| async move { client.create(&path, &[], &CONTENDER).await };
+        let create = |client: Client| async move { client.create(&path, &[], &EPHEMERAL_SEQUENTIAL).await };
         let (_, sequence) = self.run("create contender", create).await?;
         Ok(format!("{prefix}{sequence}"))
     }
@@ -350,7 +352,7 @@ impl Session {
         )
     }
 
-    /// Names of the children, and a watch for the next change among them. Creates the folder if need be.
+    /// Names of the children, and a watch for the next change among them. Creates the folder if necessary.
     pub async fn watch_children(&self, path: &str) -> Result<(Vec<String>, Watch), OperationError> {
         loop {
             let folder = path.to_owned();
@@ -362,7 +364,7 @@ impl Session {
         }
     }
 
-    /// A watch for the end of a znode; `None` if it does not exist.
+    /// A watch for the deletion of a znode; `None` if it does not exist.
     pub async fn watch(&self, path: &str) -> Result<Option<Watch>, OperationError> {
         let path = path.to_owned();
         let check = |client: Client| async move { client.check_and_watch_stat(&path).await };
@@ -393,7 +395,7 @@ async fn hold(client: Client) {
     drop(client);
 }
 
-/// Passes on the client's reports about its connection.
+/// Forwards the client's connection state.
 async fn report(mut changes: StateWatcher, reports: watch::Sender<SessionState>) {
     loop {
         let state = changes.changed().await;
@@ -408,8 +410,8 @@ fn is_up(state: SessionState) -> bool {
     matches!(state, SessionState::SyncConnected | SessionState::ConnectedReadOnly)
 }
 
-/// Writes an address in a form that the client takes for a name. It has names resolved by another thread, so
-/// its task pauses before each attempt to connect, and can be ended there.
+/// Formats an address so that the client treats it as a host name. The client resolves names on another
+/// thread, so its task yields before each connection attempt and can be cancelled there.
 fn as_name(address: SocketAddr) -> String {
     match address {
         SocketAddr::V4(address) => format!("{:#010x}:{}", u32::from(*address.ip()), address.port()),
@@ -453,7 +455,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_passes_for_a_name_and_is_found_under_it() {
+    fn an_address_formatted_as_a_name_resolves_to_itself() {
         for address in ["127.0.0.1:2181", "10.0.7.254:1", "[::1]:2181", "[2001:db8::7]:65535"] {
             let address: SocketAddr = address.parse().expect("an address");
             let name = as_name(address);

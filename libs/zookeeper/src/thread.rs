@@ -1,7 +1,7 @@
 //! A separate thread for the ZooKeeper client, so that the client can never stop the threads that serve the
 //! node.
 //!
-//! The client's reconnecting can loop for ever without yielding, if connecting fails at once (no route, too
+//! The client's reconnecting can loop forever without yielding, if connecting fails at once (no route, too
 //! many open files) and its session's time is up. The module `session` avoids that case; this module makes it
 //! harmless.
 
@@ -23,7 +23,7 @@ impl ClientThread {
     }
 
     /// Runs `work` on this thread until it is done or the handle is dropped. Wait for the handle only with a
-    /// time limit.
+    /// timeout.
     pub(crate) fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_never_lets_go_stops_nobody_else() {
+    async fn a_task_that_never_yields_blocks_no_other_thread() {
         let release = Arc::new(AtomicBool::new(false));
         let released = Arc::clone(&release);
         let thread = ClientThread::start().expect("a thread");
@@ -63,9 +63,9 @@ mod tests {
         });
         let behind = thread.run(async {});
         assert!(timeout(Duration::from_millis(50), behind).await.is_err(), "the thread is taken");
-        let begun = Instant::now();
+        let started = Instant::now();
         drop((stuck, thread));
-        assert!(begun.elapsed() < Duration::from_secs(1), "nobody waits for it");
+        assert!(started.elapsed() < Duration::from_secs(1), "nobody waits for it");
         release.store(true, Ordering::Relaxed);
     }
 }

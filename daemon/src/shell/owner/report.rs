@@ -34,7 +34,7 @@ impl Owner {
                 tracing::warn!(%epoch, "stepped down: fenced by epoch {by}");
             }
             Notice::SteppedDown { epoch, reason: StepDownReason::Requested } => {
-                tracing::info!(%epoch, "stepped down")
+                tracing::info!(%epoch, "stepped down");
             }
             Notice::SteppedDown { epoch, reason: StepDownReason::Removed } => {
                 tracing::info!(%epoch, "stepped down: removed from the cluster");

@@ -1,4 +1,4 @@
-//! Turning what a client asks for into effects, once, at the leader.
+//! Evaluates a client's write into effects, once, on the leader.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;

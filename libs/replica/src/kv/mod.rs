@@ -1,4 +1,4 @@
-//! The machine of kvd: keys and their values.
+//! The key-value state machine of kvd.
 
 mod evaluate;
 mod overlay;
@@ -84,8 +84,8 @@ impl<S: StateView> Machine for Keyed<S> {
             Some(value) => KeyAnswer::Present {
                 id,
                 checksum: crc32c::crc32c(value),
-                // Copied, since what is counted is its length: the entry's is part of a larger piece of
-                // memory.
+                // Copied, because only its length is accounted for, and the entry's value pins a larger
+                // buffer.
                 value: Some(Bytes::copy_from_slice(value)),
             },
             None => KeyAnswer::Absent { deleted: Some(id) },

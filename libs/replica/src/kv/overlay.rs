@@ -10,36 +10,35 @@ use smallvec::SmallVec;
 
 use crate::log::Log;
 
-/// With fewer keys and requests than this, none is looked for that could be forgotten.
+/// No sweep runs below this many keys and requests.
 const MIN_SWEEP_SIZE: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// The part of a key's hash that counts. In tests keys share places, as they hardly ever do otherwise.
+/// The significant bits of a key's hash. Tests force collisions, which are otherwise very rare.
 const HASH_MASK: u64 = if cfg!(test) { 1 } else { u64::MAX };
 
 /// Versions of unapplied entries by the key they touch and by the request they came from.
 ///
-/// Entries that are applied meanwhile stay here without effect until there are many, since removing one takes
-/// as long as adding it.
+/// Applied entries are removed lazily and in bulk, because removing one costs as much as adding it.
 #[derive(Debug)]
 pub(crate) struct Overlay {
-    /// By the hash of the key. A lookup compares the key with that of the entry. The hash is a random one,
-    /// since keys come from clients, who could attack another. The replica stays deterministic: nobody sees
-    /// which keys share a place.
+    /// Keyed by the hash of the key; a lookup compares the key with the entry's. The hash is randomized to
+    /// resist collision attacks by clients. The replica stays deterministic, because collisions are not
+    /// observable.
     keys: HashMap<u64, Versions, RandomState>,
     requests: HashMap<RequestId, Version, RandomState>,
     /// Entries up to here are in the state.
     applied: Version,
-    /// At this many keys or requests, those that are applied are forgotten.
-    full: usize,
+    /// The number of keys or requests that triggers the next sweep.
+    sweep_at: usize,
 }
 
-/// In rising order. Few keys have several at a time.
+/// In ascending order. Few keys have more than one.
 type Versions = SmallVec<[Version; 2]>;
 
 impl Overlay {
     /// Nothing was accepted after `applied`.
     pub(crate) fn new(applied: Version) -> Self {
-        Self { keys: HashMap::default(), requests: HashMap::default(), applied, full: MIN_SWEEP_SIZE }
+        Self { keys: HashMap::default(), requests: HashMap::default(), applied, sweep_at: MIN_SWEEP_SIZE }
     }
 
     /// The newest entry of `log` at or before `limit` that touched the key, and what it did to it.
@@ -58,7 +57,7 @@ impl Overlay {
         })
     }
 
-    /// The entry that a request became.
+    /// The version of a request's unapplied entry.
     pub(crate) fn request(&self, request: RequestId) -> Option<Version> {
         self.requests.get(&request).copied().filter(|&version| version > self.applied)
     }
@@ -76,7 +75,7 @@ impl Overlay {
         if let Some(answered) = entry.answered() {
             self.requests.insert(answered.request, version);
         }
-        if self.keys.len().max(self.requests.len()) >= self.full {
+        if self.keys.len().max(self.requests.len()) >= self.sweep_at {
             self.sweep();
         }
     }
@@ -84,11 +83,11 @@ impl Overlay {
     /// Forgets the entries that are applied.
     fn sweep(&mut self) {
         let applied = self.applied;
-        keep(&mut self.keys, |versions| versions.last().is_some_and(|&version| version > applied));
-        keep(&mut self.requests, |&version| version > applied);
-        self.full = MIN_SWEEP_SIZE.max(2 * self.keys.len().max(self.requests.len()));
-        self.keys.shrink_to(self.full);
-        self.requests.shrink_to(self.full);
+        retain_sparse(&mut self.keys, |versions| versions.last().is_some_and(|&version| version > applied));
+        retain_sparse(&mut self.requests, |&version| version > applied);
+        self.sweep_at = MIN_SWEEP_SIZE.max(2 * self.keys.len().max(self.requests.len()));
+        self.keys.shrink_to(self.sweep_at);
+        self.requests.shrink_to(self.sweep_at);
     }
 
     /// The state holds all entries up to this one.
@@ -120,7 +119,7 @@ impl Overlay {
 /// Like `retain`, for a map of which little stays. Emptying it is quicker than removing most items one by
 /// one, and leaves no tombstones for later insertions to pass.
 #[expect(clippy::disallowed_methods, reason = "the result does not depend on the order")]
-fn keep<K: Eq + Hash, V>(map: &mut HashMap<K, V, RandomState>, stays: impl Fn(&V) -> bool) {
+fn retain_sparse<K: Eq + Hash, V>(map: &mut HashMap<K, V, RandomState>, stays: impl Fn(&V) -> bool) {
     let kept: Vec<(K, V)> = map.drain().filter(|(_, value)| stays(value)).collect();
     map.extend(kept);
 }

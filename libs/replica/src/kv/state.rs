@@ -9,19 +9,19 @@ use crate::requests::RequestStatus;
 
 /// The applied state: every committed entry up to some version, and nothing else.
 ///
-/// It may be further on than the last [`Input::Applied`](crate::Input::Applied) said, never behind it.
+/// It may be ahead of the last [`Input::Applied`](crate::Input::Applied) report, never behind it.
 pub trait StateView {
     /// The record of the key.
     ///
     /// # Errors
-    /// [`Unreadable`]. An implementation whose storage fails otherwise ends the process.
+    /// [`Unreadable`]. An implementation whose storage fails otherwise exits the process.
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable>;
 
-    /// The configuration after the last applied entry: the newest that was applied or came with a snapshot,
-    /// and before there was one the first of the cluster, or [`Configuration::UNKNOWN`] if this node has not
-    /// been told it. All nodes of a cluster begin with the same one.
+    /// The applied configuration: the newest one applied or installed with a snapshot. Before that, the
+    /// cluster's initial configuration, which is the same on all nodes, or [`Configuration::UNKNOWN`] if this
+    /// node has not learned it.
     fn configuration(&self) -> Configuration;
 
-    /// The fate of a request that was sent for the first time when `since` was committed.
+    /// The status of a request that was first sent when `since` was committed.
     fn lookup(&self, request: RequestId, since: Version) -> RequestStatus;
 }

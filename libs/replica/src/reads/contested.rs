@@ -1,7 +1,7 @@
-//! Reads that met a conflict: a write is in flight, or a takeover under way.
+//! Reads that met a conflict: a write is in flight, or a takeover in progress.
 //!
-//! They do not simply repeat: members that are behind are asked to answer when they pass the candidate,
-//! members not yet asked are asked, and only then, less and less often, everybody again.
+//! These reads do not simply retry. Lagging members are asked to reply when they reach the candidate, and
+//! unsampled members are added. Only then are all members resampled, with exponential backoff.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use crate::core::Core;
 use crate::effects::{Damage, Notice, Reply};
 use crate::machine::Machine;
 
-/// Time from one round of sampling to the next: it doubles from the first to the second of these.
+/// The minimum and maximum backoff between rounds of sampling.
 pub(super) const MIN_ROUND: Duration = Duration::from_millis(10);
 pub(super) const MAX_ROUND: Duration = Duration::from_millis(500);
 
 impl Reader {
-    /// Goes on with a read that its first answers did not decide.
+    /// Continues a read that its first answers did not decide.
     pub(super) fn contest<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -45,12 +45,12 @@ impl Reader {
         core.out.notice(Notice::ReadConflict { rounds: 1 });
         let correlation = core.out.next_correlation();
         self.contested.insert(correlation, contested);
-        self.ask_on(core, correlation, is_missing);
+        self.resample(core, correlation, is_missing);
     }
 
-    /// Asks the voters that can bring the read on: those that are behind or were not asked, or with `all`
+    /// Samples the voters that can advance the read: those that are behind or were not asked, or with `all`
     /// every voter.
-    fn ask_on<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64, all: bool) {
+    fn resample<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64, all: bool) {
         let Some(contested) = self.contested.get(&correlation) else { return };
         let position = contested.candidate.position();
         let configuration = core.configurations.latest();
@@ -60,13 +60,13 @@ impl Reader {
             if !all && answer.is_some() && !behind {
                 continue;
             }
-            let ask = ReadSample {
+            let request = ReadSample {
                 configuration: configuration.id,
                 pass: behind.then_some(position),
                 // The value is always sent along, so whatever becomes the candidate comes with it.
                 keys: vec![KeyProbe { key: contested.read.key.clone(), held: None }],
             };
-            core.out.send_as(node, correlation, PeerMessage::ReadSample(ask));
+            core.out.send_as(node, correlation, PeerMessage::ReadSample(request));
         }
     }
 
@@ -80,7 +80,7 @@ impl Reader {
     ) {
         let Some(contested) = self.contested.get_mut(&correlation) else { return };
         let (Some(key), true) = (reply.keys.pop(), reply.keys.is_empty()) else {
-            return core.protocol_violation(from, "it answered about other keys than it was asked");
+            return core.protocol_violation(from, "sample reply does not match the requested keys");
         };
         let round = contested.rounds.sampled;
         contested.add_answer(Answer { node: from, round, standing: reply.standing, key });
@@ -102,9 +102,9 @@ impl Reader {
         self.finish(core, contested.read.token, Reply::Read { value, evidence });
     }
 
-    /// This node's own log may have moved on: that answers too.
+    /// Refreshes this node's own answers, because its log may have advanced.
     pub(super) fn drive_contested<M: Machine>(&mut self, core: &mut Core<M>) {
-        if self.contested.is_empty() || !core.shows_state() {
+        if self.contested.is_empty() || !core.serves_reads() {
             return;
         }
         let standing = core.standing();
@@ -125,7 +125,7 @@ impl Reader {
         }
     }
 
-    /// Samples again where the time has come; gives up where the deadline has.
+    /// Resamples the reads that are due, and fails those past their deadline.
     pub(super) fn tick_contested<M: Machine>(&mut self, core: &mut Core<M>) {
         let now = core.now;
         let due: Vec<u64> = self
@@ -137,7 +137,7 @@ impl Reader {
         for correlation in due {
             let Some(contested) = self.contested.get_mut(&correlation) else { continue };
             if contested.read.deadline <= now {
-                self.give_up(core, correlation);
+                self.expire_contested(core, correlation);
                 continue;
             }
             contested.rounds.sampled += 1;
@@ -146,18 +146,18 @@ impl Reader {
             contested.next_round = now + contested.pause;
             let rounds = contested.rounds.sampled;
             core.out.notice(Notice::ReadConflict { rounds });
-            self.ask_on(core, correlation, true);
+            self.resample(core, correlation, true);
         }
     }
 
-    /// The read comes to its end.
+    /// Removes a contested read.
     pub(super) fn take_contested(&mut self, correlation: u64) -> Option<Contested> {
         let contested = self.contested.remove(&correlation)?;
         self.held -= contested.held;
         Some(contested)
     }
 
-    fn give_up<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64) {
+    fn expire_contested<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64) {
         let Some(contested) = self.take_contested(correlation) else { return };
         let evidence = Some(contested.evidence(core.configuration().quorum(), core.now, None));
         self.finish(

@@ -1,8 +1,8 @@
-//! Quorum reads, as the node that was asked performs them.
+//! The coordinator side of quorum reads.
 //!
-//! Reads that came together share one sample; a read never joins a sample that was sent before it began,
-//! which could be stale. Those that meet a conflict go on one by one as [contested] reads; those that meet a
-//! newer configuration are [void] and begin anew.
+//! Concurrent reads share one sample. A read never joins a sample sent before it began, which could be stale.
+//! Reads that meet a conflict continue individually as [contested] reads; those that meet a newer
+//! configuration are [void] and restart.
 
 mod contested;
 mod read;
@@ -27,24 +27,23 @@ use crate::time::Timestamp;
 use read::{Barrier, Contested, Found, Read, Resample, Rounds, Seen, find_value, present, value_bytes};
 use rule::Answer;
 
-/// Most keys in one sample, and the bytes of keys and of this node's own values for them after which no more
-/// are added.
+/// The limits of one sample: the number of keys, and the bytes of keys and local values.
 const MAX_SAMPLE_KEYS: usize = 1024;
 const MAX_SAMPLE_BYTES: usize = 4 << 20;
 
-/// Bytes of values that reads under way may hold. Beyond it reads wait until others are answered.
+/// Bytes of values that reads in progress may hold. Beyond it reads wait until others are answered.
 const MAX_HELD_BYTES: usize = 64 << 20;
 
 /// All reads of this node that are not answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
-    /// Reads that came since the last sample was sent.
+    /// Reads received since the last sample was sent.
     waiting: VecDeque<Read>,
-    /// Scans that came since then.
+    /// Scans received since then.
     barriers_waiting: Vec<Barrier>,
     samples: BTreeMap<u64, Sample>,
     contested: BTreeMap<u64, Contested>,
-    /// Scans that know how far this node's state must be.
+    /// Scans that wait for the local state to reach an entry.
     barriers: Vec<(EntryId, Barrier)>,
     /// The reads that are to be sampled again after a while.
     void: Vec<Resample>,
@@ -66,9 +65,9 @@ impl Reader {
 /// Reads that ask the same members with one message each.
 #[derive(Debug)]
 struct Sample {
-    /// Each read; `None` once it has been given up.
+    /// Each read; `None` once it has expired.
     reads: Vec<Option<Read>>,
-    /// The questions about them, in the same order.
+    /// Their probes, in the same order.
     probes: Vec<KeyProbe>,
     barriers: Vec<Barrier>,
     asked: Vec<NodeId>,
@@ -81,7 +80,7 @@ struct Sample {
 }
 
 impl<M: Machine> Core<M> {
-    /// How many answers must come together.
+    /// The number of answers that a read needs.
     pub(super) fn read_quorum(&self) -> usize {
         let quorum = self.configuration().quorum();
         mutant!(ReadLocalOnly => 1, ReadQuorumTooSmall => (quorum - 1).max(1), else quorum)
@@ -119,7 +118,7 @@ impl Reader {
         self.barriers_waiting.push(Barrier { token, deadline, voids: 0 });
     }
 
-    /// Sends samples for what has come, and looks again at what this node's own progress may decide.
+    /// Sends samples for new reads, and re-evaluates those that local progress may decide.
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>, entropy: u64) {
         self.release_barriers(core);
         self.drive_contested(core);
@@ -128,7 +127,7 @@ impl Reader {
                 else self.held < MAX_HELD_BYTES)
         {
             let configuration = core.configuration();
-            let needed = core.read_quorum() - usize::from(core.shows_state());
+            let needed = core.read_quorum() - usize::from(core.serves_reads());
             let voters: Vec<NodeId> =
                 core.links.iter().copied().filter(|&node| configuration.is_voter(node)).collect();
             if voters.len() < needed {
@@ -140,7 +139,7 @@ impl Reader {
 
     /// Samples `peers`, and this node if its state counts, for as many waiting reads as one message takes.
     fn sample<M: Machine>(&mut self, core: &mut Core<M>, peers: Vec<NodeId>) {
-        let mut counts = core.shows_state();
+        let mut counts = core.serves_reads();
         let (mut reads, mut keys, mut key_bytes, mut held) = (Vec::new(), Vec::new(), 0, 0);
         while reads.len() < MAX_SAMPLE_KEYS
             && key_bytes + held < MAX_SAMPLE_BYTES
@@ -150,7 +149,7 @@ impl Reader {
             let unknown = KeyAnswer::Absent { deleted: None };
             let own = match if counts { core.key_answer(&read.key) } else { Ok(unknown.clone()) } {
                 Ok(own) => own,
-                Err(Unreadable) if core.is_alone() => {
+                Err(Unreadable) if core.is_sole_voter() => {
                     self.fail_unreadable(core, &read);
                     continue;
                 }
@@ -173,8 +172,8 @@ impl Reader {
             .collect();
         let (correlation, configuration) = (core.out.next_correlation(), core.configuration().id);
         for &peer in &peers {
-            let ask = ReadSample { configuration, pass: None, keys: probes.clone() };
-            core.out.send_as(peer, correlation, PeerMessage::ReadSample(ask));
+            let request = ReadSample { configuration, pass: None, keys: probes.clone() };
+            core.out.send_as(peer, correlation, PeerMessage::ReadSample(request));
         }
         let own = ReadSampleReply { configuration, standing: core.standing(), keys };
         let sample = Sample {
@@ -215,7 +214,7 @@ impl Reader {
         }
         let Some(sample) = self.samples.get_mut(&correlation) else { return };
         if reply.keys.len() != sample.reads.len() {
-            return core.protocol_violation(from, "it answered about other keys than it was asked");
+            return core.protocol_violation(from, "sample reply does not match the requested keys");
         }
         if sample.answers.iter().any(|(node, _)| *node == from) {
             return;
@@ -227,7 +226,7 @@ impl Reader {
         self.conclude(core, correlation);
     }
 
-    /// Answers the reads of a sample if a quorum has answered; those in conflict go on by themselves.
+    /// Answers the reads of a sample if a quorum has answered; those in conflict continue by themselves.
     fn conclude<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64) {
         let quorum = core.read_quorum();
         if self.samples.get(&correlation).is_none_or(|sample| sample.answers.len() < quorum) {
@@ -258,7 +257,7 @@ impl Reader {
         self.release_barriers(core);
     }
 
-    /// Answers a read by its first answers, or lets it go on as contested.
+    /// Answers a read by its first answers, or lets it continue as contested.
     fn decide<M: Machine>(&mut self, core: &mut Core<M>, read: Read, answers: Vec<Answer>) {
         let Some(candidate) = rule::candidate(&answers) else { return };
         if let Some((one, other, entry)) = rule::differing(&answers) {
@@ -289,7 +288,7 @@ impl Reader {
         self.finish(core, read.token, failed);
     }
 
-    /// Nobody else holds what this node cannot read.
+    /// Fails a read of damaged data on a sole voter.
     fn fail_unreadable<M: Machine>(&mut self, core: &mut Core<M>, read: &Read) {
         core.integrity.found(Damage::Unreadable);
         let failed = Reply::Failed { code: ErrorCode::Corruption, differing: None, evidence: None };

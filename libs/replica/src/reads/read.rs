@@ -1,4 +1,4 @@
-//! The requests of clients while they wait for answers, and what a read has come to know by then.
+//! The state of pending reads and scans.
 
 use std::time::Duration;
 
@@ -72,11 +72,11 @@ pub(super) fn value_bytes(answer: &KeyAnswer) -> usize {
 pub(super) enum Found {
     /// This, or `None` if the key is absent.
     Value(Option<Versioned>),
-    /// A value that no answer so far has brought along.
+    /// No answer has carried the value yet.
     Missing,
 }
 
-/// The value that the candidate entry wrote. The voter that named the entry sent the value, unless the asker
+/// The value that the candidate entry wrote. The voter that named the entry sent the value, unless the reader
 /// holds it too or the answer would have become too long.
 pub(super) fn find_value(candidate: &Candidate, answers: &[Answer]) -> Found {
     let named = match candidate.entry {
@@ -145,16 +145,16 @@ pub(super) struct Contested {
 }
 
 impl Contested {
-    /// Takes in an answer. A higher epoch than the candidate's makes the candidate void.
+    /// Records an answer. A higher epoch than the candidate's invalidates the candidate.
     pub(super) fn add_answer(&mut self, answer: Answer) {
         let newer = answer.standing.last.epoch > self.candidate.epoch;
         match self.answers.iter_mut().find(|known| known.node == answer.node) {
-            // Answers can overtake one another; of one member's, the one with the longer log is the later.
+            // Answers can be reordered. Of two from one member, the one with the longer log is newer.
             Some(known) if known.standing.last > answer.standing.last => return,
             Some(known) => *known = answer,
             None => self.answers.push(answer),
         }
-        // A candidate whose value nobody has sent is no better than what the answers name by now.
+        // If no answer carried the candidate's value, choose the candidate again from the current answers.
         if (newer || self.value == Found::Missing)
             && let Some(candidate) = rule::candidate(&self.answers)
         {

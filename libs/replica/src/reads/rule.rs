@@ -2,7 +2,7 @@
 //! returns.
 //!
 //! All answers were given after the read began, by different members, at least a quorum of them; a member's
-//! newer answer takes the place of its older one.
+//! newer answer replaces its older one.
 //!
 //! Let e be the highest accepted epoch among the answers. Within one epoch every log is a prefix of the
 //! leader's, so the answer from e with the highest last version knows the most: it decides, and the entry p
@@ -15,7 +15,7 @@
 //!   not be of one moment.
 //!
 //! A candidate stays valid for as long as no answer is from a higher epoch: p was the key's newest entry when
-//! the decider spoke, which was after the read began, and it is returned only once it is committed.
+//! the decider replied, which was after the read began, and it is returned only once it is committed.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::Rule;
@@ -90,7 +90,7 @@ pub(crate) fn verdict(quorum: usize, candidate: &Candidate, answers: &[Answer]) 
     (votes.count() >= quorum).then_some(Rule::Chosen)
 }
 
-/// Whether an answer shows that the asker's newest configuration `ours` does not count, or not any more: the
+/// Whether an answer shows that the reader's newest configuration `ours` does not count, or not any more: the
 /// answering replica has a newer one; or it has another, and its durable log is better than one that ends
 /// with `ours`. Within an epoch all logs are prefixes of one, so such a log is of a later epoch whose leader
 /// did not adopt `ours`, and may have committed what a quorum of `ours` does not hold.
@@ -113,8 +113,7 @@ pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, EntryId)>
     differing.or_else(|| answers.iter().find_map(changed).map(|(node, id)| (node, node, id)))
 }
 
-/// A value that is not what it was when its checksum was made. That is kept with it, so it may have changed
-/// in memory.
+/// Detects a value that no longer matches its cached checksum, which indicates memory corruption.
 fn changed(answer: &Answer) -> Option<(NodeId, EntryId)> {
     match &answer.key {
         KeyAnswer::Present { id, checksum, value: Some(value) } if crc32c::crc32c(value) != *checksum => {

@@ -91,7 +91,7 @@ fn a_commit_known_to_a_shorter_log_of_the_epoch_counts() {
 }
 
 #[test]
-fn a_commit_known_in_an_earlier_epoch_says_nothing_about_the_candidate() {
+fn a_commit_of_an_earlier_epoch_does_not_confirm_the_candidate() {
     // A's log is of epoch 2 and replaced version 3; B still holds, and knows committed, only what epoch 1
     // wrote.
     let answers =
@@ -185,7 +185,7 @@ fn with_a_smaller_read_quorum(answers: &[Answer]) -> Option<EntryId> {
 }
 
 #[test]
-fn a_read_quorum_smaller_than_the_write_quorum_goes_back() {
+fn a_read_quorum_smaller_than_the_write_quorum_returns_stale_values() {
     // N = 4, so a write needs three. The leader has carried (1,2) to one member beside itself.
     let [a, b] = [A, B].map(|node| settled(node, id(1, 2), present(id(1, 2))));
     let [c, d] = [C, D].map(|node| knowing(1, settled(node, id(1, 1), present(id(1, 1)))));

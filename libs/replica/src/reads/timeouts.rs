@@ -1,4 +1,4 @@
-//! Asks another member where one is slow, and ends reads whose clients wait no longer.
+//! Hedging and expiry of reads.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::effects::Reply;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
-/// How often deadlines are looked at: a client's answer may come this much late.
+/// How often deadlines are checked: a client's answer may come this much late.
 const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 
 /// A member is given this many times its usual latency before another is asked in its place.
@@ -20,7 +20,7 @@ const HEDGE_FACTOR: u32 = 4;
 
 impl Reader {
     /// A link broke: a read that waits for that member asks another at the next tick.
-    pub(crate) fn lost_link(&mut self, node: NodeId) {
+    pub(crate) fn on_peer_down(&mut self, node: NodeId) {
         for sample in self.samples.values_mut() {
             if sample.asked.contains(&node) && sample.answers.iter().all(|(answered, _)| *answered != node) {
                 sample.sent = Timestamp::ZERO;
@@ -38,7 +38,7 @@ impl Reader {
         }
     }
 
-    /// Asks another member where one takes much longer than usual, and everybody again where nobody is left.
+    /// Asks another member if one is unusually slow, and retransmits once all have been asked.
     fn hedge<M: Machine>(&mut self, core: &mut Core<M>) {
         let (now, settings, configuration) = (core.now, &core.settings, core.configurations.latest());
         for (&correlation, sample) in &mut self.samples {
@@ -62,14 +62,14 @@ impl Reader {
             sample.sent = now;
             sample.asked.extend(fresh);
             for node in again {
-                let ask =
+                let request =
                     ReadSample { configuration: configuration.id, pass: None, keys: sample.probes.clone() };
-                core.out.send_as(node, correlation, PeerMessage::ReadSample(ask));
+                core.out.send_as(node, correlation, PeerMessage::ReadSample(request));
             }
         }
     }
 
-    /// Gives up reads whose deadline has come.
+    /// Fails reads whose deadline has come.
     fn expire_reads<M: Machine>(&mut self, core: &mut Core<M>) {
         let (now, out) = (core.now, &mut core.out);
         let mut expired = 0;

@@ -1,11 +1,10 @@
-//! Samples that count for nothing, because they were taken in a configuration that no longer counts.
+//! Samples that are invalid because their configuration is no longer active.
 //!
-//! A quorum of one configuration need not meet a quorum of the one after the next. Reads stay right because a
-//! sample meets the *next*: if that is committed, some member of the sample has it and says so (see
-//! [`rule::is_void`](super::rule::is_void)). The read then samples again: at once when this node's log brings
-//! another configuration, and else after a pause, because the newer one may be dropped again, or be known to
-//! a few only. A node that is so far behind that all its samples are void says so when the client's deadline
-//! comes.
+//! A quorum of one configuration need not intersect a quorum of the one after the next. Reads stay correct
+//! because a sample intersects the *next*: if that is committed, a sampled member has it and reports it (see
+//! [`rule::is_void`](super::rule::is_void)). The read then samples again: at once if this node's log gets a
+//! new configuration, and otherwise after a backoff, because the newer one may be truncated or known to few
+//! members. A node that is so far behind that all its samples are void reports that at the client's deadline.
 
 use quorumkv_protocol::{EntryId, ErrorCode};
 
@@ -21,7 +20,7 @@ impl Reader {
     /// The sample with this correlation is void: a replica with that configuration answered.
     pub(super) fn void<M: Machine>(&mut self, core: &mut Core<M>, correlation: u64, configuration: EntryId) {
         core.out.notice(Notice::SampleVoid { configuration });
-        let mut again = self.take_back(correlation);
+        let mut again = self.cancel_sample(correlation);
         let reads = again.reads.iter_mut().map(|read| &mut read.voids);
         let barriers = again.barriers.iter_mut().map(|barrier| &mut barrier.voids);
         let mut voids: u32 = 0;
@@ -34,11 +33,11 @@ impl Reader {
         self.void.push(again);
     }
 
-    /// Another configuration counts: everything that was asked in the one before is asked again.
+    /// Restarts all samples after a configuration change.
     pub(crate) fn restart<M: Machine>(&mut self, core: &mut Core<M>) {
         let asked = self.samples.keys().chain(self.contested.keys());
         for correlation in asked.copied().collect::<Vec<u64>>() {
-            let again = self.take_back(correlation);
+            let again = self.cancel_sample(correlation);
             self.void.push(again);
         }
         self.release_void(Timestamp::MAX);
@@ -55,7 +54,7 @@ impl Reader {
         }
     }
 
-    /// This node does not belong to the cluster, so it does not know whom to ask.
+    /// Fails all reads: a non-member does not know which nodes to sample.
     fn fail_reads<M: Machine>(&mut self, core: &mut Core<M>) {
         for read in std::mem::take(&mut self.waiting) {
             self.finish(core, read.token, failed(ErrorCode::NotMember));
@@ -72,7 +71,7 @@ impl Reader {
     }
 
     /// Ends a sample, or a contested read.
-    fn take_back(&mut self, correlation: u64) -> Resample {
+    fn cancel_sample(&mut self, correlation: u64) -> Resample {
         if let Some(contested) = self.take_contested(correlation) {
             return Resample { reads: vec![contested.read], ..Resample::default() };
         }

@@ -1,4 +1,4 @@
-//! Entries and signs of life from the leader.
+//! Handles appends, commits and heartbeats from the leader.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
 use super::{Replica, Role};
 use crate::effects::DigestTask;
-use crate::log::follow_one_another;
+use crate::log::is_valid_sequence;
 use crate::machine::Machine;
 
 /// Wraps the reply to an append as the reply to the message that brought it.
 type Wrap<R> = fn(AppendReply) -> R;
 
 impl<M: Machine> Replica<M> {
-    /// The leader wants entries accepted, or asks whether the logs match.
+    /// Handles an append, which may be an empty probe.
     pub(super) fn on_append<R: Into<PeerMessage<M::Payload>>>(
         &mut self,
         from: NodeId,
@@ -28,24 +28,24 @@ impl<M: Machine> Replica<M> {
         if !self.core.is_credible(from, epoch) {
             return;
         }
-        if !follow_one_another(append.previous, &append.entries, ..=epoch) {
-            let what = "its entries do not follow one another, or cannot be applied";
+        if !is_valid_sequence(append.previous, &append.entries, ..=epoch) {
+            let what = "entries are not consecutive, or cannot be applied";
             return self.core.protocol_violation(from, what);
         }
         if mutant!(AcceptsBelowPromise => false, else epoch < self.core.promise) {
             return self.core.refuse_vote(from, correlation, epoch);
         }
         if !self.follow(from, epoch) || self.puller.is_installing() || self.core.is_backlogged() {
-            // A leader that hears nothing sends again.
+            // The leader retransmits after a timeout.
             return;
         }
         if self.core.contradicts_commit(&append.entries) {
-            return self.core.protocol_violation(from, "its entries contradict what is committed");
+            return self.core.protocol_violation(from, "entries conflict with committed entries");
         }
         self.follower.committed = self.follower.committed.max(committed);
         match self.core.place(append) {
             Ok((previous, entries)) => {
-                self.puller.entries_came();
+                self.puller.on_entries_appended();
                 let durable = self.splice(previous, entries);
                 self.follower.matched = self.follower.matched.max(durable);
                 self.follow_commit(committed);
@@ -59,14 +59,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The leader says how far the log is committed.
+    /// Handles the leader's commit version.
     pub(super) fn on_committed(&mut self, from: NodeId, epoch: Epoch, committed: Version) {
         if self.core.is_credible(from, epoch) && epoch >= self.core.promise && self.follow(from, epoch) {
             self.follow_commit(committed);
         }
     }
 
-    /// The leader shows that it is there, and says how far its log is committed.
+    /// Handles a heartbeat.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, correlation: u64, heartbeat: &Heartbeat) {
         let Heartbeat { epoch, committed, last, ref compare } = *heartbeat;
         if !self.core.is_credible(from, epoch) {
@@ -100,11 +100,11 @@ impl<M: Machine> Replica<M> {
         self.follower.commit(&mut self.core, committed, self.puller.is_installing());
     }
 
-    /// Another configuration counts from now on: the newest was appended, or dropped.
+    /// Handles a configuration change, by append or by truncation.
     pub(super) fn reconfigured(&mut self) {
         match &mut self.role {
             Role::Follower => {}
-            Role::Contender(contender) => contender.reconfigured(),
+            Role::Candidate(candidate) => candidate.reconfigured(),
             Role::Leader(leader) => leader.reconfigured(&self.core),
         }
         self.reader.restart(&mut self.core);

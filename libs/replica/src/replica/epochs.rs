@@ -1,4 +1,4 @@
-//! From one epoch to the next: contending, promising, following, and standing down.
+//! Epoch transitions: campaigning, promising, following, and stepping down.
 
 use std::mem;
 
@@ -7,13 +7,13 @@ use quorumkv_protocol::peer::{PeerMessage, VoteReply};
 use quorumkv_protocol::{EntryId, Epoch, NodeId};
 
 use super::{Replica, Role};
-use crate::contender::Contender;
+use crate::candidate::Candidate;
 use crate::effects::{LogRecord, Notice, Reply, StepDownReason};
 use crate::machine::Machine;
 
 impl<M: Machine> Replica<M> {
-    /// The election chose this node.
-    pub(super) fn contend(&mut self, epoch: Epoch) {
+    /// Starts a takeover after the election chose this node.
+    pub(super) fn campaign(&mut self, epoch: Epoch) {
         if !self.core.is_voter() {
             return self.core.out.notice(Notice::NotAVoter);
         }
@@ -26,11 +26,11 @@ impl<M: Machine> Replica<M> {
         }
         self.promise(epoch);
         debug_assert!(self.core.out.effects.log.contains(&LogRecord::Promise(epoch)));
-        self.role = Role::Contender(Contender::new(&self.core, epoch));
+        self.role = Role::Candidate(Candidate::new(&self.core, epoch));
         self.core.out.notice(Notice::Campaigning { epoch });
     }
 
-    /// A contender asks for this replica's promise.
+    /// A candidate asks for this replica's promise.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -41,7 +41,7 @@ impl<M: Machine> Replica<M> {
         if !self.core.is_credible(from, epoch) {
             return;
         }
-        if let Some(since) = self.core.excluding(from, configuration) {
+        if let Some(since) = self.core.excluded_by(from, configuration) {
             let not_member = PeerMessage::NotMember { since, named: configuration };
             return self.core.out.reply(from, correlation, not_member);
         }
@@ -52,12 +52,12 @@ impl<M: Machine> Replica<M> {
             return self.core.refuse_vote(from, correlation, epoch);
         }
         if epoch == self.core.promise {
-            // The request is a repeated one, so the contender is still alive.
-            self.detector.spoke(self.core.now);
+            // The request is a repeated one, so the candidate is still alive.
+            self.detector.on_leader_activity(self.core.now);
         }
         if self.puller.is_installing() {
-            // The log is about to be replaced by a snapshot: what it holds cannot be told now. The contender
-            // asks again.
+            // A snapshot is about to replace the log, so its position cannot be reported. The candidate
+            // retries.
             return;
         }
         if epoch > self.core.promise {
@@ -70,22 +70,23 @@ impl<M: Machine> Replica<M> {
             else self.core.out.reply_when_durable(from, correlation, granted));
     }
 
-    /// Follows the leader of an epoch that is not below the promise. False if that is this node itself.
+    /// Follows the leader of an epoch that is not below the promise. Returns false if that is this node
+    /// itself.
     pub(super) fn follow(&mut self, leader: NodeId, epoch: Epoch) -> bool {
         if epoch > self.core.promise {
             self.promise(epoch);
         } else if !self.follows() {
-            self.core.protocol_violation(leader, "it speaks for an epoch that this node leads");
+            self.core.protocol_violation(leader, "message carries an epoch that this node leads");
             return false;
         }
-        self.follower.hear(&mut self.core, leader, epoch);
+        self.follower.on_leader_message(&mut self.core, leader, epoch);
         true
     }
 
-    /// Promises to follow `epoch`, durably before anything that is answered from now on, and leads no more.
+    /// Promises `epoch` and steps down. The promise is durable before any later acknowledgement.
     fn promise(&mut self, epoch: Epoch) {
         assert!(epoch > self.core.promise, "a promise never decreases");
-        self.stand_down(StepDownReason::Fenced { by: epoch });
+        self.step_down(StepDownReason::Fenced { by: epoch });
         self.core.promise = epoch;
         self.core.highest_seen = self.core.highest_seen.max(epoch);
         self.follower.begin(self.core.now);
@@ -94,11 +95,11 @@ impl<M: Machine> Replica<M> {
         self.core.out.log(LogRecord::Promise(epoch));
     }
 
-    /// Leads and contends no more. Writes that were logged go on waiting: a later leader may yet commit them.
-    pub(super) fn stand_down(&mut self, reason: StepDownReason) {
+    /// Becomes a follower. Logged writes keep waiting: a later leader may still commit them.
+    pub(super) fn step_down(&mut self, reason: StepDownReason) {
         let epoch = match mem::replace(&mut self.role, Role::Follower) {
             Role::Follower => return,
-            Role::Contender(contender) => contender.epoch,
+            Role::Candidate(candidate) => candidate.epoch,
             Role::Leader(leader) => leader.epoch,
         };
         self.puller.cancel();
@@ -111,18 +112,18 @@ impl<M: Machine> Replica<M> {
     }
 
     /// A peer has promised `promise`, which fences a node that asked it with a lower epoch. The promise of a
-    /// node that is no member is ignored, or it would fence one leader after the other.
+    /// node that is not a member is ignored, or it would fence one leader after the other.
     pub(super) fn on_promise_seen(&mut self, from: NodeId, epoch: Epoch, promise: Epoch) {
         if promise.is_plausible_after(self.core.highest_seen) {
             self.core.highest_seen = self.core.highest_seen.max(promise);
         }
         let leading = match &self.role {
             Role::Follower => return,
-            Role::Contender(contender) => contender.epoch,
+            Role::Candidate(candidate) => candidate.epoch,
             Role::Leader(leader) => leader.epoch,
         };
         if epoch == leading && promise > leading && self.core.configuration().member(from).is_some() {
-            self.stand_down(StepDownReason::Fenced { by: promise });
+            self.step_down(StepDownReason::Fenced { by: promise });
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Getting what this replica lacks: entries for a contender, a snapshot for a follower, a whole state in the
-//! place of a damaged one.
+//! Catch-up and repair: entries for a candidate, a snapshot for a follower, and a full state to replace a
+//! damaged one.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId};
 
 use super::{Replica, Role};
 use crate::effects::{LogRecord, Notice, StepDownReason};
-use crate::log::follow_one_another;
+use crate::log::is_valid_sequence;
 use crate::machine::Machine;
 
 impl<M: Machine> Replica<M> {
-    /// The leader says that its log no longer has what this replica misses.
+    /// The leader has trimmed the entries that this replica needs.
     pub(super) fn on_restore(&mut self, from: NodeId, epoch: Epoch) {
         let is_leader = epoch == self.core.promise && epoch.node() == from && self.follows();
         if is_leader && !self.puller.is_active() {
@@ -41,31 +41,31 @@ impl<M: Machine> Replica<M> {
             let hint = self.core.log.last_possible_match(previous).unwrap_or(self.core.log.base());
             return self.puller.fetch_after(&mut self.core, hint);
         }
-        let Role::Contender(contender) = &mut self.role else {
-            // The logs meet within the leader's after all, so it will stream by itself.
+        let Role::Candidate(candidate) = &mut self.role else {
+            // The logs match within the leader's retained log after all, so normal replication resumes.
             return self.puller.cancel();
         };
-        if !follow_one_another(previous, &entries, ..epoch) || self.core.contradicts_commit(&entries) {
-            let what = "the entries it sent do not follow one another, or contradict what is committed";
+        if !is_valid_sequence(previous, &entries, ..epoch) || self.core.contradicts_commit(&entries) {
+            let what = "fetched entries are not consecutive, or conflict with committed entries";
             return self.core.protocol_violation(from, what);
         }
         let (previous, committed) = (previous.max(self.core.committed_id()), self.core.committed);
-        let news: Vec<_> = entries.into_iter().filter(|entry| entry.id.version > committed).collect();
-        if news.is_empty() {
-            // It has no more, and yet it said that it had: let the promises be gathered anew.
+        let missing: Vec<_> = entries.into_iter().filter(|entry| entry.id.version > committed).collect();
+        if missing.is_empty() {
+            // The source has fewer entries than it reported: gather the promises again.
             self.puller.end();
-            return contender.source_lost();
+            return candidate.source_lost();
         }
-        self.splice(previous, news);
-        self.puller.go_on(&mut self.core);
+        self.splice(previous, missing);
+        self.puller.advance(&mut self.core);
     }
 
-    /// The snapshot is the state now.
+    /// Handles an installed snapshot.
     pub(super) fn installed(&mut self, snapshot: EntryId) {
         self.puller.end();
         if snapshot.version > self.core.committed {
             self.core.committed = snapshot.version;
-            // A log that leads up to the snapshot stays: its leader may have been told that it is durable.
+            // Keep a log that contains the snapshot's entry: it may have been acknowledged to the leader.
             if mutant!(SnapshotDropsVotes => false, else self.core.log.holds(snapshot)) {
                 self.mark_applied(snapshot.version);
                 self.core.commit_configurations();
@@ -78,38 +78,38 @@ impl<M: Machine> Replica<M> {
             }
             self.core.waiting.jumped(snapshot.version, &self.core.machine, &mut self.core.out);
         }
-        self.mended(snapshot);
+        self.finish_repair(snapshot);
         self.core.out.notice(Notice::Restored { snapshot });
-        if let Role::Contender(contender) = &self.role
-            && let Some(source) = contender.source()
+        if let Role::Candidate(candidate) = &self.role
+            && let Some(source) = candidate.source()
         {
-            self.puller.begin(&mut self.core, source, contender.epoch);
+            self.puller.begin(&mut self.core, source, candidate.epoch);
         }
     }
 
-    /// A snapshot took the place of the state. If that was damaged, what was committed since follows.
-    fn mended(&mut self, snapshot: EntryId) {
-        // Findings and answers about the former state are not true of this one.
+    /// If the replaced state was damaged, applies the entries committed after the snapshot.
+    fn finish_repair(&mut self, snapshot: EntryId) {
+        // Damage and digests of the former state do not apply to the new one.
         let before = mem::take(&mut self.core.integrity);
         if !before.is_damaged() {
             return;
         }
         self.mark_applied(snapshot.version);
-        mutant!(RepairAppliesNothing => (), else self.core.hand_to_state(snapshot.version.next()));
+        mutant!(RepairAppliesNothing => (), else self.core.apply_from(snapshot.version.next()));
         self.core.out.notice(Notice::Repaired { snapshot });
     }
 
     pub(super) fn tick_pull(&mut self) {
         self.begin_repair();
-        let contends = matches!(self.role, Role::Contender(_));
-        if self.puller.tick(&mut self.core, contends)
-            && let Role::Contender(contender) = &mut self.role
+        let is_candidate = matches!(self.role, Role::Candidate(_));
+        if self.puller.tick(&mut self.core, is_candidate)
+            && let Role::Candidate(candidate) = &mut self.role
         {
-            contender.source_lost();
+            candidate.source_lost();
         }
     }
 
-    /// Pulls the leader's state in the place of a damaged one, if that is not under way.
+    /// Starts pulling the leader's state to replace a damaged one, unless a pull is active.
     fn begin_repair(&mut self) {
         if !self.core.integrity.is_damaged() || self.puller.is_active() || !self.follows() {
             return;
@@ -117,10 +117,10 @@ impl<M: Machine> Replica<M> {
         let Some(leader) = self.follower.leader else { return };
         self.core.out.notice(Notice::Restoring { source: leader });
         let epoch = self.core.promise;
-        self.puller.begin_whole(&mut self.core, leader, epoch);
+        self.puller.begin_full(&mut self.core, leader, epoch);
     }
 
-    /// Another replica wants what follows its log.
+    /// Handles another replica's request for the entries after its log.
     pub(super) fn on_fetch(
         &mut self,
         from: NodeId,
@@ -134,8 +134,7 @@ impl<M: Machine> Replica<M> {
             let refused = PropagateReply::Refused { epoch, promise: self.core.promise };
             self.core.out.reply(from, correlation, refused.into());
         } else if epoch > self.core.promise || self.puller.is_installing() {
-            // A higher epoch's contender can only ask here if this replica granted it that epoch, so it knows
-            // it.
+            // A candidate fetches only from replicas that have promised its epoch.
             self.core.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
         } else {
             self.core.serve(from, correlation, epoch, after, resume, whole);
@@ -151,27 +150,27 @@ impl<M: Machine> Replica<M> {
             Role::Leader(leader) if leader.epoch == epoch => {
                 leader.comparison.digested(self.core.me, Compared { round, digest }, next);
             }
-            Role::Follower | Role::Contender(_) | Role::Leader(_) => {
+            Role::Follower | Role::Candidate(_) | Role::Leader(_) => {
                 self.core.integrity.digested(epoch, round, digest);
             }
         }
     }
 
-    /// Sets the state aside if it was found to be damaged. Without other voters there is none to replace it
-    /// by: then what can still be read of it is better than nothing.
+    /// Quarantines the state if damage was found. A sole voter has no source for a repair, so it keeps
+    /// serving whatever is readable.
     pub(super) fn act_on_damage(&mut self) {
         let Some(damage) = self.core.integrity.take_found() else { return };
-        let is_alone = self.core.is_alone();
-        if !self.core.integrity.is_news(is_alone) {
+        let is_sole_voter = self.core.is_sole_voter();
+        if !self.core.integrity.is_new(is_sole_voter) {
             return;
         }
         self.core.out.notice(Notice::Damaged(damage));
-        if is_alone {
+        if is_sole_voter {
             return;
         }
-        self.stand_down(StepDownReason::Damaged);
+        self.step_down(StepDownReason::Damaged);
         let committed = mutant!(RepairTooOld => self.core.applied, else self.core.committed);
-        self.core.integrity.set_aside(damage, committed);
+        self.core.integrity.quarantine(damage, committed);
         self.samples.clear();
         self.reader.restart(&mut self.core);
         self.reader.fail_barriers(&mut self.core, ErrorCode::NotReady);

@@ -1,4 +1,4 @@
-//! A replica's account of itself and, while it leads, of the others.
+//! Status reports of a replica and, on the leader, of its peers.
 
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::Configuration;
@@ -9,7 +9,7 @@ use crate::machine::Machine;
 use crate::progress::{Phase, Progress};
 use crate::time::Timestamp;
 
-/// A replica's account of itself, for the shell.
+/// The status of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Status {
     /// Its role.
@@ -36,28 +36,28 @@ pub struct Status {
     pub restoring: bool,
     /// Whether its state is damaged, and is not used until it is repaired.
     pub damaged: bool,
-    /// Voters that requests reach, this node included if it is one.
+    /// The connected voters, including this node if it is one.
     pub reachable: usize,
-    /// This node's place in the cluster.
+    /// This node's membership.
     pub membership: Membership,
 }
 
-/// A node's place in the cluster, as far as its log tells.
+/// A node's membership according to its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Membership {
     /// Its votes count.
     Voter,
-    /// It receives everything and counts for nothing.
+    /// It replicates the log but does not vote.
     Learner,
     /// Its removal is logged and not committed yet.
     Leaving,
     /// It was removed.
     Removed {
-        /// The configuration that no longer has it.
+        /// The configuration that removed it.
         since: EntryId,
     },
-    /// It is no member, and has been none as long as its log goes back: it is new, its addition was dropped,
-    /// or it was removed long ago. It promises nothing and answers no samples.
+    /// It has not been a member as far back as its log reaches: it is new, its addition was truncated, or it
+    /// was removed long ago. It promises nothing and answers no samples.
     Outsider,
 }
 
@@ -91,7 +91,7 @@ pub struct Load {
     pub parked: usize,
     /// Bytes of entries in memory.
     pub log_bytes: usize,
-    /// Appends to one node without an answer, the most of any.
+    /// The highest number of unacknowledged appends to any peer.
     pub in_flight: usize,
 }
 
@@ -100,7 +100,7 @@ impl<M: Machine> Replica<M> {
     pub fn load(&self) -> Load {
         let in_flight = match &self.role {
             Role::Leader(leader) => leader.progress.values().map(Progress::in_flight).max().unwrap_or(0),
-            Role::Follower | Role::Contender(_) => 0,
+            Role::Follower | Role::Candidate(_) => 0,
         };
         Load {
             reads: self.reader.in_flight(),
@@ -111,11 +111,11 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// How this replica is.
+    /// The current status.
     pub fn status(&self) -> Status {
         let (role, leader, heard) = match &self.role {
             Role::Follower => (NodeRole::Follower, self.follower.leader, self.follower.heard),
-            Role::Contender(_) => (NodeRole::Contender, None, self.core.now),
+            Role::Candidate(_) => (NodeRole::Contender, None, self.core.now),
             Role::Leader(leader) if leader.is_established() => {
                 (NodeRole::Leader, Some(self.core.me), self.core.now)
             }
@@ -148,21 +148,20 @@ impl<M: Machine> Replica<M> {
     pub fn lease(&self) -> Option<Timestamp> {
         match &self.role {
             Role::Leader(leader) if leader.is_established() => Some(leader.lease(&self.core)),
-            Role::Follower | Role::Contender(_) | Role::Leader(_) => None,
+            Role::Follower | Role::Candidate(_) | Role::Leader(_) => None,
         }
     }
 
-    /// Whether nothing should be logged that makes the data larger: the disk of this node is nearly full, or,
-    /// if it leads, that of a voter.
+    /// Whether writes that grow the data should be rejected: the disk of this node or, on the leader, of any
+    /// voter is nearly full.
     pub fn is_disk_full(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.is_disk_full(&self.core),
-            Role::Follower | Role::Contender(_) => self.core.disk_full,
+            Role::Follower | Role::Candidate(_) => self.core.disk_full,
         }
     }
 
-    /// The cluster's members: the newest configuration of the log, committed or not, which is the one that
-    /// counts.
+    /// The active configuration: the newest in the log, committed or not.
     pub fn configuration(&self) -> &Configuration {
         self.core.configurations.latest()
     }
@@ -175,16 +174,16 @@ impl<M: Machine> Replica<M> {
     /// The leader's view of the other nodes, ordered by id; nothing if this node does not lead.
     pub fn progress(&self) -> Vec<PeerProgress> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
-        let account = |(&node, progress): (&NodeId, &Progress)| PeerProgress {
+        let describe = |(&node, progress): (&NodeId, &Progress)| PeerProgress {
             node,
             matched: progress.matched,
             behind: self.core.log.last().since(progress.matched),
             restoring: matches!(progress.phase, Phase::Restoring { .. }),
             heard: progress.heard,
             live: leader.is_live(&self.core, node),
-            caught_up: leader.lacks(&self.core, node).is_none(),
+            caught_up: leader.promotion_lag(&self.core, node).is_none(),
         };
-        leader.progress.iter().map(account).collect()
+        leader.progress.iter().map(describe).collect()
     }
 
     fn membership(&self) -> Membership {

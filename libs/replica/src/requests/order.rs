@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorumkv_protocol::{RequestId, Version};
 
-/// Forgotten results that may keep their places, however few others there are.
+/// The number of gaps that is tolerated regardless of the deque's length.
 const TOLERATED_GAPS: usize = if cfg!(test) { 2 } else { 64 };
 
-/// The results of a table by version. Nearly all are forgotten soon after they came, and in nearly the same
-/// order: so new ones stand in a row, in which one that is forgotten leaves a gap.
+/// The results of a table by version. Nearly all are removed soon after insertion and in nearly the same
+/// order, so new ones are kept in a deque in which a removal leaves a gap.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
-    /// Those of a table that was rebuilt, which came in any order. All are older than the others.
+    /// The results of a rebuilt table, which arrive in any order. All are older than those in `applied`.
     restored: BTreeMap<Version, RequestId>,
     applied: VecDeque<(Version, Option<RequestId>)>,
     gaps: usize,
@@ -36,11 +36,11 @@ impl Order {
         self.applied.push_back((version, Some(request)));
     }
 
-    /// A result of a table that is being rebuilt. False if there is one with this version already.
+    /// A result of a table that is being rebuilt. Returns false if there is one with this version already.
     pub(super) fn restore(&mut self, version: Version, request: RequestId) -> bool {
-        let place = self.restored.entry(version);
-        let is_free = matches!(place, Entry::Vacant(_));
-        place.or_insert(request);
+        let slot = self.restored.entry(version);
+        let is_free = matches!(slot, Entry::Vacant(_));
+        slot.or_insert(request);
         is_free
     }
 
@@ -55,7 +55,7 @@ impl Order {
     }
 
     fn find(&self, version: Version) -> Option<usize> {
-        // It is so far from the end, if each entry after it has a place.
+        // Fast path: its distance from the end is known if every later version has a slot.
         let (last, _) = self.applied.back()?;
         let expected = (self.applied.len() - 1).checked_sub(usize::try_from(last.since(version)).ok()?);
         match expected.map(|index| (index, &self.applied[index])) {
@@ -74,7 +74,7 @@ impl Order {
         Some((version, request.expect("no gap is at the front")))
     }
 
-    /// There is none at the front, and most of the row is none.
+    /// Removes the gaps at the front, and compacts the deque once it consists mostly of gaps.
     fn close_gaps(&mut self) {
         while self.applied.pop_front_if(|(_, request)| request.is_none()).is_some() {
             self.gaps -= 1;
@@ -94,7 +94,7 @@ impl Order {
     }
 }
 
-/// Where the gaps are makes no difference.
+/// Equality ignores gaps.
 impl PartialEq for Order {
     fn eq(&self, other: &Self) -> bool {
         self.after(Version::ZERO).eq(other.after(Version::ZERO))

@@ -1,4 +1,4 @@
-//! A few replicas in which nothing happens by itself.
+//! A cluster of replicas that advances only on command.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -310,7 +310,7 @@ impl Cluster {
         }
     }
 
-    /// Something happens to the value of a key.
+    /// Corrupts the value of a key.
     pub(crate) fn damage(&mut self, id: NodeId, key: &str, is_readable: bool) {
         let key = Bytes::copy_from_slice(key.as_bytes());
         let is_there =
@@ -420,7 +420,7 @@ impl Cluster {
         }
     }
 
-    /// Lets these nodes, or all, do everything there is to do but wait. Says where they are then.
+    /// Runs these nodes, or all, until they are idle. Then reports their status.
     pub(crate) fn settle(&mut self, nodes: &[NodeId]) -> Vec<String> {
         let nodes = if nodes.is_empty() { self.members() } else { nodes.to_vec() };
         while nodes.iter().any(|&id| self.has_something_to_do(id, &nodes)) {
@@ -450,7 +450,7 @@ impl Cluster {
             || nodes.iter().any(|&peer| sent(peer))
     }
 
-    /// Where all nodes are.
+    /// The status of all nodes.
     pub(crate) fn describe(&self) -> Vec<String> {
         self.nodes.keys().map(|&id| self.describe_node(id)).collect()
     }

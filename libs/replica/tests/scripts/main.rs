@@ -1,9 +1,8 @@
-//! Conversations between a few replicas, step by step, with everything that each step comes to.
+//! Golden scripts: step-by-step interactions of a few replicas, with the effects of each step.
 //!
-//! Each `.txt` beside this file has those about one subject. A title after `##` and the command `cluster`
-//! begin one. There is prose after `#`, a command after `>`, and below it the whole list of effects.
-//! `UPDATE_EXPECT=1 cargo test -p quorumkv-replica --test scripts` writes the effects anew; read the
-//! difference.
+//! Each `.txt` file here covers one subject. A script starts with a title after `##` and the command
+//! `cluster`. Comments follow `#`; a command follows `>`, with all its effects below it. `UPDATE_EXPECT=1
+//! cargo test -p quorumkv-replica --test scripts` regenerates the effects; review the diff.
 //!
 //! ```text
 //! cluster 3 [comparing [10ms]] starts nodes 1 to 3, connected; their states are compared every second, or so often, or never
@@ -11,13 +10,13 @@
 //! cluster 3 in real time [electing]
 //!                             a long `tick` is a pause of all nodes; the voters may elect by themselves
 //! wait 3000ms                 time passes in short ticks and messages arrive, but no log syncs; shows only notices
-//! settle 1 2                  lets these nodes (or all) do everything there is to do, and says where they are then
-//! status                      says where all nodes are
+//! settle 1 2                  lets these nodes (or all) do everything there is to do, and prints their status
+//! status                      prints the status of all nodes
 //! age 2                       says how old the state of node 2 is at most
 //! lead 1 5                    the election names node 1, with counter 5
-//! resign 1                    the election wants node 1 to stand down
+//! resign 1                    the election asks node 1 to step down
 //! copies                      all nodes learn that their data are older copies
-//! disk 1 is full|free         node 1 is told how much room its disk has
+//! disk 1 is full|free         node 1 is told whether its disk is full
 //! write 1 k=v                 a client writes at node 1; its request gets the next token: t1, t2, ...
 //! delete 1 k | cas 1 k=v at 3 | read 1 k | scan 1
 //! retry 2 t1                  the client of t1 sends the same request to node 2
@@ -75,7 +74,7 @@ fn parse_change(cluster: &mut Cluster, change: &str, nodes: &[&str]) -> Change {
     }
 }
 
-/// Runs one command; returns what it came to.
+/// Runs one command and returns its effects.
 fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
     let words: Vec<&str> = command.split_whitespace().collect();
     match words.as_slice() {

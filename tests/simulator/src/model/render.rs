@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use quorumkv_protocol::client::{Evidence, Rule, Write};
 use quorumkv_protocol::entry::{Body, Effect, Entry, Outcome};
-use quorumkv_protocol::membership::{Change, Configuration, Member, Replacement};
+use quorumkv_protocol::membership::{Change, Configuration, MAX_MEMBERS, Member, Refusal, Replacement};
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, KeyAnswer, PeerMessage, Propagate, PropagateReply, SnapshotPosition,
     Standing, Vote, VoteReply,
@@ -244,7 +244,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::Ready => "ready".to_owned(),
         Reply::NotLeader { leader: Some(leader) } => format!("not the leader: that is {}", node(*leader)),
         Reply::NotLeader { leader: None } => "not the leader".to_owned(),
-        Reply::Refused(refusal) => format!("refused: {refusal}"),
+        Reply::Refused(reason) => format!("refused: {}", refusal(reason)),
         Reply::Permitted => "permitted".to_owned(),
         Reply::Failed { code, differing: None, evidence } => format!("failed: {code:?}{}", shown(evidence)),
         Reply::Failed { code, differing: Some((one, other)), .. } => {
@@ -355,6 +355,31 @@ pub(crate) fn notice(notice: &Notice) -> String {
         }
         Notice::Depose { epoch: of } => format!("impeaches the leader of {}", epoch(*of)),
         Notice::ProtocolViolation { node: other, what } => format!("{} is absurd: {what}", node(*other)),
+    }
+}
+
+/// Independent of the error texts that users see, so that rewording those does not change the trace hash.
+fn refusal(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::ChangeInFlight { entry } => {
+            format!("another change of the members is in flight: {entry} is not committed yet")
+        }
+        Refusal::EpochNotCommitted => {
+            "the leader has only just been elected, and nothing of its epoch is committed yet".to_owned()
+        }
+        Refusal::UnknownNode(node) => format!("node {node} is not one of those that this can be done to"),
+        Refusal::AlreadyMember(node) => format!("node {node} is a member already"),
+        Refusal::LastVoter(node) => format!("node {node} is the last voter"),
+        Refusal::TooFewLive { live, needed } => {
+            format!("of the voters that would be left {live} can be reached, and {needed} are needed")
+        }
+        Refusal::NotCaughtUp { node, behind } => {
+            format!("node {node} has not caught up: it is {behind} versions behind")
+        }
+        Refusal::AddressTaken { by } => format!("member {by} has that address"),
+        Refusal::Unsound => {
+            format!("that makes no configuration: at most {MAX_MEMBERS} members, each with an address")
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Taking over: promise, gather promises, adopt the best log, open the epoch
 //! (docs/design/elections.md#takeover).
 //!
-//! A contender is what Raft calls a candidate. It never leads before its log holds all that may be committed,
-//! so the election need not choose the node with the best log.
+//! Unlike in Raft, a candidate first adopts every entry that may be committed and only then leads, so the
+//! election need not choose the node with the best log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +20,18 @@ use crate::machine::Machine;
 use crate::pull::Puller;
 use crate::time::Timestamp;
 
-/// A node that wants to open an epoch.
+/// A node that campaigns to open an epoch.
 #[derive(Debug)]
-pub(crate) struct Contender {
+pub(crate) struct Candidate {
     pub(crate) epoch: Epoch,
-    /// The batch that makes its own promise durable. Nobody is asked before.
+    /// The batch that makes its own promise durable. No request is sent before that.
     promised_by: PersistId,
     /// The voters that promised, each with the last entry of its log and the last commit that it knew.
     grants: BTreeMap<NodeId, Grant>,
     phase: Phase,
-    asked: Option<Timestamp>,
-    /// When it last told those that have promised that it goes on.
-    told: Timestamp,
+    requested: Option<Timestamp>,
+    /// When it last sent keepalives to the voters that have promised.
+    last_keepalive: Timestamp,
     warned: Timestamp,
 }
 
@@ -51,7 +51,7 @@ enum Phase {
     Syncing,
 }
 
-impl Contender {
+impl Candidate {
     /// A node that has just promised `epoch` itself.
     pub(crate) fn new<M: Machine>(core: &Core<M>, epoch: Epoch) -> Self {
         Self {
@@ -59,13 +59,13 @@ impl Contender {
             promised_by: PersistId(core.persist.0 + 1),
             grants: BTreeMap::new(),
             phase: Phase::Gathering,
-            asked: None,
-            told: core.now,
+            requested: None,
+            last_keepalive: core.now,
             warned: core.now,
         }
     }
 
-    /// A member promised to follow, and said what its log holds.
+    /// Records a member's promise and log position.
     pub(crate) fn on_granted<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -78,27 +78,26 @@ impl Contender {
             return;
         }
         if last.epoch >= epoch {
-            return core.protocol_violation(from, "its log holds entries of an epoch that was never opened");
+            return core.protocol_violation(from, "log contains entries of an epoch that was never opened");
         }
         self.grants.insert(from, Grant { last, committed });
     }
 
-    /// Takes every step of the takeover that is possible now. Returns the leader that this node has become.
+    /// Advances the takeover as far as possible. Returns the leader state once the epoch is opened.
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>, puller: &mut Puller) -> Option<Leader> {
         if mutant!(ContendsWhileInstalling => false, else puller.is_installing()) {
-            // The log is about to be replaced: until it has been, there is nothing to compare with other
-            // logs.
+            // The log is about to be replaced, so it cannot be compared with other logs yet.
             return None;
         }
         if mutant!(AsksBeforeOwnPromise => false, else core.persisted < self.promised_by) {
             return None;
         }
         self.grants.insert(core.me, Grant { last: core.log.last_id(), committed: core.committed });
-        if self.asked.is_none() {
-            self.ask_for_promises(core);
+        if self.requested.is_none() {
+            self.request_promises(core);
         }
         self.choose_log(core, puller);
-        self.adopted(core, puller);
+        self.finish_adoption(core, puller);
         self.open(core)
     }
 
@@ -123,9 +122,9 @@ impl Contender {
     }
 
     /// Sends the request for a promise to every voter that has not given one.
-    fn ask_for_promises<M: Machine>(&mut self, core: &mut Core<M>) {
+    fn request_promises<M: Machine>(&mut self, core: &mut Core<M>) {
         let configuration = core.configurations.latest();
-        self.asked = Some(core.now);
+        self.requested = Some(core.now);
         if matches!(self.phase, Phase::Gathering) {
             core.syncs.promises_requested(core.now, self.epoch);
         }
@@ -135,18 +134,16 @@ impl Contender {
         }
     }
 
-    /// A member can be reached that could not before: if its promise is missing, it need not wait for the
-    /// next round.
-    pub(crate) fn ask_again(&mut self, node: NodeId) {
+    /// A member became reachable. If its promise is missing, request it without waiting for the next round.
+    pub(crate) fn on_peer_up(&mut self, node: NodeId) {
         if !self.grants.contains_key(&node) {
-            self.asked = None;
+            self.requested = None;
         }
     }
 
-    /// Ends the pull once the best log has been adopted. With it may have come another configuration, in
-    /// which other promises count: the votes of a new leader are counted in the newest configuration of the
-    /// log that it goes on from.
-    fn adopted<M: Machine>(&mut self, core: &Core<M>, puller: &mut Puller) {
+    /// Ends the pull once the best log is adopted. That log may contain a new configuration, so the quorum is
+    /// checked again: promises are counted in the newest configuration of the adopted log.
+    fn finish_adoption<M: Machine>(&mut self, core: &Core<M>, puller: &mut Puller) {
         let last = core.log.last_id();
         if matches!(self.phase, Phase::Adopting { best, .. } if last >= best) {
             let is_best = self.has_quorum(core) && self.best().1 <= last;
@@ -155,7 +152,7 @@ impl Contender {
         }
     }
 
-    /// Opens the epoch if nothing is missing any more.
+    /// Opens the epoch once the adopted log is durable.
     fn open<M: Machine>(&self, core: &mut Core<M>) -> Option<Leader> {
         if !matches!(self.phase, Phase::Syncing) || core.log.durable() < core.log.last() {
             return None;
@@ -176,17 +173,17 @@ impl Contender {
             leader.expect(node, core.log.last_possible_match(last));
         }
         core.commit(committed.min(core.log.last()));
-        mutant!(OpeningSkipped => leader.open_at_once(),
+        mutant!(OpeningSkipped => leader.skip_opening(),
             else core.append_own(Arc::new(Entry { id: opening, body: Body::Open.into() })));
         Some(leader)
     }
 
-    /// The member whose log is being pulled does not answer: ask the others again.
+    /// The source of the pull is unresponsive: return to gathering promises.
     pub(crate) fn source_lost(&mut self) {
         if let Phase::Adopting { source, .. } = self.phase {
             self.grants.remove(&source);
             self.phase = Phase::Gathering;
-            self.asked = None;
+            self.requested = None;
         }
     }
 
@@ -200,27 +197,27 @@ impl Contender {
         let configuration = core.configurations.latest();
         let needed = needed(core);
         let heard = configuration.count(|voter| self.grants.contains_key(&voter));
-        let allowance = core.syncs.contender_allowance(core.now, core.settings.sync_stall);
+        let allowance = core.syncs.candidate_allowance(core.now, core.settings.sync_stall);
         if heard < needed && core.now.since(self.warned) >= core.settings.quorum_silence + allowance {
             self.warned = core.now;
             core.out.notice(Notice::Degraded(Degraded::NoQuorum { heard, needed }));
         }
-        if self.asked.is_some_and(|asked| core.now.since(asked) >= resend) {
-            self.ask_for_promises(core);
+        if self.requested.is_some_and(|requested| core.now.since(requested) >= resend) {
+            self.request_promises(core);
         }
-        self.go_on(core);
+        self.send_keepalives(core);
     }
 
-    /// Repeats the request to the voters that have promised, as often as a leader sends heartbeats. Catching
-    /// up may take long, and a voter that hears nothing takes this node for gone. They answer with their
-    /// promise, or with a higher one that fences this node.
-    fn go_on<M: Machine>(&mut self, core: &mut Core<M>) {
+    /// Repeats the request to the voters that have promised, at the heartbeat interval. Catching up may take
+    /// long, and a voter that hears nothing suspects this node. They reply with their promise, or with a
+    /// higher one that fences this node.
+    fn send_keepalives<M: Machine>(&mut self, core: &mut Core<M>) {
         let heartbeat = core.settings.heartbeat;
         let configuration = core.configurations.latest().id;
-        if core.now.since(self.told) < heartbeat {
+        if core.now.since(self.last_keepalive) < heartbeat {
             return;
         }
-        self.told = core.now;
+        self.last_keepalive = core.now;
         let epoch = self.epoch;
         for &node in self.grants.keys().filter(|&&node| node != core.me) {
             core.out.send(node, PeerMessage::Vote(Vote::Prepare { epoch, configuration }));
@@ -228,7 +225,7 @@ impl Contender {
     }
 }
 
-impl Contender {
+impl Candidate {
     /// The member whose log is being adopted.
     pub(crate) const fn source(&self) -> Option<NodeId> {
         match self.phase {
@@ -237,9 +234,9 @@ impl Contender {
         }
     }
 
-    /// The configuration changed with the log: there may be others to ask.
+    /// The configuration changed, so there may be new voters to ask.
     pub(crate) const fn reconfigured(&mut self) {
-        self.asked = None;
+        self.requested = None;
     }
 
     /// Whether enough voters have promised.
@@ -247,7 +244,7 @@ impl Contender {
         core.configurations.latest().count(|voter| self.grants.contains_key(&voter)) >= needed(core)
     }
 
-    /// Where the best log among those that promised is, and its last entry.
+    /// The node with the best log among those that promised, and its last entry.
     fn best(&self) -> (NodeId, EntryId) {
         let rank = |last: EntryId| {
             mutant!(BestLogByLength => (Epoch::ZERO, last.version),
@@ -259,9 +256,9 @@ impl Contender {
     }
 }
 
-/// How many voters have to promise. A quorum of them has every committed entry, unless their data are older
-/// copies: then the one that goes furthest may be any of them.
+/// The number of promises required. A quorum holds every committed entry, unless the voters were restored
+/// from older copies: then any one of them may have the longest log.
 fn needed<M: Machine>(core: &Core<M>) -> usize {
     let configuration = core.configurations.latest();
-    if core.only_copies { configuration.voters.len() } else { configuration.quorum() }
+    if core.restored_from_copies { configuration.voters.len() } else { configuration.quorum() }
 }

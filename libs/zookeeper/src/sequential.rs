@@ -1,4 +1,4 @@
-//! Znodes that ZooKeeper numbers: their numbers are an order on which everybody agrees.
+//! Sequential znodes, whose numbers give a total order, and multi-operation transactions.
 //!
 //! The number has 32 bits. After 2147483647, keeperd continues with -2147483648, and Apache ZooKeeper repeats
 //! 2147483647.
@@ -9,10 +9,11 @@ use zookeeper_client::{
 
 use crate::session::{OperationError, PERSISTENT, Session, Watch};
 
-const NUMBERED: CreateOptions<'static> = CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
+const PERSISTENT_SEQUENTIAL: CreateOptions<'static> =
+    CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
 const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
 
-/// Writes the number as ZooKeeper does at the end of a name.
+/// Formats a sequence number as ZooKeeper does in a znode's name.
 #[must_use]
 pub fn number_text(number: i32) -> String {
     format!("{number:010}")
@@ -56,7 +57,8 @@ impl Session {
     /// [`OperationError`].
     pub async fn append(&self, prefix: &str, data: Vec<u8>) -> Result<i32, OperationError> {
         let path = prefix.to_owned();
-        let create = |client: Client| async move { client.create(&path, &data, &NUMBERED).await };
+        let create =
+            |client: Client| async move { client.create(&path, &data, &PERSISTENT_SEQUENTIAL).await };
         let (_, sequence) = self.run("create request", create).await?;
         i32::try_from(sequence.into_i64()).map_err(|_| OperationError::Interrupted {
             operation: "create request",
@@ -116,7 +118,7 @@ impl Session {
                 client.mkdir(parent, &PERSISTENT).await?;
             }
             match client.create(&path, &data, &PERSISTENT).await {
-                // Another server has been quicker.
+                // Another server created it first.
                 Err(ZkError::NodeExists) => client.set_data(&path, &data, None).await.map(|_| ()),
                 outcome => outcome.map(|_| ()),
             }
