@@ -6,16 +6,14 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use rustix::process::Signal;
+use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
 use crate::cluster::brokerd_binary;
-use crate::dev::send;
 use crate::keeperd::Keeperd;
+use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
 /// How keepers are started: brokers that are gone are soon noticed.
@@ -26,11 +24,10 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker, running or not.
 pub struct Broker {
-    number: usize,
+    process: Process,
     port: ReservedPort,
     peers: ReservedPort,
     page: ReservedPort,
-    process: Option<Child>,
 }
 
 /// Brokers and their keepers. Fields are dropped in their order: the processes end first.
@@ -43,16 +40,6 @@ pub struct Cluster {
     directory: TempDir,
     data: Option<PathBuf>,
     _slot: Slot,
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            // It may have ended by itself.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }
 
 impl Cluster {
@@ -74,13 +61,15 @@ impl Cluster {
     }
 
     fn begin(count: usize, data: Option<PathBuf>, slot: Slot, keepers: Vec<Keeperd>) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         let broker = |number| {
+            let log = directory.path().join(format!("{number}.log"));
             let [port, peers, page] =
                 [ReservedPort::reserve()?, ReservedPort::reserve()?, ReservedPort::reserve()?];
-            Ok(Broker { number, port, peers, page, process: None })
+            Ok(Broker { process: Process::new(format!("broker {number}"), Some(log)), port, peers, page })
         };
         let brokers = (1..=count).map(broker).collect::<Result<_>>()?;
-        let mut cluster = Self { brokers, keepers, directory: tempfile::tempdir()?, data, _slot: slot };
+        let mut cluster = Self { brokers, keepers, directory, data, _slot: slot };
         (0..count).try_for_each(|at| cluster.spawn(at))?;
         cluster.wait_until("a leader", |cluster| Ok(cluster.leader().is_some()))?;
         Ok(cluster)
@@ -97,51 +86,36 @@ impl Cluster {
         format!("127.0.0.1:{}", self.brokers[at].port.port())
     }
 
-    fn log_path(&self, at: usize) -> PathBuf {
-        self.directory.path().join(format!("{at}.log"))
-    }
-
     /// What a broker has logged in all of its runs.
     pub fn log(&self, at: usize) -> String {
-        fs::read(self.log_path(at)).map(|log| String::from_utf8_lossy(&log).into_owned()).unwrap_or_default()
+        self.brokers[at].process.log()
     }
 
     /// Starts a broker, with the data that is there.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
-        let log = fs::File::options().create(true).append(true).open(self.log_path(at))?;
         let keepers = self.keepers.iter().map(Keeperd::address).collect::<Vec<_>>().join(",");
         let data = self.data(at);
         let size = self.brokers.len();
-        let broker = &mut self.brokers[at];
-        let mut command = Command::new(brokerd_binary()?);
-        command.args(["--id", &broker.number.to_string(), "--cluster-size", &size.to_string()]);
+        let broker = &self.brokers[at];
+        let mut command = broker.process.command(&brokerd_binary()?)?;
+        command.args(["--id", &(at + 1).to_string(), "--cluster-size", &size.to_string()]);
         command.args(["--zookeeper", &format!("{keepers}/queue"), "--group-delay", "0s"]);
         for (flag, port) in
             [("--port", &broker.port), ("--peer-port", &broker.peers), ("--page-port", &broker.page)]
         {
             command.arg(flag).arg(port.port().to_string());
         }
-        command.arg("--data-dir").arg(data).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        broker.process = Some(command.spawn()?);
-        Ok(())
+        Ok(broker.process.spawn(command.arg("--data-dir").arg(data))?)
     }
 
     /// Kills a broker.
     pub fn kill(&mut self, at: usize) -> Result<()> {
-        let mut process = self.brokers[at].process.take().context("it runs")?;
-        if let Some(status) = process.try_wait()? {
-            bail!("broker {} has ended by itself ({status}): {}", at + 1, self.log(at));
-        }
-        process.kill()?;
-        process.wait()?;
-        Ok(())
+        Ok(self.brokers[at].process.kill()?)
     }
 
     /// Has a broker end by itself, as a service manager does.
     pub fn stop(&mut self, at: usize) -> Result<()> {
-        let mut process = self.brokers[at].process.take().context("it runs")?;
-        send(process.id(), Signal::TERM)?;
-        let status = process.wait()?;
+        let status = self.brokers[at].process.stop_blocking()?;
         ensure!(status.success(), "{status}: {}", self.log(at));
         Ok(())
     }
@@ -165,7 +139,7 @@ impl Cluster {
             after.split('@').next()?.parse::<u64>().ok()
         };
         let (_, leader) = (0..self.brokers.len()).filter_map(|at| Some((epoch(at)?, at))).max()?;
-        self.brokers[leader].process.as_ref().map(|_| leader)
+        self.brokers[leader].process.is_running().then_some(leader)
     }
 
     /// Waits for a condition. The error has the logs of all brokers.
@@ -182,14 +156,6 @@ impl Cluster {
     /// Where the page of a broker is.
     pub fn page_address(&self, at: usize) -> String {
         format!("http://127.0.0.1:{}", self.brokers[at].page.port())
-    }
-
-    /// The memory of a broker in bytes.
-    pub fn memory(&self, at: usize) -> Result<usize> {
-        let process = self.brokers[at].process.as_ref().context("it runs")?;
-        let status = fs::read_to_string(format!("/proc/{}/status", process.id()))?;
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-        Ok(kib.context("its memory")?.parse::<usize>()? * 1024)
     }
 
     /// Where a broker has its data.

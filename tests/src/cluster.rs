@@ -99,12 +99,12 @@ impl Cluster {
         &self.nodes[i].data_dir
     }
 
-    /// Everything that node `i` has logged, over all its starts.
+    /// The log of node `i`, across restarts.
     ///
     /// # Errors
     /// The file cannot be read.
     pub fn log(&self, i: usize) -> Result<String, ClusterError> {
-        self.nodes[i].log()
+        self.nodes[i].process.read_log()
     }
 
     /// A new client of all nodes, with a deadline of 30 seconds.
@@ -122,7 +122,7 @@ impl Cluster {
 
     /// The nodes whose processes run, paused ones included.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.size()).filter(|&i| self.nodes[i].is_running()).collect()
+        (0..self.size()).filter(|&i| self.nodes[i].process.is_running()).collect()
     }
 
     /// Starts node `i`, which does not run, with the data it has. Does not wait until it is ready.
@@ -138,7 +138,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub fn kill(&self, i: usize) -> Result<(), ClusterError> {
-        self.nodes[i].kill()
+        self.nodes[i].process.kill()
     }
 
     /// Stops node `i` with SIGTERM and waits until it has ended.
@@ -146,7 +146,7 @@ impl Cluster {
     /// # Errors
     /// It does not run, or does not end.
     pub async fn terminate(&self, i: usize) -> Result<ExitStatus, ClusterError> {
-        self.nodes[i].signal(Signal::TERM)?;
+        self.nodes[i].process.signal(Signal::TERM)?;
         self.wait_ended(i).await
     }
 
@@ -155,8 +155,7 @@ impl Cluster {
     /// # Errors
     /// It goes on running.
     pub async fn wait_ended(&self, i: usize) -> Result<ExitStatus, ClusterError> {
-        let ended = async || self.nodes[i].take_ended()?.ok_or(ClusterError::StillRuns { node: i });
-        wait_until(WAIT_TIMEOUT, &format!("node {i} ends"), ended).await
+        self.nodes[i].process.wait_exit().await
     }
 
     /// The process id of node `i`.
@@ -164,7 +163,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub fn pid(&self, i: usize) -> Result<u32, ClusterError> {
-        self.nodes[i].pid()
+        self.nodes[i].process.pid()
     }
 
     /// Freezes node `i` (SIGSTOP): its connections stay open and nothing answers.
@@ -172,7 +171,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub fn pause(&self, i: usize) -> Result<(), ClusterError> {
-        self.nodes[i].signal(Signal::STOP)
+        self.nodes[i].process.signal(Signal::STOP)
     }
 
     /// Lets a paused node `i` go on (SIGCONT).
@@ -180,7 +179,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub fn resume(&self, i: usize) -> Result<(), ClusterError> {
-        self.nodes[i].signal(Signal::CONT)
+        self.nodes[i].process.signal(Signal::CONT)
     }
 
     /// Asks node `i` how it is.
@@ -209,7 +208,7 @@ impl Cluster {
     /// It does not, or has ended by itself.
     pub async fn wait_node_ready(&self, i: usize) -> Result<NodeStatus, ClusterError> {
         let ready = async || {
-            self.nodes[i].check_runs()?;
+            self.nodes[i].process.check_running()?;
             let status = self.status(i).await?;
             if status.ready {
                 Ok(status)
@@ -270,7 +269,7 @@ impl Cluster {
     /// # Errors
     /// It does not answer.
     pub async fn http(&self, i: usize, path: &str) -> Result<HttpAnswer, ClusterError> {
-        admin::get(self.nodes[i].admin_port(), path).await
+        admin::get(self.nodes[i].admin_port.port(), path).await
     }
 
     /// A metric of node `i` by its full name, summed over its labels; 0 if nothing was counted yet.
@@ -323,12 +322,12 @@ impl Cluster {
     /// A node has ended by itself, or has panicked: then the test has not passed.
     pub async fn end(mut self) -> Result<(), ClusterError> {
         for node in &self.nodes {
-            node.check_not_ended()?;
+            node.process.check_not_exited()?;
         }
         self.observer.close().await;
         for node in &self.nodes {
-            node.kill_if_running();
-            node.check_log()?;
+            node.process.kill_if_running();
+            node.process.check_no_panic()?;
         }
         if let Some(directory) = self.directory.take() {
             let action = format!("delete {}", directory.path().display());
@@ -345,13 +344,13 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &self.nodes {
-            node.kill_if_running();
+            node.process.kill_if_running();
         }
         let Some(directory) = self.directory.take() else { return };
         let directory = directory.keep();
         eprintln!("the nodes' data and logs are kept in {}", directory.display());
-        for node in &self.nodes {
-            eprintln!("--- the log of node {} ends with\n{}", node.index, node.log_tail());
+        for (i, node) in self.nodes.iter().enumerate() {
+            eprintln!("--- the log of node {i} ends with\n{}", node.process.log_tail());
         }
     }
 }

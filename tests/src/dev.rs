@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::{WAIT_TIMEOUT, kvctl_binary, kvd_binary, mutant_binary, wait_until};
+use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
 /// Ports for a cluster of up to five nodes, and a keeper.
@@ -92,7 +93,8 @@ pub fn run(arguments: &[String]) -> Result<Output> {
 
 /// A `kvd dev` that runs. Killed when it is dropped, with which its nodes end as well.
 pub struct Dev {
-    child: Child,
+    process: Process,
+    stderr: ChildStderr,
     printed: Arc<Mutex<String>>,
     _slot: Option<Slot>,
 }
@@ -114,8 +116,10 @@ impl Dev {
     }
 
     fn spawn_in(slot: Option<Slot>, mut command: Command) -> Result<Self> {
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        let mut stdout = child.stdout.take().context("stdout is a pipe")?;
+        // Pipes instead of a log file, because tests limit the file size of this process.
+        let process = Process::new("kvd dev", None);
+        process.spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
+        let (mut stdout, stderr) = process.take_pipes().context("the output is piped")?;
         let printed = Arc::new(Mutex::new(String::new()));
         let shared = Arc::clone(&printed);
         thread::spawn(move || {
@@ -125,7 +129,7 @@ impl Dev {
                 shared.lock().unwrap_or_else(PoisonError::into_inner).push_str(&text);
             }
         });
-        Ok(Self { child, printed, _slot: slot })
+        Ok(Self { process, stderr, printed, _slot: slot })
     }
 
     /// Everything that it has printed.
@@ -178,18 +182,18 @@ impl Dev {
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        send(self.child.id(), signal)
+        Ok(self.process.signal(signal)?)
     }
 
     /// Its process id.
-    pub fn id(&self) -> u32 {
-        self.child.id()
+    pub fn id(&self) -> Result<u32> {
+        Ok(self.process.pid()?)
     }
 
     /// Its output on stderr; it has ended.
     pub fn complaint(&mut self) -> Result<String> {
         let mut text = String::new();
-        self.child.stderr.take().context("stderr is a pipe")?.read_to_string(&mut text)?;
+        self.stderr.read_to_string(&mut text)?;
         Ok(text)
     }
 
@@ -205,9 +209,7 @@ impl Dev {
 
     /// Waits until it has ended.
     pub async fn end(&mut self) -> Result<ExitStatus> {
-        let child = &mut self.child;
-        let ended = async || child.try_wait()?.context("it still runs");
-        Ok(wait_until(WAIT_TIMEOUT, "kvd dev ends", ended).await?)
+        Ok(self.process.wait_exit().await?)
     }
 
     /// Ends it like Ctrl-C does, with a second one behind; checks that it ends well and nothing is left.
@@ -222,14 +224,6 @@ impl Dev {
         ensure!(status.code() == Some(0), "ended with {status}:\n{}", self.printed());
         ensure!(processes_in(&directory)?.is_empty(), "left behind: {:?}", processes_in(&directory)?);
         Ok(self.printed())
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // Errors mean that it has ended before.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

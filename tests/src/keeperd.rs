@@ -5,38 +5,35 @@
 pub mod leaders;
 pub mod raw;
 
-use std::env;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::cluster::{ClusterError, WAIT_TIMEOUT, keeperd_binary};
+use crate::process::Process;
 use crate::zookeeper::ReservedPort;
 
 /// How often a server that does not serve yet is asked again.
 const POLL: Duration = Duration::from_millis(5);
 /// How long one question to a server may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Lines of the log that are shown when something fails.
-const TAIL: usize = 40;
 
 /// A `keeperd` with a data directory of its own. Dropping it kills it and deletes the directory.
 #[derive(Debug)]
 pub struct Keeperd {
+    process: Process,
     binary: PathBuf,
     arguments: Vec<String>,
     directory: TempDir,
     port: ReservedPort,
     /// The port for other servers of its ensemble.
     _peers: Option<ReservedPort>,
-    process: Option<Child>,
 }
 
 impl Keeperd {
@@ -87,13 +84,14 @@ impl Keeperd {
         port: ReservedPort,
         peers: Option<ReservedPort>,
     ) -> Result<Self, ClusterError> {
+        let directory = tempfile::tempdir().map_err(io("create a temporary directory"))?;
         Ok(Self {
+            process: Process::new("keeperd", Some(directory.path().join("log"))),
             binary: keeperd_binary()?,
             arguments: arguments.iter().map(|&argument| argument.to_owned()).collect(),
-            directory: tempfile::tempdir().map_err(io("make a temporary directory"))?,
+            directory,
             port,
             _peers: peers,
-            process: None,
         })
     }
 
@@ -144,27 +142,10 @@ impl Keeperd {
     /// # Errors
     /// It runs already, or cannot be started.
     pub fn spawn(&mut self) -> Result<(), ClusterError> {
-        if self.process.is_some() {
-            return Err(ClusterError::StillRuns { node: 0 });
-        }
-        let log =
-            OpenOptions::new().create(true).append(true).open(self.log_path()).map_err(io("open the log"))?;
-        let errors = log.try_clone().map_err(io("share the log"))?;
-        let mut command = Command::new(&self.binary);
-        // The environment of the test run must not configure the servers.
-        for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KEEPERD_")) {
-            command.env_remove(name);
-        }
+        let mut command = self.process.command(&self.binary)?;
         command.arg("--port").arg(self.port.port().to_string());
-        command.arg("--data-dir").arg(self.directory.path().join("data")).args([
-            "--4lw",
-            "*",
-            "--max-client-cnxns",
-            "0",
-        ]);
-        command.args(&self.arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
-        self.process = Some(command.spawn().map_err(io("run keeperd"))?);
-        Ok(())
+        command.arg("--data-dir").arg(self.directory.path().join("data"));
+        self.process.spawn(command.args(["--4lw", "*", "--max-client-cnxns", "0"]).args(&self.arguments))
     }
 
     /// Deletes its data, as if it had another disk. It must not run.
@@ -172,9 +153,7 @@ impl Keeperd {
     /// # Errors
     /// It runs, or the data cannot be deleted.
     pub fn lose_disk(&mut self) -> Result<(), ClusterError> {
-        if self.process.is_some() {
-            return Err(ClusterError::StillRuns { node: 0 });
-        }
+        self.process.check_stopped()?;
         fs::remove_dir_all(self.directory.path().join("data")).map_err(io("delete the data"))
     }
 
@@ -183,9 +162,7 @@ impl Keeperd {
     /// # Errors
     /// It runs, or the data cannot be moved.
     pub fn set_data_aside(&mut self) -> Result<PathBuf, ClusterError> {
-        if self.process.is_some() {
-            return Err(ClusterError::StillRuns { node: 0 });
-        }
+        self.process.check_stopped()?;
         let aside = self.directory.path().join("aside");
         fs::rename(self.directory.path().join("data"), &aside).map_err(io("move the data"))?;
         Ok(aside)
@@ -196,7 +173,7 @@ impl Keeperd {
     /// # Errors
     /// It does not run.
     pub fn pid(&self) -> Result<u32, ClusterError> {
-        Ok(self.process.as_ref().ok_or(ClusterError::NotRunning { node: 0 })?.id())
+        self.process.pid()
     }
 
     /// Kills the process with SIGKILL and waits until it is gone.
@@ -204,11 +181,8 @@ impl Keeperd {
     /// # Errors
     /// It does not run any more: it ended by itself, which it never should.
     pub fn kill(&mut self) -> Result<(), ClusterError> {
-        self.check_runs()?;
-        let mut process = self.process.take().ok_or(ClusterError::NotRunning { node: 0 })?;
-        process.kill().map_err(io("kill keeperd"))?;
-        process.wait().map_err(io("wait for keeperd"))?;
-        Ok(())
+        self.process.check_no_panic()?;
+        self.process.kill()
     }
 
     /// Asks the process to end with SIGTERM and waits until it is gone.
@@ -216,11 +190,7 @@ impl Keeperd {
     /// # Errors
     /// It does not run.
     pub fn stop(&mut self) -> Result<ExitStatus, ClusterError> {
-        let mut process = self.process.take().ok_or(ClusterError::NotRunning { node: 0 })?;
-        let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.ok_or(ClusterError::NotRunning { node: 0 })?, Signal::TERM)
-            .map_err(|error| io("send a signal to keeperd")(error.into()))?;
-        process.wait().map_err(io("wait for keeperd"))
+        self.process.stop_blocking()
     }
 
     /// Checks that the process has not ended by itself and that nothing in it has panicked.
@@ -228,15 +198,8 @@ impl Keeperd {
     /// # Errors
     /// It has, with the end of its log.
     pub fn check_runs(&mut self) -> Result<(), ClusterError> {
-        let log = self.log();
-        if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
-            return Err(ClusterError::Panicked { node: 0, line: line.to_owned() });
-        }
-        let process = self.process.as_mut().ok_or(ClusterError::NotRunning { node: 0 })?;
-        match process.try_wait().map_err(io("look after keeperd"))? {
-            Some(status) => Err(ClusterError::Ended { node: 0, status, log: tail(&log) }),
-            None => Ok(()),
-        }
+        self.process.check_no_panic()?;
+        self.process.check_running()
     }
 
     /// Memory that the process has in use, in bytes.
@@ -265,11 +228,7 @@ impl Keeperd {
     /// All that the process has written so far, over all restarts.
     #[must_use]
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).into_owned()
-    }
-
-    fn log_path(&self) -> PathBuf {
-        self.directory.path().join("log")
+        self.process.log()
     }
 
     /// Waits until it leads, or has a leader.
@@ -291,7 +250,7 @@ impl Keeperd {
             match self.ask(word) {
                 Ok(answer) if answer.contains(wanted) => return Ok(()),
                 other if started.elapsed() > WAIT_TIMEOUT => {
-                    let last = format!("{other:?}; its log ends with:\n{}", tail(&self.log()));
+                    let last = format!("{other:?}; its log ends with:\n{}", self.process.log_tail());
                     let what = "keeperd serves".to_owned();
                     return Err(ClusterError::TimedOut { what, waited: WAIT_TIMEOUT, last });
                 }
@@ -303,13 +262,8 @@ impl Keeperd {
 
 impl Drop for Keeperd {
     fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // Errors mean that it has ended before.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
         if thread::panicking() {
-            eprintln!("keeperd's log ends with:\n{}", tail(&self.log()));
+            eprintln!("keeperd's log ends with:\n{}", self.process.log_tail());
         }
     }
 }
@@ -324,11 +278,6 @@ fn ask(port: u16, word: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
-fn tail(log: &str) -> String {
-    let lines: Vec<&str> = log.lines().collect();
-    lines[lines.len().saturating_sub(TAIL)..].join("\n")
-}
-
 fn io(action: &str) -> impl FnOnce(std::io::Error) -> ClusterError {
-    move |source| ClusterError::Io { action: action.to_owned(), source }
+    ClusterError::io(action.to_owned())
 }

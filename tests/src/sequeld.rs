@@ -2,28 +2,23 @@
 //!
 //! All functions block.
 
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Result, bail};
 use tempfile::TempDir;
 
 use crate::cluster::sequeld_binary;
 use crate::keeperd::Keeperd;
 use crate::postgres::{Postgres, binaries};
+use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
 /// How long anything may take that should happen soon.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
-
-/// Lines of each log that are shown when a test fails.
-const TAIL: usize = 30;
 
 /// A server prints this when clients can come.
 const SERVES: &str = "listening on ";
@@ -45,7 +40,7 @@ impl Kind {
 
 /// One server, running or not.
 pub struct Server {
-    process: Option<Child>,
+    process: Process,
     port: ReservedPort,
     /// `None` with SQLite.
     pub postgres: Option<Postgres>,
@@ -65,16 +60,6 @@ pub struct Servers {
     /// Where the log is.
     pub zookeeper: String,
     _slot: Option<Slot>,
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            // It may have ended by itself.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }
 
 impl Servers {
@@ -106,11 +91,14 @@ impl Servers {
         zookeeper: Option<String>,
         slot: Option<Slot>,
     ) -> Result<Self> {
-        let begin = || {
+        let directory = tempfile::tempdir()?;
+        let begin = |at| {
+            let process =
+                Process::new(format!("server {at}"), Some(directory.path().join(format!("{at}.log"))));
             let postgres = postgres.map(Path::to_owned);
-            thread::spawn(move || server(postgres))
+            thread::spawn(move || server(process, postgres))
         };
-        let begun: Vec<_> = (0..count).map(|_| begin()).collect();
+        let begun: Vec<_> = (0..count).map(begin).collect();
         let keeper = Keeperd::start(&["--tick-time=500ms"])?;
         let ended = begun.into_iter().map(|begun| begun.join().expect("a server is prepared"));
         let zookeeper = zookeeper.unwrap_or_else(|| keeper.address());
@@ -119,7 +107,7 @@ impl Servers {
             servers: ended.collect::<Result<_>>()?,
             keeper,
             arguments: arguments.iter().map(ToString::to_string).collect(),
-            directory: tempfile::tempdir()?,
+            directory,
             _slot: slot,
         };
         (0..count).try_for_each(|at| servers.spawn(at))?;
@@ -145,18 +133,13 @@ impl Servers {
 
     /// Kills a server. Its database lives on.
     pub fn kill(&mut self, at: usize) -> Result<()> {
-        let mut process = self.servers[at].process.take().context("the server does not run")?;
-        process.kill()?;
-        process.wait()?;
+        self.servers[at].process.kill_if_running();
         Ok(())
     }
 
     /// Shuts a server down, so that the others know at once that it is away.
     pub fn stop(&mut self, at: usize) -> Result<()> {
-        let process = self.servers[at].process.as_mut().context("the server does not run")?;
-        kill_process(Pid::from_child(process), Signal::TERM)?;
-        process.wait()?;
-        self.servers[at].process = None;
+        self.servers[at].process.stop_blocking()?;
         Ok(())
     }
 
@@ -169,18 +152,13 @@ impl Servers {
     /// Starts a server, which serves later.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         fs::create_dir_all(self.directory.path().join(at.to_string()))?;
-        let log = fs::File::create(self.log_path(at))?;
-        let mut command = Command::new(sequeld_binary()?);
-        // The environment of the test run must not configure the servers.
-        for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SEQUELD_")) {
-            command.env_remove(name);
-        }
+        let process = &self.servers[at].process;
+        process.reset()?;
+        let mut command = process.command(&sequeld_binary()?)?;
         let database = self.servers[at].address.clone().unwrap_or_else(|| self.database(at));
         command.args(["--database", &database, "--zookeeper", &self.zookeeper]);
         command.args(["--port", &self.port(at).to_string(), "--name", &format!("server{at}")]);
-        command.args(&self.arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        self.servers[at].process = Some(command.spawn()?);
-        Ok(())
+        Ok(process.spawn(command.args(&self.arguments))?)
     }
 
     /// Waits until a server takes clients.
@@ -198,37 +176,26 @@ impl Servers {
 
     /// Fails if a server has ended by itself.
     pub fn expect_to_run(&mut self, at: usize) -> Result<()> {
-        let process = self.servers[at].process.as_mut().context("the server does not run")?;
-        if let Some(status) = process.try_wait()? {
-            bail!("server {at} has ended ({status}):\n{}", self.log(at));
-        }
-        Ok(())
+        Ok(self.servers[at].process.check_running()?)
     }
 
     /// A server's log since its last start.
     pub fn log(&self, at: usize) -> String {
-        String::from_utf8_lossy(&fs::read(self.log_path(at)).unwrap_or_default()).into_owned()
-    }
-
-    fn log_path(&self, at: usize) -> PathBuf {
-        self.directory.path().join(format!("{at}.log"))
+        self.servers[at].process.log()
     }
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        for at in 0..self.servers.len() {
-            // Those who end a test by an error have its text, and see this too: a test that passes shows
-            // nothing.
-            let log = self.log(at);
-            let lines: Vec<&str> = log.lines().collect();
-            println!("server {at} says:\n{}", lines[lines.len().saturating_sub(TAIL)..].join("\n"));
+        // A test that returns an error is not panicking. The test runner shows this only on a failure.
+        for (at, server) in self.servers.iter().enumerate() {
+            println!("the log of server {at} ends with:\n{}", server.process.log_tail());
         }
     }
 }
 
 /// A port, and a database if that is a process.
-fn server(binaries: Option<PathBuf>) -> Result<Server> {
+fn server(process: Process, binaries: Option<PathBuf>) -> Result<Server> {
     let postgres = match binaries {
         None => None,
         Some(binaries) => {
@@ -237,5 +204,5 @@ fn server(binaries: Option<PathBuf>) -> Result<Server> {
             Some(postgres)
         }
     };
-    Ok(Server { process: None, port: ReservedPort::reserve()?, postgres, address: None })
+    Ok(Server { process, port: ReservedPort::reserve()?, postgres, address: None })
 }

@@ -1,12 +1,11 @@
 //! One process of any of the four servers, for tests of what they have in common.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use quorumkv_client::Client;
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::cluster::{
@@ -14,6 +13,7 @@ use crate::cluster::{
     sequeld_binary, wait_until,
 };
 use crate::keeperd::Keeperd;
+use crate::process::Process;
 use crate::zookeeper::ReservedPort;
 
 /// The names of the servers.
@@ -24,7 +24,7 @@ pub const PROGRAMS: [&str; 4] = ["kvd", "keeperd", "brokerd", "sequeld"];
 #[derive(Debug)]
 pub struct Server {
     binary: PathBuf,
-    process: Option<Child>,
+    process: Process,
     port: ReservedPort,
     admin_port: ReservedPort,
     _keeper: Option<Keeperd>,
@@ -61,7 +61,8 @@ impl Server {
         if program == "sequeld" {
             fs::create_dir(place.path().join("data")).map_err(failed("make the database's directory"))?;
         }
-        Ok(Self { binary, process: None, port, admin_port, _keeper: keeper, place })
+        let process = Process::new(program, Some(place.path().join("stderr")));
+        Ok(Self { binary, process, port, admin_port, _keeper: keeper, place })
     }
 
     /// The data directory, or the directory of the database.
@@ -92,16 +93,15 @@ impl Server {
     /// # Errors
     /// The system's error.
     pub fn spawn(&mut self, umask: u32, adjust: impl FnOnce(&mut Command)) -> Result<(), ClusterError> {
-        let log = File::create(self.place.path().join("stderr")).map_err(failed("create the log"))?;
-        let mut command = Command::new("sh");
+        self.process.reset()?;
+        let mut command = self.process.command(Path::new("sh"))?;
         command.arg("-c").arg(format!(r#"umask {umask:03o} && exec "$0" "$@""#)).arg(&self.binary);
         command.arg("--config=settings.toml").current_dir(self.place.path());
         // Variables of the test's environment, such as KVD_BIN, would be taken for settings.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
+        command.stdout(Stdio::piped());
         adjust(&mut command);
-        self.process = Some(command.spawn().map_err(failed("start the server"))?);
-        Ok(())
+        self.process.spawn(&mut command)
     }
 
     /// Starts the process under the usual umask, and waits until it is ready.
@@ -130,11 +130,7 @@ impl Server {
     /// # Errors
     /// The process does not exit in time.
     pub async fn stop(&mut self) -> Result<ExitStatus, ClusterError> {
-        if let Some(process) = &self.process {
-            kill_process(Pid::from_child(process), Signal::TERM)
-                .map_err(|error| failed("signal the server")(error.into()))?;
-        }
-        self.wait_exit().await
+        self.process.stop().await
     }
 
     /// Waits until the process exits.
@@ -142,19 +138,13 @@ impl Server {
     /// # Errors
     /// It does not in time.
     pub async fn wait_exit(&mut self) -> Result<ExitStatus, ClusterError> {
-        let has_exited = async || match self.process.as_mut().map(Child::try_wait) {
-            Some(Ok(Some(status))) => Ok(status),
-            other => Err(format!("{other:?}")),
-        };
-        let status = wait_until(WAIT_TIMEOUT, "the server has exited", has_exited).await?;
-        self.process = None;
-        Ok(status)
+        self.process.wait_exit().await
     }
 
     /// What the latest process has written to stderr.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read_to_string(self.place.path().join("stderr")).unwrap_or_default()
+        self.process.log()
     }
 
     /// Gets a page of the port for health and metrics, with this `Accept` header.
@@ -174,17 +164,6 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            // It may have exited already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
 fn failed(action: &str) -> impl FnOnce(io::Error) -> ClusterError {
-    let action = action.to_owned();
-    move |source| ClusterError::Io { action, source }
+    ClusterError::io(action.to_owned())
 }

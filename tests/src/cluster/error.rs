@@ -50,37 +50,37 @@ pub enum ClusterError {
         last: String,
     },
 
-    /// A node's process is not there.
-    #[error("node {node} does not run")]
+    /// A process is not running.
+    #[error("{name} is not running")]
     NotRunning {
-        /// The node.
-        node: usize,
+        /// The process.
+        name: String,
     },
 
-    /// A node's process is there.
-    #[error("node {node} still runs")]
-    StillRuns {
-        /// The node.
-        node: usize,
+    /// A process is still running.
+    #[error("{name} is still running")]
+    StillRunning {
+        /// The process.
+        name: String,
     },
 
-    /// A node's process ended although nobody ended it.
-    #[error("node {node} ended by itself ({status}); its log ends with:\n{log}")]
-    Ended {
-        /// The node.
-        node: usize,
-        /// How it ended.
+    /// A process exited unexpectedly.
+    #[error("{name} exited unexpectedly ({status}); its log ends with:\n{log}")]
+    Exited {
+        /// The process.
+        name: String,
+        /// Its exit status.
         status: ExitStatus,
         /// The last lines of its log.
         log: String,
     },
 
-    /// A task of a node panicked.
-    #[error("node {node} panicked: {line}")]
+    /// A thread or task of a process panicked.
+    #[error("{name} panicked: {line}")]
     Panicked {
-        /// The node.
-        node: usize,
-        /// The line of its log that says so.
+        /// The process.
+        name: String,
+        /// The log line of the panic.
         line: String,
     },
 
@@ -103,7 +103,7 @@ pub enum ClusterError {
     },
 
     /// No node leads.
-    #[error("none leads")]
+    #[error("no node is leader")]
     NoLeader,
 
     /// The admin port answered something that is not HTTP.
@@ -114,4 +114,11 @@ pub enum ClusterError {
         /// The first line.
         answer: String,
     },
+}
+
+impl ClusterError {
+    /// Adds the failed action to an IO error, for `map_err`.
+    pub(crate) fn io(action: String) -> impl FnOnce(io::Error) -> Self {
+        |source| Self::Io { action, source }
+    }
 }

@@ -34,7 +34,7 @@ async fn without_its_keeper_the_cluster_goes_on_until_that_is_back() -> Result<(
 
 /// Sets how large files of the process may become, in bytes; returns how large they might be before.
 fn limit_files(dev: &Dev, bytes: Option<u64>) -> Result<Option<u64>> {
-    let process = Pid::from_raw(dev.id().try_into()?).context("a process has an id")?;
+    let process = Pid::from_raw(dev.id()?.try_into()?).context("a process has an id")?;
     let before = rustix::process::getrlimit(Resource::Fsize);
     let new = Rlimit { current: bytes, maximum: before.maximum };
     Ok(prlimit(Some(process), Resource::Fsize, new)?.current)
