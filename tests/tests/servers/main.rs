@@ -5,4 +5,5 @@ mod data_dir;
 mod lifecycle;
 mod logging;
 mod metrics;
+mod reference;
 mod variables;
