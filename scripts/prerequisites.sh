@@ -23,7 +23,7 @@ install_packages() {
     ((${#missing[@]})) || { echo "nothing is missing"; return; }
     command -v apt-get >/dev/null || fail "not a Debian machine; install what these packages hold: ${missing[*]}"
     echo "installing ${missing[*]}"
-    # A broken third-party source is no reason to stop; whether the packages can be had is decided below.
+    # A broken third-party source is not fatal; the installation below fails if a package is unavailable.
     apt-get -q -q update || echo "some package lists could not be updated"
     DEBIAN_FRONTEND=noninteractive apt-get -q -q -y install --no-install-recommends "${missing[@]}" </dev/null
 }

@@ -35,7 +35,7 @@ section() { # NAME COMMAND...
 background() { # NAME COMMAND...
     local log=$CARGO_TARGET_DIR/job-${0##*/}-${#job_names[@]}.log
     heading "in the background: $1 (log: $log)"
-    # Job control gives it a process group to end, and leaves it the signals that tests send.
+    # Job control gives it its own process group, and does not mask the signals that tests send.
     set -m
     measured "$@" >"$log" 2>&1 </dev/null &
     set +m

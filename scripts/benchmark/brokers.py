@@ -1,4 +1,4 @@
-"""Measures brokerd: writes in a row with 3 to 9 brokers, the way of a record to its consumer, and throughput.
+"""Measures brokerd: writes in a row with 3 to 9 brokers, end-to-end latency, and throughput.
 
 Each client writes records of 256 bytes that are on disk at a majority when they are acknowledged. The throughput of a producer
 (kcat, with batches as librdkafka makes them) stands beside that of three bare logs that get batches of the same size, of three
@@ -91,7 +91,7 @@ def write(client: "Producer", topic: str, value: bytes = RECORD) -> None:
 
 
 def in_a_row(data: str, size: int, rounds: int) -> dict[str, object]:
-    """The time of a client that waits for each record before it sends the next."""
+    """The latency of sequential produce requests."""
     with Brokers(data, size) as brokers:
         client = producer(brokers)
         write(client, "row")
@@ -180,7 +180,7 @@ def mean_batch(brokers: Brokers) -> int:
 
 
 def send_all(quorum: Quorum, batch_bytes: int, total: int) -> float:
-    """Records a second, if their bytes go to bare logs in such batches."""
+    """Records a second of bare replicated logs, with batches of the same size."""
     batches = max(1, total * BYTES // batch_bytes)
     return batches * batch_bytes / BYTES / quorum.send(batch_bytes, batches)
 
@@ -241,7 +241,7 @@ def throughput(data: str, brokers: Brokers, total: int, rounds: int) -> dict[str
             batch_bytes = mean_batch(brokers)
             bare = send_all(quorum, batch_bytes, total)
             rates = produced, bare, add_all(redis, fewer), publish_all(rabbit, fewer)
-            # The first round makes files and memory as large as they stay.
+            # The first round is a warm-up: files and memory grow to their steady size.
             if number > 0:
                 found.append(rates)
     result: dict[str, object] = {"bytes": BYTES, "batch_bytes": batch_bytes}
@@ -266,7 +266,7 @@ def main() -> None:
     )
     options = parser.parse_args()
     restart_with_client()
-    # What was started ends with this, however it is asked to end.
+    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     build = [
         "cargo",

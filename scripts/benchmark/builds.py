@@ -18,7 +18,7 @@ from systems import ROOT, Cluster, Keepers, Kvd
 
 CLIENTS = 256
 LOADS = ("put", "get", "get-local")
-# Between the ports of the two builds. Those for health are 1000 above those of the nodes.
+# The port offset between the two builds. Admin ports are 1000 above the node ports.
 APART = 200
 
 
@@ -50,7 +50,7 @@ def compare(system: type[Kvd] | type[Keepers], nodes: int, found: argparse.Names
             costs: list[tuple[float, float]] = []
             for number in range(found.rounds):
                 measured = {}
-                # Neither is always first.
+                # Alternate the order, to avoid bias.
                 for cluster in (old, new) if number % 2 == 0 else (new, old):
                     cluster.resume()
                     measured[cluster] = load(cluster, operation, found.clients, found.seconds)

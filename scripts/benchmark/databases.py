@@ -1,4 +1,4 @@
-"""Measures sequeld with PostgreSQL: updates and reads of one row by its key, and what a server executes when it comes back.
+"""Measures sequeld with PostgreSQL: updates and reads of one row by its key, and the replay rate after a restart.
 
 One server stands beside the same PostgreSQL used directly, and three servers with a PostgreSQL each beside one with two synchronous
 standbys (`remote_apply`). All have PostgreSQL's defaults, with the load of pgbench, in turns. Prints one JSON line for each measurement,
@@ -129,7 +129,7 @@ class Databases(Cluster):
         self.run(f"sequeld-{port}", command)
 
     def wait_for(self, port: int) -> None:
-        """Until it serves clients."""
+        """Waits until it serves clients."""
         path = self.directory / f"sequeld-{port}.log"
         while b"listening on" not in path.read_bytes():
             if self.processes[f"sequeld-{port}"].poll() is not None:
@@ -252,7 +252,7 @@ def three_servers(arguments: argparse.Namespace, data: str) -> None:
 
 
 def replay(systems: Databases, arguments: argparse.Namespace, data: str) -> None:
-    """What a server executes a second, when it comes back to many updates."""
+    """The replay rate of a server that restarts with a backlog of updates."""
     stopped = systems.processes.pop("sequeld-26913")
     stopped.kill()
     stopped.wait()

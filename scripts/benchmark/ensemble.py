@@ -1,4 +1,4 @@
-"""Measures ensembles of keeperd: writes in a row, the time until there is another leader, and the load beside ZooKeeper.
+"""Measures ensembles of keeperd: writes in a row, failover time, and the load beside ZooKeeper.
 
 Ensembles of 3, 5, 7 and 9 servers run on this machine, one after the other. A client of a follower writes
 1, 10 and 100 times in a row. In the ensemble of three, the leader is killed in each round (SIGKILL); measured is the time until
@@ -117,7 +117,7 @@ def one_client(data: str, size: int, rounds: int) -> dict[str, object]:
 
 
 def beside_zookeeper(data: str, seconds: int, rounds: int) -> None:
-    """Each load goes to one after the other, since the speed of the machine changes within minutes."""
+    """Runs each load on all systems back to back, because the machine's speed varies within minutes."""
     install_peers()
     with Keepers(data) as keepers, ZooKeeper(data) as zookeeper:
         ensembles: list[Cluster] = [keepers, zookeeper]
@@ -158,7 +158,7 @@ def main() -> None:
     parser.add_argument("--load-rounds", type=count, default=3, help="how often each load is repeated (3)")
     parser.add_argument("--seconds", type=count, default=5, help="for each load (5)")
     options = parser.parse_args()
-    # What was started ends with this, however it is asked to end.
+    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     build = [
         "cargo",

@@ -1,4 +1,4 @@
-"""Measures how the costs of quorumkv grow, and what it does beside its work.
+"""Measures how the costs of quorumkv grow, and the cost of restarts and restores.
 
   nodes clients values    what one more node, client or byte costs
   keys                    much data with little memory, beside etcd
@@ -95,7 +95,7 @@ class Capped(Kvd):
 
 
 def groups() -> Path:
-    """Where control groups for memory are."""
+    """The directory of the memory control groups."""
     version_1 = Path("/sys/fs/cgroup/memory")
     if version_1.exists():
         return version_1
@@ -104,13 +104,13 @@ def groups() -> Path:
 
 
 def restart(run: Run) -> None:
-    """How long a node with many keys takes to be well again, after it was stopped or killed."""
+    """How long a node with many keys takes to become healthy, after it was stopped or killed."""
     workload = ["--keys", "1000000"]
     with Kvd(run.data) as cluster:
         fill(cluster, *workload)
         port = cluster.ports()[-1]
         for how in (signal.SIGTERM, signal.SIGKILL):
-            # A start has to do with what was written last.
+            # Startup time depends on the most recent writes.
             load(cluster, "put", 64, run.seconds, *workload)
             process = cluster.processes[str(port)]
             process.send_signal(how)
@@ -155,7 +155,7 @@ RESTORED = 5
 
 
 class Wait(threading.Thread):
-    """Waits until a cluster is well."""
+    """Waits until a cluster is healthy."""
 
     def __init__(self, cluster: Kvd, begun: float) -> None:
         super().__init__(daemon=True)

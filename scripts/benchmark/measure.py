@@ -16,7 +16,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 class Watch(threading.Thread):
-    """What processes take while they are under load."""
+    """Samples the resource usage of processes under load."""
 
     def __init__(self, servers: list[int]) -> None:
         super().__init__(daemon=True)
@@ -28,7 +28,7 @@ class Watch(threading.Thread):
             self.samples.append(sample(self.servers))
 
     def between(self, begin: float, end: float) -> dict[str, float] | None:
-        """What changed from one moment to another, and the most memory."""
+        """The usage between two moments, and the peak memory."""
         within = [s for s in self.samples if begin <= s["at"] <= end]
         if len(within) < 2:
             return None
@@ -38,7 +38,7 @@ class Watch(threading.Thread):
 
 
 def number_after(label: str, file: Path) -> int:
-    """The number after the label that begins a line. A process that has just ended may lack the line."""
+    """The number after the label that begins a line. A process that has just exited may lack the line."""
     return int(re.findall(rf"^\s*{label}\s*(\d+)", file.read_text(), re.MULTILINE)[0])
 
 
@@ -60,7 +60,7 @@ def sample(servers: list[int]) -> dict[str, float]:
 def load(
     cluster: Cluster, op: str, clients: int, seconds: int, *arguments: str, fails_quietly: bool = False
 ) -> dict[str, Any]:
-    """Loads a cluster whose keys are there, and returns what kvctl and the watch say."""
+    """Loads a prefilled cluster, and returns kvctl's results and the resource usage."""
     command = [str(TARGET / "kvctl"), "bench", *cluster.load_arguments(), "--op", op, "--clients", str(clients)]
     command += ["--seconds", str(seconds), "--filled", "-o", "json", *arguments]
     watch = Watch(cluster.servers())

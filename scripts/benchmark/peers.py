@@ -25,7 +25,7 @@ LIMITS = {"put": "quorum-put", "get": "quorum-get", "get-local": "local-get"}
 
 
 def peers(run: Run, rounds: int, only_clients: list[int] | None) -> None:
-    """Each load goes to one after the other, since the speed of the machine changes within minutes."""
+    """Runs each load on all systems back to back, because the machine's speed varies within minutes."""
     install_peers()
     loads = [(op, clients) for op in OPERATIONS for clients in only_clients or CLIENTS]
     if not only_clients:
@@ -51,7 +51,7 @@ def peers(run: Run, rounds: int, only_clients: list[int] | None) -> None:
 
 
 def limit(run: Run, number: int, op: str, clients: int) -> None:
-    """What the machine permits, as another program finds out."""
+    """The machine's limit, as measured by another program."""
     program = os.environ.get("PEERBENCH")
     if not program or op not in LIMITS or clients not in (1, 256):
         return

@@ -1,4 +1,4 @@
-"""A cluster of RabbitMQ with quorum queues, and what fills one of them."""
+"""A cluster of RabbitMQ with quorum queues, and a publisher for them."""
 
 import os
 import socket
@@ -43,7 +43,7 @@ class RabbitMq(Cluster):
 
     def settings(self, home: Path, node: str, port: int) -> list[str]:
         places = {
-            # Nodes trust each other by the secret that the first of them leaves here.
+            # The nodes share the Erlang cookie that the first one writes here.
             "HOME": self.directory,
             "ERL_EPMD_PORT": self.names_port,
             "RABBITMQ_NODENAME": node,
@@ -57,7 +57,7 @@ class RabbitMq(Cluster):
         return [f"{name}={value}" for name, value in places.items()]
 
     def wait_for_cluster(self, node: str) -> None:
-        """A queue has copies only on the nodes that are there when it is made."""
+        """A queue has replicas only on the nodes that are present at its creation."""
         command = [str(BINARIES / "rabbitmqctl"), "-n", node, "await_online_nodes", str(self.nodes)]
         environment = {**os.environ, "HOME": str(self.directory), "ERL_EPMD_PORT": str(self.names_port)}
         done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
@@ -114,7 +114,7 @@ class Publisher:
         return found.method
 
     def publish(self, count: int) -> None:
-        """Sends so many messages, and waits until all are confirmed."""
+        """Sends a number of messages, and waits until all are confirmed."""
         self.stream.sendall(self.publish_one * count)
         waiting = set(range(self.sent + 1, self.sent + count + 1))
         self.sent += count

@@ -58,7 +58,7 @@ def measure(
     """Builds the programs, runs all parts, and prints their tables."""
     if arguments.out and Path(arguments.out).exists():
         parser.error(f"{arguments.out} holds the results of another run: delete it, or name another file")
-    # What was started ends with this, however it is asked to end.
+    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     build = ["cargo", "build", "--profile=dist", "--locked", "--quiet", "-p", "kvd", "-p", "kvctl"]
     build += ["-p", "quorumkv-keeper", "--bin", "kvd", "--bin", "kvctl", "--bin", "keeperd"]

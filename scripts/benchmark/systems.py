@@ -81,13 +81,13 @@ class Cluster:
         return [process.pid for process in self.processes.values()]
 
     def pause(self) -> None:
-        """Others are measured now. What does next to nothing without clients goes on."""
+        """Called while others are measured. A system that is idle without clients keeps running."""
 
     def resume(self) -> None:
         """This is measured next."""
 
     def load_arguments(self) -> list[str]:
-        """What tells kvctl bench to load this."""
+        """The arguments that point kvctl bench at this system."""
         return ["--only-compared", "--compare", f"{self.name}={self.endpoints()}"]
 
 
@@ -136,7 +136,7 @@ class Kvd(Cluster):
         return [process.pid for name, process in self.processes.items() if name != "keeper"]
 
     def pause(self) -> None:
-        """Its nodes would read back what they have on the disk."""
+        """Pauses the nodes, which would otherwise scrub their disks."""
         self.signal(signal.SIGSTOP)
 
     def resume(self) -> None:

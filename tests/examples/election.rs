@@ -4,8 +4,8 @@
 //! scripts/bench election [ROUNDS]      # default 20
 //! ```
 //!
-//! `kvd dev --restart` keeps three nodes with default settings; between them and their ZooKeeper (see
-//! `KV_TEST_ZOOKEEPER`) stands a proxy that holds back all bytes for 0, 50 or 150 ms each way.
+//! `kvd dev --restart` runs three nodes with default settings. A proxy between them and their ZooKeeper (see
+//! `KV_TEST_ZOOKEEPER`) delays all bytes by 0, 50 or 150 ms each way.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -21,17 +21,17 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long bytes are held back each way.
+/// The one-way delays.
 const DELAYS_MS: [u64; 3] = [0, 50, 150];
 
-/// Reads that a proxy holds back at most for one direction of one connection.
+/// Maximum number of delayed reads per direction of a connection.
 const MAX_DELAYED_READS: usize = 1024;
 
-/// Bytes of one of them.
+/// The size of one read.
 const CHUNK: usize = 16 << 10;
 
-/// Longest that a cluster may take to begin.
-const BEGIN: Duration = Duration::from_secs(60);
+/// The deadline for a cluster to start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -55,33 +55,33 @@ async fn main() -> Result<()> {
             .args(["-e", &endpoints, "bench", "election", "--rounds", &rounds, "-o", "table"])
             .status()
             .await?;
-        ensure!(status.success(), "kvctl bench election ends with {status}");
+        ensure!(status.success(), "kvctl bench election exited with {status}");
         interrupt(&mut dev).await?;
     }
     Ok(())
 }
 
-/// Waits until the cluster is well.
+/// Waits until the cluster is healthy.
 async fn begun(kvctl: &str, endpoints: &str) -> Result<()> {
-    let until = Instant::now() + BEGIN;
+    let until = Instant::now() + START_TIMEOUT;
     while Instant::now() < until {
         if Command::new(kvctl).args(["-e", endpoints, "status"]).output().await?.status.success() {
             return Ok(());
         }
         sleep(Duration::from_millis(200)).await;
     }
-    bail!("the cluster has not begun after {BEGIN:?}")
+    bail!("the cluster has not begun after {START_TIMEOUT:?}")
 }
 
-/// Ends `kvd dev` as Ctrl-C does.
+/// Stops `kvd dev` with SIGINT.
 async fn interrupt(dev: &mut Child) -> Result<()> {
     let id = dev.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
-    rustix::process::kill_process(id.context("kvd dev has ended")?, rustix::process::Signal::INT)?;
-    timeout(BEGIN, dev.wait()).await.context("kvd dev does not end")??;
+    rustix::process::kill_process(id.context("kvd dev has exited")?, rustix::process::Signal::INT)?;
+    timeout(START_TIMEOUT, dev.wait()).await.context("kvd dev does not end")??;
     Ok(())
 }
 
-/// A proxy of `zookeeper` that holds back all bytes. It runs until the process ends.
+/// A delaying proxy for `zookeeper`. It runs until the process exits.
 async fn far(zookeeper: &ZooKeeper, delay: Duration) -> Result<SocketAddr> {
     let target = zookeeper.connect_string();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -89,11 +89,11 @@ async fn far(zookeeper: &ZooKeeper, delay: Duration) -> Result<SocketAddr> {
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             if let Ok(far) = TcpStream::connect(&target).await {
-                // Small messages must not wait for each other.
+                // Nagle's algorithm would add its own delay.
                 if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_ok() {
                     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-                    hold_back(near_in, far_out, delay);
-                    hold_back(far_in, near_out, delay);
+                    forward_delayed(near_in, far_out, delay);
+                    forward_delayed(far_in, near_out, delay);
                 }
             }
         }
@@ -101,8 +101,8 @@ async fn far(zookeeper: &ZooKeeper, delay: Duration) -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// Passes on what comes in, each part of it `delay` later.
-fn hold_back(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
+/// Forwards each chunk after `delay`.
+fn forward_delayed(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
     let (held, mut due) = mpsc::channel(MAX_DELAYED_READS);
     tokio::spawn(async move {
         loop {

@@ -1,13 +1,12 @@
-//! Measures how long nobody can write when the leader goes, and prints a line of JSON for each way in which
-//! it goes.
+//! Measures write unavailability during a failover, and prints one JSON line per kind of leader failure.
 //!
 //! ```text
 //! scripts/bench failover [ROUNDS]      # default 20
 //! ```
 //!
-//! Three nodes with their default settings, one ZooKeeper (see `KV_TEST_ZOOKEEPER`), and a client that stays
-//! connected and writes without a pause, one write after the other. A round is the longest time between two
-//! acknowledged writes around the end of the leader.
+//! Three nodes with default settings, one ZooKeeper (see `KV_TEST_ZOOKEEPER`), and one connected client that
+//! writes sequentially. Each round measures the longest gap between two acknowledged writes around the
+//! failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,9 +16,9 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-/// How the leader goes.
+/// How the leader fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Way {
+enum Failure {
     /// SIGKILL.
     Killed,
     /// SIGSTOP: its connections stay.
@@ -28,8 +27,8 @@ enum Way {
     Asked,
 }
 
-/// When the last write was acknowledged, in microseconds since the beginning, and the longest time between
-/// two since it was asked last.
+/// The time of the last acknowledged write, in microseconds since the start, and the longest gap since the
+/// last reset.
 #[derive(Debug, Default)]
 struct Writes {
     last: AtomicU64,
@@ -56,10 +55,10 @@ async fn main() -> Result<()> {
             }
         }
     });
-    for way in [Way::Silent, Way::Killed, Way::Asked] {
+    for failure in [Failure::Silent, Failure::Killed, Failure::Asked] {
         let mut times = Vec::new();
         for _ in 0..rounds {
-            times.push(round(&cluster, &writes, way).await?);
+            times.push(round(&cluster, &writes, failure).await?);
         }
         times.sort_unstable();
         let at = |part: f64| {
@@ -68,7 +67,7 @@ async fn main() -> Result<()> {
             times[index].as_secs_f64() * 1000.0
         };
         println!(
-            r#"{{"leader":"{way:?}","rounds":{rounds},"min_ms":{:.1},"median_ms":{:.1},"p90_ms":{:.1},"max_ms":{:.1}}}"#,
+            r#"{{"leader":"{failure:?}","rounds":{rounds},"min_ms":{:.1},"median_ms":{:.1},"p90_ms":{:.1},"max_ms":{:.1}}}"#,
             at(0.0),
             at(0.5),
             at(0.9),
@@ -81,15 +80,15 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// One leader goes and comes back. How long nothing was acknowledged.
-async fn round(cluster: &Cluster, writes: &Writes, way: Way) -> Result<Duration> {
+/// Fails and restarts one leader. Returns the longest gap between acknowledgements.
+async fn round(cluster: &Cluster, writes: &Writes, failure: Failure) -> Result<Duration> {
     let leader = cluster.leader().await?;
     progress(writes).await?;
     writes.longest.store(0, Ordering::Relaxed);
-    match way {
-        Way::Killed => cluster.kill(leader)?,
-        Way::Silent => cluster.pause(leader)?,
-        Way::Asked => {
+    match failure {
+        Failure::Killed => cluster.kill(leader)?,
+        Failure::Silent => cluster.pause(leader)?,
+        Failure::Asked => {
             let output = cluster.kvctl(&["kill-leader"]).await?;
             ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
@@ -98,10 +97,10 @@ async fn round(cluster: &Cluster, writes: &Writes, way: Way) -> Result<Duration>
     cluster.leader_among(&others).await.context("another leads")?;
     progress(writes).await?;
     let longest = writes.longest.load(Ordering::Relaxed);
-    match way {
-        Way::Silent => cluster.resume(leader)?,
-        Way::Killed => cluster.start_node(leader)?,
-        Way::Asked => {
+    match failure {
+        Failure::Silent => cluster.resume(leader)?,
+        Failure::Killed => cluster.start_node(leader)?,
+        Failure::Asked => {
             cluster.wait_ended(leader).await?;
             cluster.start_node(leader)?;
         }

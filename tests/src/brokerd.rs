@@ -1,4 +1,4 @@
-//! Keepers and brokers, each a process of its own.
+//! A brokerd cluster and its keepers, as child processes.
 
 pub mod goals;
 
@@ -16,10 +16,10 @@ use crate::keeperd::Keeperd;
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
-/// How keepers are started: brokers that are gone are soon noticed.
+/// Short ticks, so that the sessions of dead brokers expire quickly.
 const KEEPER: &[&str] = &["--tick-time=500ms"];
 
-/// How long anything may take that should happen soon.
+/// The deadline of every wait.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker, running or not.
@@ -30,20 +30,20 @@ pub struct Broker {
     page: ReservedPort,
 }
 
-/// Brokers and their keepers. Fields are dropped in their order: the processes end first.
+/// Brokers and their keepers. Field order matters: the processes are dropped first.
 pub struct Cluster {
     /// The brokers, counted from 0.
     pub brokers: Vec<Broker>,
     /// The keepers at which they register.
     pub keepers: Vec<Keeperd>,
-    /// For the logs, and for the data if that is nowhere else.
+    /// Holds the logs, and the data unless `data` is set.
     directory: TempDir,
     data: Option<PathBuf>,
     _slot: Slot,
 }
 
 impl Cluster {
-    /// A cluster that has begun.
+    /// Starts a cluster and waits for a leader.
     pub fn start(count: usize) -> Result<Self> {
         Self::start_on(count, None)
     }
@@ -54,7 +54,7 @@ impl Cluster {
         Self::begin(count, None, slot, Keeperd::start_ensemble(3, KEEPER)?)
     }
 
-    /// The same with its data on this disk.
+    /// Like [`Self::start`], with the data under `data`.
     pub fn start_on(count: usize, data: Option<PathBuf>) -> Result<Self> {
         let slot = Slot::acquire()?;
         Self::begin(count, data, slot, vec![Keeperd::start(KEEPER)?])
@@ -75,7 +75,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Where clients begin.
+    /// The bootstrap addresses.
     pub fn addresses(&self) -> String {
         let address = |broker: &Broker| format!("127.0.0.1:{}", broker.port.port());
         self.brokers.iter().map(address).collect::<Vec<_>>().join(",")
@@ -86,12 +86,12 @@ impl Cluster {
         format!("127.0.0.1:{}", self.brokers[at].port.port())
     }
 
-    /// What a broker has logged in all of its runs.
+    /// The log of a broker, across restarts.
     pub fn log(&self, at: usize) -> String {
         self.brokers[at].process.log()
     }
 
-    /// Starts a broker, with the data that is there.
+    /// Starts a broker on its existing data.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         let keepers = self.keepers.iter().map(Keeperd::address).collect::<Vec<_>>().join(",");
         let data = self.data(at);
@@ -113,25 +113,25 @@ impl Cluster {
         Ok(self.brokers[at].process.kill()?)
     }
 
-    /// Has a broker end by itself, as a service manager does.
+    /// Stops a broker with SIGTERM and expects a clean exit.
     pub fn stop(&mut self, at: usize) -> Result<()> {
         let status = self.brokers[at].process.stop_blocking()?;
         ensure!(status.success(), "{status}: {}", self.log(at));
         Ok(())
     }
 
-    /// Kills a broker, and deletes all that it had.
+    /// Kills a broker and deletes its data.
     pub fn lose_disk(&mut self, at: usize) -> Result<()> {
         self.kill(at)?;
         Ok(fs::remove_dir_all(self.data(at))?)
     }
 
-    /// How often a broker has got a vote.
+    /// How often a broker has been promoted to voter.
     pub fn times_voting(&self, at: usize) -> usize {
         self.log(at).matches("this broker has everything, and votes").count()
     }
 
-    /// The broker that leads by its own log, in the highest epoch, if it runs.
+    /// The broker that logged leadership of the highest epoch, if it is running.
     pub fn leader(&self) -> Option<usize> {
         let epoch = |at: usize| {
             let log = self.log(at);
@@ -147,28 +147,28 @@ impl Cluster {
         let begun = Instant::now();
         while !is(self)? {
             let logs = || (0..self.brokers.len()).map(|at| self.log(at)).collect::<Vec<_>>().join("\n---\n");
-            ensure!(begun.elapsed() < WAIT_TIMEOUT, "never seen: {what}\n{}", logs());
+            ensure!(begun.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}\n{}", logs());
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(())
     }
 
-    /// Where the page of a broker is.
+    /// The URL of a broker's console.
     pub fn page_address(&self, at: usize) -> String {
         format!("http://127.0.0.1:{}", self.brokers[at].page.port())
     }
 
-    /// Where a broker has its data.
+    /// The data directory of a broker.
     pub fn data(&self, at: usize) -> PathBuf {
         self.data.as_deref().unwrap_or(self.directory.path()).join(at.to_string())
     }
 
-    /// The text of a broker's page.
+    /// The HTTP response of a broker's console.
     pub fn page(&self, at: usize, path: &str) -> Result<String> {
         self.page_as("localhost", at, path)
     }
 
-    /// The same under another name.
+    /// Like [`Self::page`], with this `Host` header.
     pub fn page_as(&self, host: &str, at: usize, path: &str) -> Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.brokers[at].page.port()))?;
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;

@@ -19,11 +19,11 @@
 //! # }
 //! ```
 //!
-//! A cluster that is dropped without [`Cluster::end`] belongs to a test that failed: its directories are
-//! kept, and where they are and how the nodes' logs end is printed. In both cases no process is left behind.
+//! Dropping a cluster without [`Cluster::end`] means that the test failed: its directories are kept, and
+//! their location and the ends of the logs are printed. No process is left behind in either case.
 //!
-//! Nodes are counted from 0. Waiting has deadlines for a slow machine and fails with what was seen last; no
-//! test needs to sleep or to measure time.
+//! Nodes are numbered from 0. Waits have generous deadlines and report the last observation on failure, so no
+//! test needs to sleep or measure time.
 
 pub(crate) mod admin;
 mod binaries;
@@ -57,10 +57,10 @@ pub use error::ClusterError;
 pub use slow_disk::SlowDisk;
 pub use wait::{WAIT_TIMEOUT, wait_until};
 
-/// How long one status may take: a node that is paused answers nothing.
+/// The timeout of a status request: a paused node never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The deadline of the clients that this harness makes: longer than an election on a slow machine.
+/// The timeout of the harness's clients: longer than an election on a slow machine.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cluster of `kvd` processes that belongs to one test.
@@ -68,13 +68,13 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Cluster {
     nodes: Vec<Node>,
     links: Option<Links>,
-    /// For the harness's own questions.
+    /// The client for status requests.
     observer: Client,
     directory: Option<TempDir>,
 }
 
 impl Cluster {
-    /// Begins a cluster of three nodes.
+    /// A builder for a cluster, of three nodes by default.
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder::default()
     }
@@ -125,7 +125,7 @@ impl Cluster {
         (0..self.size()).filter(|&i| self.nodes[i].process.is_running()).collect()
     }
 
-    /// Starts node `i`, which does not run, with the data it has. Does not wait until it is ready.
+    /// Starts the stopped node `i` on its existing data, without waiting for readiness.
     ///
     /// # Errors
     /// The process cannot be started.
@@ -141,19 +141,19 @@ impl Cluster {
         self.nodes[i].process.kill()
     }
 
-    /// Stops node `i` with SIGTERM and waits until it has ended.
+    /// Stops node `i` with SIGTERM and waits for its exit.
     ///
     /// # Errors
-    /// It does not run, or does not end.
+    /// It is not running, or does not exit.
     pub async fn terminate(&self, i: usize) -> Result<ExitStatus, ClusterError> {
         self.nodes[i].process.signal(Signal::TERM)?;
         self.wait_ended(i).await
     }
 
-    /// Waits until the process of node `i` has ended, because it was told to by other means.
+    /// Waits for an expected exit of node `i`.
     ///
     /// # Errors
-    /// It goes on running.
+    /// It keeps running.
     pub async fn wait_ended(&self, i: usize) -> Result<ExitStatus, ClusterError> {
         self.nodes[i].process.wait_exit().await
     }
@@ -174,7 +174,7 @@ impl Cluster {
         self.nodes[i].process.signal(Signal::STOP)
     }
 
-    /// Lets a paused node `i` go on (SIGCONT).
+    /// Resumes the paused node `i` (SIGCONT).
     ///
     /// # Errors
     /// It does not run.
@@ -182,7 +182,7 @@ impl Cluster {
         self.nodes[i].process.signal(Signal::CONT)
     }
 
-    /// Asks node `i` how it is.
+    /// The status of node `i`.
     ///
     /// # Errors
     /// It does not answer.
@@ -194,7 +194,7 @@ impl Cluster {
     /// Waits until every running node serves.
     ///
     /// # Errors
-    /// One does not, or has ended by itself.
+    /// One does not, or has exited.
     pub async fn wait_ready(&self) -> Result<(), ClusterError> {
         for i in self.running() {
             self.wait_node_ready(i).await?;
@@ -205,7 +205,7 @@ impl Cluster {
     /// Waits until node `i` serves.
     ///
     /// # Errors
-    /// It does not, or has ended by itself.
+    /// It does not, or has exited.
     pub async fn wait_node_ready(&self, i: usize) -> Result<NodeStatus, ClusterError> {
         let ready = async || {
             self.nodes[i].process.check_running()?;
@@ -219,7 +219,7 @@ impl Cluster {
         wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await
     }
 
-    /// Waits until one of the running nodes leads an established epoch that no other node has gone beyond.
+    /// Waits until a running node leads the highest epoch that any running node knows.
     ///
     /// # Errors
     /// None does.
@@ -227,7 +227,7 @@ impl Cluster {
         self.leader_among(&self.running()).await
     }
 
-    /// The same, looking only at `nodes`: for when others are paused or cut off and may not know better.
+    /// Like [`Self::leader`], but ignores the other nodes, which may be paused or partitioned.
     ///
     /// # Errors
     /// None of them leads.
@@ -238,7 +238,7 @@ impl Cluster {
                 let Ok(status) = self.status(i).await else { continue };
                 if best.as_ref().is_none_or(|(epoch, _, _)| *epoch <= status.epoch) {
                     let leads = status.role == NodeRole::Leader;
-                    // Followers promise the leader's own epoch: of equals, the one that leads counts.
+                    // Followers promise the leader's epoch, so the leader wins a tie.
                     if leads || best.as_ref().is_none_or(|(epoch, _, _)| *epoch < status.epoch) {
                         best = Some((status.epoch, i, leads));
                     }
@@ -252,10 +252,10 @@ impl Cluster {
         wait_until(WAIT_TIMEOUT, &format!("one of the nodes {nodes:?} leads"), leads).await
     }
 
-    /// Runs `kvctl` with these arguments against this cluster, and waits until it has ended.
+    /// Runs `kvctl` against this cluster and waits for its exit.
     ///
     /// # Errors
-    /// It cannot be built or run; how it ended is in the output.
+    /// It cannot be built or spawned. Its exit status is in the output.
     pub async fn kvctl(&self, arguments: &[&str]) -> Result<Output, ClusterError> {
         let binary = kvctl_binary()?;
         let mut command = tokio::process::Command::new(&binary);
@@ -280,9 +280,8 @@ impl Cluster {
         Ok(admin::metric(&self.http(i, "/metrics").await?.body, name))
     }
 
-    /// Holds back everything on the connections that node `from` has opened or will open to node `to`: its
-    /// requests and their answers. The held bytes are delivered once the link is healed, unless the
-    /// connection was given up.
+    /// Blocks both directions of all current and future connections from node `from` to node `to`. Held bytes
+    /// are delivered when the link heals, unless the connection has been closed.
     ///
     /// Needs [`ClusterBuilder::proxied`]. Clients are not affected.
     ///
@@ -300,7 +299,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Mends what [`Cluster::cut`] did between these two.
+    /// Reverts [`Cluster::cut`] for these two nodes.
     ///
     /// # Panics
     /// If the cluster was not built with proxies.
@@ -308,7 +307,7 @@ impl Cluster {
         self.links().heal(from, to);
     }
 
-    /// Mends all links.
+    /// Heals all links.
     ///
     /// # Panics
     /// If the cluster was not built with proxies.
@@ -316,10 +315,10 @@ impl Cluster {
         self.links().heal_all();
     }
 
-    /// Ends a test that has passed: kills what runs and deletes the directories.
+    /// Finishes a passed test: kills the nodes and deletes the directories.
     ///
     /// # Errors
-    /// A node has ended by itself, or has panicked: then the test has not passed.
+    /// A node has exited unexpectedly or panicked.
     pub async fn end(mut self) -> Result<(), ClusterError> {
         for node in &self.nodes {
             node.process.check_not_exited()?;

@@ -1,10 +1,10 @@
-//! Runs a program to its end.
+//! Runs a program to completion.
 
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// Runs a command to its end, and returns its stdout. The error has all that it printed.
+/// Runs a command to completion and returns its stdout. The error includes all of its output.
 pub fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output =

@@ -53,45 +53,46 @@ pub fn kvctl(ports: &Ports, arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-/// Runs that to its end.
+/// Runs [`kvctl`] to completion.
 pub async fn run_kvctl(ports: &Ports, arguments: &[&str]) -> Result<Output> {
     let mut command = kvctl(ports, arguments)?;
     Ok(tokio::task::spawn_blocking(move || command.output()).await??)
 }
 
-/// The command `kvd dev`, with settings for some other node in its environment.
+/// The command `kvd dev`, with unrelated `KVD_…` settings in its environment.
 pub fn command(arguments: &[String]) -> Result<Command> {
-    Ok(equipped(Command::new(kvd_binary()?), arguments))
+    Ok(with_dev_arguments(Command::new(kvd_binary()?), arguments))
 }
 
 /// The same with a deliberate bug in every node.
 pub fn command_with_mutant(mutant: &str, arguments: &[String]) -> Result<Command> {
-    let mut command = equipped(Command::new(mutant_binary()?), arguments);
+    let mut command = with_dev_arguments(Command::new(mutant_binary()?), arguments);
     command.env("QUORUMKV_MUTANT", mutant);
     Ok(command)
 }
 
-/// The same, in a process whose files may only become so large; that is told as an error and not by a signal.
+/// Like [`command`], after these shell commands and with SIGXFSZ ignored, so that a file size limit causes
+/// errors.
 pub fn command_that_survives_limits(arguments: &[String], commands: &str) -> Result<Command> {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("trap '' XFSZ; {commands} exec \"$0\" \"$@\"")]).arg(kvd_binary()?);
-    Ok(equipped(shell, arguments))
+    Ok(with_dev_arguments(shell, arguments))
 }
 
-fn equipped(mut command: Command, arguments: &[String]) -> Command {
+fn with_dev_arguments(mut command: Command, arguments: &[String]) -> Command {
     command.arg("dev").args(arguments).stdin(Stdio::null()).env_remove("KVCTL_ENDPOINTS");
     command.env("KVD_PORT", "1").env("KVD_ZOOKEEPER", "127.0.0.1:1").env("KVD_DATA_DIR", "/nowhere");
-    // Others than where what it prints is pasted.
+    // The printed commands must work from another directory.
     command.current_dir("/");
     command
 }
 
-/// Runs `kvd dev` until it ends by itself.
+/// Runs `kvd dev` until it exits.
 pub fn run(arguments: &[String]) -> Result<Output> {
     Ok(command(arguments)?.output()?)
 }
 
-/// A `kvd dev` that runs. Killed when it is dropped, with which its nodes end as well.
+/// A running `kvd dev`. Dropping it kills it, which also stops its nodes.
 pub struct Dev {
     process: Process,
     stderr: ChildStderr,
@@ -105,12 +106,12 @@ impl Dev {
         Self::spawn(command(arguments)?)
     }
 
-    /// The same with a command that was changed.
+    /// Spawns a customised command.
     pub fn spawn(command: Command) -> Result<Self> {
         Self::spawn_in(Some(Slot::acquire()?), command)
     }
 
-    /// The same for a test that has a ZooKeeper of its own, and with it the right to run a cluster.
+    /// Like [`Self::start`], for a test whose ZooKeeper already holds a slot.
     pub fn start_beside_zookeeper(arguments: &[String]) -> Result<Self> {
         Self::spawn_in(None, command(arguments)?)
     }
@@ -144,17 +145,17 @@ impl Dev {
 
     /// Waits until it has printed the `n`th line with these words, from 1, and returns that.
     pub async fn until_nth(&self, n: usize, words: &str) -> Result<String> {
-        let said = async || {
+        let has_printed = async || {
             let printed = self.printed();
-            // A line that has no end yet may still grow.
+            // The last line may be incomplete.
             let whole = printed.rfind('\n').map_or("", |end| &printed[..end]);
             let line = whole.lines().filter(|line| line.contains(words)).nth(n - 1).map(str::to_owned);
             line.with_context(|| format!("it has printed:\n{printed}"))
         };
-        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd dev prints {words:?} {n} times"), said).await?)
+        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd dev prints {words:?} {n} times"), has_printed).await?)
     }
 
-    /// Waits until it has told that all is well, and who leads.
+    /// Waits until it has announced a leader.
     pub async fn until_begun(&self) -> Result<()> {
         self.until("leads (epoch").await?;
         Ok(())
@@ -171,12 +172,13 @@ impl Dev {
         Ok([find(" put greeting hello")?, find(" get greeting")?, find(" kill-leader")?])
     }
 
-    /// Where its data is, as it says.
+    /// The data directory that it has printed.
     pub fn directory(&self) -> Result<PathBuf> {
         let printed = self.printed();
         let line = printed.lines().find_map(|line| line.strip_prefix("The data is in "));
-        let path =
-            line.and_then(|line| line.split(" and is ").next()).context("it says where the data is")?;
+        let path = line
+            .and_then(|line| line.split(" and is ").next())
+            .context("the data directory was not printed")?;
         Ok(PathBuf::from(path))
     }
 
@@ -190,38 +192,38 @@ impl Dev {
         Ok(self.process.pid()?)
     }
 
-    /// Its output on stderr; it has ended.
+    /// Its stderr, after it has exited.
     pub fn complaint(&mut self) -> Result<String> {
         let mut text = String::new();
         self.stderr.read_to_string(&mut text)?;
         Ok(text)
     }
 
-    /// The line by which it says that a node is started again by hand, started.
+    /// Runs the `n`th command that it has printed for restarting a node by hand.
     pub async fn start_by_hand(&self, n: usize) -> Result<Child> {
         let line = self.until_nth(n, "start it again with: ").await?;
         let line = line.split("start it again with: ").nth(1).context("a command")?.to_owned();
-        // The shell gives way to the command, so that its end is the command's.
+        // With `exec`, signals and the exit status are those of the command.
         let mut command = Command::new("sh");
         command.args(["-c", &format!("exec {line}")]).current_dir(std::env::temp_dir());
         Ok(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?)
     }
 
-    /// Waits until it has ended.
+    /// Waits for its exit.
     pub async fn end(&mut self) -> Result<ExitStatus> {
         Ok(self.process.wait_exit().await?)
     }
 
-    /// Ends it like Ctrl-C does, with a second one behind; checks that it ends well and nothing is left.
+    /// Sends SIGINT twice, and checks for a clean exit that leaves no process behind.
     pub async fn interrupt(mut self) -> Result<String> {
         let directory = self.directory()?;
         self.signal(Signal::INT)?;
         self.until("Ctrl-C: stopping").await?;
-        // It may have ended by now.
+        // It may have exited by now.
         let _ = self.signal(Signal::INT);
         let status = self.end().await?;
         self.until("stopped: nothing is left running").await?;
-        ensure!(status.code() == Some(0), "ended with {status}:\n{}", self.printed());
+        ensure!(status.code() == Some(0), "exited with {status}:\n{}", self.printed());
         ensure!(processes_in(&directory)?.is_empty(), "left behind: {:?}", processes_in(&directory)?);
         Ok(self.printed())
     }
@@ -254,10 +256,10 @@ pub fn process_of(directory: &Path, i: usize) -> Result<Option<u32>> {
     Ok(processes_with(|argument| argument == node.as_os_str().as_bytes())?.first().copied())
 }
 
-fn processes_with(is_it: impl Fn(&[u8]) -> bool) -> Result<Vec<u32>> {
+fn processes_with(is_match: impl Fn(&[u8]) -> bool) -> Result<Vec<u32>> {
     let is_node = |process: &Path| {
         let command = fs::read(process.join("cmdline")).unwrap_or_default();
-        command.split(|&byte| byte == 0).any(&is_it)
+        command.split(|&byte| byte == 0).any(&is_match)
     };
     let processes = fs::read_dir("/proc")?.filter_map(|entry| Some(entry.ok()?.path()));
     let nodes = processes.filter(|process| is_node(process));
@@ -271,5 +273,5 @@ pub async fn until_none_in(directory: &Path) -> Result<()> {
         ensure!(left.is_empty(), "{left:?} still run");
         Ok(())
     };
-    Ok(wait_until(WAIT_TIMEOUT, "all nodes have ended", gone).await?)
+    Ok(wait_until(WAIT_TIMEOUT, "all nodes have exited", gone).await?)
 }

@@ -1,4 +1,4 @@
-//! `keeperd` as a process of a test: its port, its data, its log.
+//! A `keeperd` child process, with its port, data and log.
 //!
 //! All functions block, as those of [`crate::zookeeper`] do.
 
@@ -19,10 +19,10 @@ use crate::cluster::{ClusterError, WAIT_TIMEOUT, keeperd_binary};
 use crate::process::Process;
 use crate::zookeeper::ReservedPort;
 
-/// How often a server that does not serve yet is asked again.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(5);
-/// How long one question to a server may take.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of a four-letter word.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A `keeperd` with a data directory of its own. Dropping it kills it and deletes the directory.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Keeperd {
         Ok(keeperd)
     }
 
-    /// Starts an ensemble of so many, each with these arguments, and waits until all of them serve.
+    /// Starts an ensemble of `count` servers with these arguments, and waits until all serve.
     ///
     /// # Errors
     /// As [`Self::start`].
@@ -58,7 +58,7 @@ impl Keeperd {
         Ok(ensemble)
     }
 
-    /// An ensemble as [`Self::start_ensemble`] has it, of which no server is started yet.
+    /// Prepares an ensemble like [`Self::start_ensemble`], without starting it.
     ///
     /// # Errors
     /// There are no ports, or it does not compile.
@@ -95,14 +95,14 @@ impl Keeperd {
         })
     }
 
-    /// The list of servers that it is started with, one by one.
+    /// The entries of its `--servers`.
     #[must_use]
     pub fn list(&self) -> Vec<String> {
         let after = self.arguments.iter().skip_while(|argument| *argument != "--servers").nth(1);
         after.map(|list| list.split(' ').map(ToOwned::to_owned).collect()).unwrap_or_default()
     }
 
-    /// Has the next start use this list of servers, or none: then the server is alone.
+    /// Sets `--id` and `--servers` for the next start. An empty list makes it standalone.
     pub fn set_list(&mut self, id: usize, list: &[String]) {
         if let Some(place) = self.arguments.iter().position(|argument| argument == "--id") {
             self.arguments.drain(place..place + 4);
@@ -117,7 +117,7 @@ impl Keeperd {
         }
     }
 
-    /// Has later starts use this argument as well.
+    /// Adds an argument for later starts.
     pub fn add_argument(&mut self, argument: &str) {
         self.arguments.push(argument.to_owned());
     }
@@ -128,7 +128,7 @@ impl Keeperd {
         format!("127.0.0.1:{}", self.port.port())
     }
 
-    /// Starts the process, with the data that is there, and waits until it serves.
+    /// Starts the process on its existing data and waits until it serves.
     ///
     /// # Errors
     /// It runs already, cannot be started or does not serve.
@@ -148,7 +148,7 @@ impl Keeperd {
         self.process.spawn(command.args(["--4lw", "*", "--max-client-cnxns", "0"]).args(&self.arguments))
     }
 
-    /// Deletes its data, as if it had another disk. It must not run.
+    /// Deletes its data. It must be stopped.
     ///
     /// # Errors
     /// It runs, or the data cannot be deleted.
@@ -179,13 +179,13 @@ impl Keeperd {
     /// Kills the process with SIGKILL and waits until it is gone.
     ///
     /// # Errors
-    /// It does not run any more: it ended by itself, which it never should.
+    /// It has already exited, or has panicked.
     pub fn kill(&mut self) -> Result<(), ClusterError> {
         self.process.check_no_panic()?;
         self.process.kill()
     }
 
-    /// Asks the process to end with SIGTERM and waits until it is gone.
+    /// Sends SIGTERM and waits for the exit.
     ///
     /// # Errors
     /// It does not run.
@@ -193,16 +193,16 @@ impl Keeperd {
         self.process.stop_blocking()
     }
 
-    /// Checks that the process has not ended by itself and that nothing in it has panicked.
+    /// Checks that the process is running and has not panicked.
     ///
     /// # Errors
-    /// It has, with the end of its log.
+    /// It has exited or panicked.
     pub fn check_runs(&mut self) -> Result<(), ClusterError> {
         self.process.check_no_panic()?;
         self.process.check_running()
     }
 
-    /// Memory that the process has in use, in bytes.
+    /// Its resident memory, in bytes.
     ///
     /// # Errors
     /// It does not run.
@@ -225,7 +225,7 @@ impl Keeperd {
         ask(self.port.port(), word).map_err(io("ask keeperd"))
     }
 
-    /// All that the process has written so far, over all restarts.
+    /// Its log, across restarts.
     #[must_use]
     pub fn log(&self) -> String {
         self.process.log()
@@ -239,7 +239,7 @@ impl Keeperd {
         self.wait_until("srvr", "\nMode: ")
     }
 
-    /// Waits until the answer to a word has this in it.
+    /// Waits until the response to a four-letter word contains `wanted`.
     ///
     /// # Errors
     /// That takes too long.
@@ -270,8 +270,8 @@ impl Drop for Keeperd {
 
 fn ask(port: u16, word: &str) -> std::io::Result<String> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut stream = TcpStream::connect_timeout(&address, ASK_TIMEOUT)?;
-    stream.set_read_timeout(Some(ASK_TIMEOUT))?;
+    let mut stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.write_all(word.as_bytes())?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;

@@ -1,7 +1,6 @@
-//! A PostgreSQL server of a test: its port, its data, its log.
+//! A PostgreSQL child process, with its port, data and log.
 //!
-//! All functions block. PostgreSQL refuses to run as root, so then it runs as the user that its package has
-//! made.
+//! All functions block. PostgreSQL refuses to run as root, so under root it runs as its package's user.
 
 use std::env;
 use std::fs;
@@ -21,7 +20,7 @@ use crate::zookeeper::{ReservedPort, ZooKeeperError};
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Why there is no server.
+/// Starting or using PostgreSQL failed.
 #[derive(Debug, Error)]
 pub enum PostgresError {
     /// PostgreSQL is not installed.
@@ -32,10 +31,10 @@ pub enum PostgresError {
         "there is no PostgreSQL 18: run scripts/test, or name its programs' directory in KV_TEST_POSTGRES_18"
     )]
     Missing18,
-    /// The system refuses something.
+    /// An IO error.
     #[error("cannot {what}: {source}")]
     Io {
-        /// What.
+        /// The action that failed.
         what: &'static str,
         /// The system's error.
         source: std::io::Error,
@@ -46,7 +45,7 @@ pub enum PostgresError {
     /// A command has failed, or the server does not answer.
     #[error("{what}:\n{log}")]
     Failed {
-        /// What.
+        /// The action that failed.
         what: String,
         /// Its log.
         log: String,
@@ -157,7 +156,7 @@ impl Postgres {
         Err(PostgresError::Failed { what: format!("{program} has failed"), log: text(&output.stderr) })
     }
 
-    /// Starts the server, with the data that is there, and waits until it serves.
+    /// Starts the server on its existing data and waits until it serves.
     ///
     /// # Errors
     /// [`PostgresError`].
@@ -166,8 +165,7 @@ impl Postgres {
         let log =
             fs::File::options().create(true).append(true).open(&log_path).map_err(io("open the log"))?;
         let errors = log.try_clone().map_err(io("share the log"))?;
-        // One that was killed leaves this file behind, and the number in it may belong to another process
-        // now.
+        // A killed server leaves this file behind, and its pid may have been reused.
         let _ = fs::remove_file(Path::new(&self.data()).join("postmaster.pid"));
         let mut command = command(&self.binaries.join("postgres"));
         command.args(["-D", &self.data(), "-k", &self.directory.path().display().to_string()]);
@@ -180,7 +178,7 @@ impl Postgres {
         let deadline = Instant::now() + START_TIMEOUT;
         let port = self.port.port().to_string();
         while self.run("pg_isready", &["-q", "-h", "127.0.0.1", "-p", &port]).is_err() {
-            // It ends at once while a killed process still has its shared memory.
+            // It exits immediately while a killed process still holds its shared memory.
             if self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(Some(_)))) {
                 self.process = Some(command.spawn().map_err(io("start PostgreSQL"))?);
             }
@@ -193,17 +191,16 @@ impl Postgres {
         Ok(())
     }
 
-    /// Kills all its processes at once, as a power failure would, but for what the system has still in
-    /// memory.
+    /// Kills all its processes at once: a power failure, except that the page cache survives.
     pub fn kill(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         let id = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
-        // Each of its children has a process group of its own. None is born while it is stopped.
+        // Each child has its own process group. Stopping the postmaster keeps it from forking more.
         let _ = id.map(|id| kill_process_group(id, Signal::STOP));
         for child in children(process.id()) {
             let _ = rustix::process::kill_process(child, Signal::KILL);
         }
-        // Some of its processes are gone, if not all.
+        // Some or all of its processes may be gone.
         let _ = id.map(|id| kill_process_group(id, Signal::KILL));
         let _ = process.wait();
     }

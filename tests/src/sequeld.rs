@@ -1,4 +1,4 @@
-//! Servers of a test, each a process with a database of its own, and the keeper that orders their requests.
+//! sequeld child processes, each with its own database, and the keeper that orders their requests.
 //!
 //! All functions block.
 
@@ -16,11 +16,11 @@ use crate::postgres::{Postgres, binaries};
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
-/// How long anything may take that should happen soon.
+/// The deadline of every wait.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(10);
 
-/// A server prints this when clients can come.
+/// A server prints this once it accepts clients.
 const SERVES: &str = "listening on ";
 
 /// The databases behind the servers.
@@ -48,8 +48,8 @@ pub struct Server {
     pub address: Option<String>,
 }
 
-/// Servers of one log. Dropping them ends all processes and deletes all data. Fields are dropped in their
-/// order: `sequeld` ends first.
+/// The servers of one log. Dropping them kills all processes and deletes all data. Field order matters:
+/// `sequeld` is dropped first.
 pub struct Servers {
     /// The servers, counted from 0.
     pub servers: Vec<Server>,
@@ -131,13 +131,13 @@ impl Servers {
         self.servers[at].postgres.as_ref().map_or_else(file, |postgres| postgres.url("shop"))
     }
 
-    /// Kills a server. Its database lives on.
+    /// Kills a server, but not its database.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         self.servers[at].process.kill_if_running();
         Ok(())
     }
 
-    /// Shuts a server down, so that the others know at once that it is away.
+    /// Stops a server gracefully, so that the others notice immediately.
     pub fn stop(&mut self, at: usize) -> Result<()> {
         self.servers[at].process.stop_blocking()?;
         Ok(())
@@ -149,7 +149,7 @@ impl Servers {
         self.wait_until_it_serves(at)
     }
 
-    /// Starts a server, which serves later.
+    /// Starts a server without waiting for it.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         fs::create_dir_all(self.directory.path().join(at.to_string()))?;
         let process = &self.servers[at].process;
@@ -161,7 +161,7 @@ impl Servers {
         Ok(process.spawn(command.args(&self.arguments))?)
     }
 
-    /// Waits until a server takes clients.
+    /// Waits until a server accepts clients.
     pub fn wait_until_it_serves(&mut self, at: usize) -> Result<()> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.log(at).contains(SERVES) {
@@ -174,7 +174,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Fails if a server has ended by itself.
+    /// Fails unless a server is running.
     pub fn expect_to_run(&mut self, at: usize) -> Result<()> {
         Ok(self.servers[at].process.check_running()?)
     }
@@ -194,7 +194,7 @@ impl Drop for Servers {
     }
 }
 
-/// A port, and a database if that is a process.
+/// Reserves a port, and starts PostgreSQL if `binaries` is given.
 fn server(process: Process, binaries: Option<PathBuf>) -> Result<Server> {
     let postgres = match binaries {
         None => None,

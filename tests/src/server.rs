@@ -19,8 +19,8 @@ use crate::zookeeper::ReservedPort;
 /// The names of the servers.
 pub const PROGRAMS: [&str; 4] = ["kvd", "keeperd", "brokerd", "sequeld"];
 
-/// A server that forms a cluster alone. Its settings are in a file, so that variables and flags override them.
-/// The process is killed when this is dropped.
+/// A standalone server. Its settings are in a file, so that variables and flags override them. Dropping it
+/// kills the process.
 #[derive(Debug)]
 pub struct Server {
     binary: PathBuf,
@@ -28,7 +28,7 @@ pub struct Server {
     port: ReservedPort,
     admin_port: ReservedPort,
     _keeper: Option<Keeperd>,
-    place: TempDir,
+    directory: TempDir,
 }
 
 impl Server {
@@ -55,20 +55,20 @@ impl Server {
             "brokerd" => format!("data-dir = 'data'\npage-port = {admin}"),
             _ => format!("database = 'data/test.db'\nadmin-port = {admin}\nzookeeper = '{zookeeper}'"),
         };
-        let place = tempfile::tempdir().map_err(failed("make a directory"))?;
-        fs::write(place.path().join("settings.toml"), format!("port = {}\n{settings}\n", port.port()))
+        let directory = tempfile::tempdir().map_err(failed("make a directory"))?;
+        fs::write(directory.path().join("settings.toml"), format!("port = {}\n{settings}\n", port.port()))
             .map_err(failed("write the settings"))?;
         if program == "sequeld" {
-            fs::create_dir(place.path().join("data")).map_err(failed("make the database's directory"))?;
+            fs::create_dir(directory.path().join("data")).map_err(failed("make the database's directory"))?;
         }
-        let process = Process::new(program, Some(place.path().join("stderr")));
-        Ok(Self { binary, process, port, admin_port, _keeper: keeper, place })
+        let process = Process::new(program, Some(directory.path().join("stderr")));
+        Ok(Self { binary, process, port, admin_port, _keeper: keeper, directory })
     }
 
     /// The data directory, or the directory of the database.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
-        self.place.path().join("data")
+        self.directory.path().join("data")
     }
 
     /// A new client of a `kvd`.
@@ -96,7 +96,7 @@ impl Server {
         self.process.reset()?;
         let mut command = self.process.command(Path::new("sh"))?;
         command.arg("-c").arg(format!(r#"umask {umask:03o} && exec "$0" "$@""#)).arg(&self.binary);
-        command.arg("--config=settings.toml").current_dir(self.place.path());
+        command.arg("--config=settings.toml").current_dir(self.directory.path());
         // Variables of the test's environment, such as KVD_BIN, would be taken for settings.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.stdout(Stdio::piped());
@@ -141,7 +141,7 @@ impl Server {
         self.process.wait_exit().await
     }
 
-    /// What the latest process has written to stderr.
+    /// The stderr of the latest run.
     #[must_use]
     pub fn log(&self) -> String {
         self.process.log()

@@ -154,7 +154,7 @@ impl ZooKeeper {
         self.servers("pause a server")?.pause(i)
     }
 
-    /// Lets a paused server `i` go on.
+    /// Resumes the paused server `i`.
     pub fn unpause(&self, i: usize) -> Result<(), ZooKeeperError> {
         self.servers("unpause a server")?.unpause(i)
     }
@@ -179,7 +179,7 @@ impl ZooKeeper {
         servers.start_again(&stopped)
     }
 
-    /// The servers, for what can be done with one's own only.
+    /// The servers, for operations that need the test to own them.
     fn servers(&self, action: &'static str) -> Result<&dyn Servers, ZooKeeperError> {
         match &self.backend {
             Backend::Docker(containers) => Ok(containers),

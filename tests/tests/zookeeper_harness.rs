@@ -16,7 +16,7 @@ async fn connect(zookeeper: &ZooKeeper) -> Result<Client> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_session_takes_its_ephemeral_znode_along() -> Result<()> {
+async fn a_killed_session_loses_its_ephemeral_znode() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let owner = connect(&zookeeper).await?;
     owner.create("/leader", b"a", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?;

@@ -8,7 +8,7 @@ use super::Cluster;
 use crate::cluster::brokerd_binary;
 use crate::command::run;
 
-/// Has goals sent to all brokers, of which one is known.
+/// Sends goals to the whole cluster through one bootstrap broker.
 pub fn match_of(cluster: &Cluster, at: usize, goals: usize) -> Result<()> {
     play(&[&cluster.address(at)], goals, &[])
 }
@@ -21,14 +21,14 @@ pub fn play(brokers: &[&str], goals: usize, options: &[&str]) -> Result<()> {
     run(&mut demo).map(drop)
 }
 
-/// The rows of the list, as the page of a broker has them.
+/// The goals that a broker's console lists.
 pub fn listed(cluster: &Cluster, at: usize) -> Result<Vec<String>> {
     let page = cluster.page(at, "/goals")?;
     ensure!(page.starts_with("HTTP/1.1 200"), "{page}");
     Ok(page.split("<tr>").skip(2).map(ToOwned::to_owned).collect())
 }
 
-/// Waits until the pages of these brokers list the same goals, and so many.
+/// Waits until these brokers list the same goals, in the expected number.
 pub fn all_list(cluster: &Cluster, brokers: &[usize], goals: usize) -> Result<()> {
     cluster.wait_until("the same goals on every page", |cluster| {
         // One that was just started may not listen yet.

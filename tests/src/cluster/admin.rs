@@ -1,4 +1,4 @@
-//! A node's admin port: as much HTTP as health and metrics need.
+//! A minimal HTTP client for the admin port.
 
 use std::io;
 use std::time::Duration;

@@ -18,7 +18,7 @@ pub const KEEPERD_VARIABLE: &str = "KEEPERD_BIN";
 /// A program, and the variable that names another build of it.
 type Program = (&'static str, &'static str);
 
-/// These are built together, so that no test waits for a compiler while a clock runs.
+/// Built together, so that no test waits for the compiler while a timeout runs.
 const CLUSTER: [Program; 3] =
     [("kvd", KVD_VARIABLE), ("kvctl", KVCTL_VARIABLE), ("keeperd", KEEPERD_VARIABLE)];
 
@@ -56,8 +56,7 @@ pub fn mutant_binary() -> Result<PathBuf, ClusterError> {
     find("kvd-mutant", &[("kvd-mutant", "MUTANT_BIN")])
 }
 
-/// Finds the program `name`, and with it the rest of its group. When nothing has changed that is quick, and
-/// cargo's own lock orders processes that do it at the same time.
+/// Finds the program `name`, building its whole group if needed. Cargo's lock serialises concurrent builds.
 fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
     static FOUND: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
     let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,27 +70,25 @@ fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
     Ok(found[name].clone())
 }
 
-/// Builds programs with the profile, and into the directory, of the running test. Returns where they are
-/// then.
+/// Builds programs with the profile and target directory of the running test. Returns their directory.
 fn build(names: &[&str]) -> Result<PathBuf, ClusterError> {
     let executable = env::current_exe()
         .map_err(|source| ClusterError::Io { action: "find the test's own executable".to_owned(), source })?;
-    let place =
-        Place::of(&executable).ok_or_else(|| ClusterError::NoProfile(executable.display().to_string()))?;
+    let layout =
+        Layout::of(&executable).ok_or_else(|| ClusterError::NoProfile(executable.display().to_string()))?;
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // As a part of the workspace: by itself, a package has its dependencies with other features, and most
-    // would be compiled again.
-    command.args(["build", "--quiet", "--workspace", "--profile", &place.profile]);
+    // With `--workspace`, dependencies keep the features of the test build and are not recompiled.
+    command.args(["build", "--quiet", "--workspace", "--profile", &layout.profile]);
     // Dependencies of tests add features too, and count only if a test is among the targets. This one is
     // small.
-    if place.profile == "dev" {
+    if layout.profile == "dev" {
         command.args(["--test", "zookeeper_harness"]);
     } else if names.contains(&"kvd-mutant") {
         command.args(["--features", "kvd/mutants"]);
     }
     command.args(names.iter().flat_map(|name| ["--bin", name]));
-    command.arg("--target-dir").arg(&place.target).stdin(Stdio::null());
+    command.arg("--target-dir").arg(&layout.target).stdin(Stdio::null());
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be
     // compiled again.
@@ -112,19 +109,18 @@ fn build(names: &[&str]) -> Result<PathBuf, ClusterError> {
             stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
         });
     }
-    Ok(place.folder)
+    Ok(layout.folder)
 }
 
-/// The parts of the path of an executable of cargo's: `<target>/<folder of the profile>/deps/<test>-<hash>`
-/// is that of a test, and programs stand in the folder of the profile itself.
+/// Cargo's layout: a test is `<target>/<folder>/deps/<test>-<hash>`, and programs are in `<target>/<folder>`.
 #[derive(PartialEq, Eq, Debug)]
-struct Place {
+struct Layout {
     target: PathBuf,
     folder: PathBuf,
     profile: String,
 }
 
-impl Place {
+impl Layout {
     fn of(executable: &Path) -> Option<Self> {
         let own = executable.parent()?;
         let is_below = own.ends_with("deps") || own.ends_with("examples");
@@ -146,13 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_of_a_test_names_its_profile() {
-        let place = Place::of(Path::new("/t/debug/deps/scenarios-0123")).unwrap();
+    fn the_path_of_a_test_gives_its_profile() {
+        let layout = Layout::of(Path::new("/t/debug/deps/scenarios-0123")).unwrap();
         assert_eq!(
-            place,
-            Place { target: "/t".into(), folder: "/t/debug".into(), profile: "dev".to_owned() }
+            layout,
+            Layout { target: "/t".into(), folder: "/t/debug".into(), profile: "dev".to_owned() }
         );
-        assert_eq!(Place::of(Path::new("/t/release/deps/x-1")).unwrap().profile, "release");
-        assert_eq!(Place::of(Path::new("/usr/bin/x")), None);
+        assert_eq!(Layout::of(Path::new("/t/release/deps/x-1")).unwrap().profile, "release");
+        assert_eq!(Layout::of(Path::new("/usr/bin/x")), None);
     }
 }

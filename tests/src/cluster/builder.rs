@@ -45,20 +45,19 @@ impl ClusterBuilder {
         self
     }
 
-    /// How many nodes there are besides, which are not started and have no place in the cluster; none unless
-    /// set.
+    /// Number of spare nodes, which are neither started nor members; none by default.
     pub fn spares(mut self, spares: usize) -> Self {
         self.spares = spares;
         self
     }
 
-    /// Lets the nodes keep nothing: each start is one with a lost disk.
+    /// Uses in-memory storage: each start is like one with a lost disk.
     pub fn memory(mut self) -> Self {
         self.memory = true;
         self
     }
 
-    /// Gives all nodes an argument, as `--flag=value`. It stands in place of the harness's own.
+    /// Passes `--flag=value` to all nodes, overriding the harness's default.
     pub fn arg(mut self, argument: impl Into<String>) -> Self {
         self.arguments.push(argument.into());
         self
@@ -70,7 +69,7 @@ impl ClusterBuilder {
         self
     }
 
-    /// The znode that everything is kept under, such as `/other`: two clusters at one ZooKeeper need two.
+    /// The root znode, such as `/other`. Clusters that share a ZooKeeper need different roots.
     pub fn root(mut self, root: impl Into<String>) -> Self {
         self.root = root.into();
         self
@@ -106,8 +105,8 @@ impl ClusterBuilder {
         Ok(cluster)
     }
 
-    /// Reserves ports and makes directories, and starts nothing: [`Cluster::start_node`] does. `zookeeper` is
-    /// `host:port[,host:port…][/path]`, where somebody may listen or not.
+    /// Reserves ports and creates directories, but leaves starting to [`Cluster::start_node`]. `zookeeper` is
+    /// `host:port[,host:port…][/path]`, and need not be reachable.
     ///
     /// # Errors
     /// `kvd` cannot be built, there are no ports, or no directory can be made.

@@ -7,10 +7,10 @@ use quorumkv_client::{Client, Consistency, GetOptions, ReadError, ScanOptions, V
 
 use crate::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
-/// A copy of all that a node, or the cluster, holds.
+/// The full contents of a node or of the cluster.
 pub type Contents = BTreeMap<Vec<u8>, Versioned>;
 
-/// Reads without asking anybody else.
+/// A local read, without a quorum.
 pub const LOCAL: GetOptions = GetOptions { consistency: Consistency::Local, evidence: false };
 
 /// All keys, by pages.
@@ -24,8 +24,8 @@ pub async fn contents(client: &Client, consistency: Consistency) -> Result<Conte
     Ok(contents)
 }
 
-/// Waits until every running node holds in its own state what the cluster holds, and returns that. Nobody may
-/// be writing.
+/// Waits until the local state of every running node equals the cluster's, and returns it. There must be no
+/// concurrent writes.
 pub async fn wait_identical(cluster: &Cluster) -> Result<Contents> {
     let expected = contents(&cluster.client_of(&cluster.running()), Consistency::Quorum).await?;
     for i in cluster.running() {
@@ -40,7 +40,7 @@ pub async fn wait_identical(cluster: &Cluster) -> Result<Contents> {
     Ok(expected)
 }
 
-/// How many keys differ, and the first of them, for people.
+/// Describes how many keys differ, and the first of them.
 fn difference(expected: &Contents, held: &Contents) -> String {
     let keys = expected.keys().chain(held.keys());
     let different: Vec<_> = keys.filter(|key| expected.get(*key) != held.get(*key)).collect();

@@ -15,7 +15,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Reserve(#[from] ZooKeeperError),
 
-    /// Something with files, processes or sockets.
+    /// An IO error on a file, process or socket.
     #[error("cannot {action}: {source}")]
     Io {
         /// The action that failed.
@@ -29,17 +29,17 @@ pub enum ClusterError {
     Build {
         /// The command with its arguments.
         command: String,
-        /// How it ended.
+        /// Its exit status.
         status: ExitStatus,
         /// Its output on stderr.
         stderr: String,
     },
 
-    /// The test executable does not stand where cargo puts it.
+    /// The test executable is not in a cargo target directory.
     #[error("{0} is in no directory of cargo's: set KVD_BIN and KVCTL_BIN to the binaries to test")]
     NoProfile(String),
 
-    /// Something did not come true in time.
+    /// A condition did not hold in time.
     #[error("after {waited:?} it is not true that {what}: {last}")]
     TimedOut {
         /// The awaited condition.
@@ -84,12 +84,12 @@ pub enum ClusterError {
         line: String,
     },
 
-    /// A node did not say how it is.
+    /// A status request failed.
     #[error("node {node}: {source}")]
     Status {
         /// The node.
         node: usize,
-        /// Why.
+        /// The cause.
         source: NodeError,
     },
 

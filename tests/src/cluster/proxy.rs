@@ -1,5 +1,5 @@
-//! Links between nodes that can be cut: every node advertises a proxy, which knows from the first frame of a
-//! connection who has opened it.
+//! Partitionable links between nodes. Every node advertises a proxy, which identifies the initiator of a
+//! connection from its first frame.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use super::ClusterError;
 use crate::zookeeper::ReservedPort;
 
-/// Bytes that a proxy takes in before it passes them on.
+/// The size of a proxy's read buffer.
 const BUFFER: usize = 64 << 10;
 
 /// Links that are cut: the node that opened the connection, and the node at its other end.
@@ -47,7 +47,7 @@ impl Links {
         Ok(Self { cuts, ids: Mutex::default(), _proxies: proxies, _ports: ports })
     }
 
-    /// The identity of a node, if a link of its has been cut before.
+    /// The id of a node, if one of its links has been cut before.
     pub(super) fn id(&self, node: usize) -> Option<NodeId> {
         self.ids().get(&node).copied()
     }
@@ -80,8 +80,8 @@ async fn serve(listener: TcpListener, node: usize, target: u16, cuts: watch::Rec
                 let Ok((stream, _)) = accepted else { continue };
                 let cuts = cuts.clone();
                 connections.spawn(async move {
-                    // Either side may end or break the connection at any time; the other is told by the drop.
-                    let _ = pass_on(stream, node, target, cuts).await;
+                    // Either side may close the connection at any time; dropping it closes the other side.
+                    let _ = forward(stream, node, target, cuts).await;
                 });
             }
             Some(_) = connections.join_next() => {}
@@ -89,14 +89,14 @@ async fn serve(listener: TcpListener, node: usize, target: u16, cuts: watch::Rec
     }
 }
 
-async fn pass_on(
+async fn forward(
     mut opener: TcpStream,
     node: usize,
     target: u16,
     cuts: watch::Receiver<Cuts>,
 ) -> io::Result<()> {
     opener.set_nodelay(true)?;
-    let (who, first) = greet(&mut opener).await?;
+    let (who, first) = read_hello(&mut opener).await?;
     let gate = Gate { link: who.map(|who| (who, node)), cuts };
     let mut target = TcpStream::connect(("127.0.0.1", target)).await?;
     target.set_nodelay(true)?;
@@ -111,7 +111,7 @@ async fn pass_on(
 }
 
 /// Reads the first frame: the node that has opened the connection, and all bytes that were read.
-async fn greet(opener: &mut TcpStream) -> io::Result<(Option<NodeId>, BytesMut)> {
+async fn read_hello(opener: &mut TcpStream) -> io::Result<(Option<NodeId>, BytesMut)> {
     let mut received = BytesMut::new();
     loop {
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -154,10 +154,10 @@ struct Gate {
 }
 
 impl Gate {
-    /// Waits until the link is whole.
+    /// Waits until the link is healed.
     async fn open(&mut self) {
         let Some(link) = self.link else { return };
-        // It ends early only when the cluster does, and then nothing matters any more.
+        // This fails only when the cluster is dropped.
         let _ = self.cuts.wait_for(|cuts| !cuts.contains(&link)).await;
     }
 }

@@ -1,10 +1,10 @@
-//! A disk that takes its time.
+//! Injects sync latency.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Delays every sync of a process for as long as this lives.
+/// Delays every sync of a process until dropped.
 #[derive(Debug)]
 pub struct SlowDisk(Child);
 
@@ -25,7 +25,7 @@ impl SlowDisk {
 
 impl Drop for SlowDisk {
     fn drop(&mut self) {
-        // It may have ended by itself; then the test has failed already.
+        // If it has already exited, the test has already failed.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! Waiting for something to come true.
+//! Polling for a condition.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ClusterError;
 
-/// How long a test waits for what a quick machine does in a moment.
+/// The default deadline, generous enough for a loaded machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause between two looks.
+/// The polling interval.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Calls `probe` again and again until it succeeds; `what` completes the sentence "it is true that …".
+/// Calls `probe` until it succeeds; `what` completes the sentence "it is true that …".
 ///
 /// # Errors
 /// [`ClusterError::TimedOut`] with the last failure when that has not happened `within` this time.
@@ -30,7 +30,7 @@ pub async fn wait_until<T, E: Display>(
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => break,
         }
-        // A probe that fails at once is never late itself.
+        // `timeout_at` never fires for a probe that is immediately ready.
         if Instant::now() >= deadline {
             break;
         }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_never_comes_true_is_given_up() {
+    async fn times_out_with_the_last_error() {
         let failed = wait_until(Duration::from_millis(50), "pigs fly", async || Err::<(), _>("they walk"));
         let error = tokio::time::timeout(WAIT_TIMEOUT, failed).await.expect("it ends").expect_err("it fails");
         assert!(error.to_string().contains("they walk"), "{error}");

@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 use super::compare_states::Contents;
 use crate::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
-/// Between two writes of one writer: they are to be there, not to wear out a small machine.
+/// The pause between a writer's writes, to keep the load light.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Writers that each put one new key after the other until they are told to stop.
+/// Writers that put new keys until stopped.
 pub struct Load {
     shared: Arc<Shared>,
     writers: JoinSet<Result<Record>>,
@@ -31,21 +31,20 @@ struct Shared {
 pub struct Record {
     /// Keys with the values and versions that were acknowledged.
     acknowledged: Contents,
-    /// Keys whose writes may have been applied or not, with the values they would have.
+    /// Writes with an unknown outcome.
     unknown: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Keys that certainly were not written.
     refused: BTreeSet<Vec<u8>>,
 }
 
 impl Load {
-    /// Starts writers, each with a client of its own, whose keys begin with `name`. Values have `bytes` bytes
-    /// or a few.
+    /// Starts writers with separate clients. Keys start with `name`, and values have about `bytes` bytes.
     pub fn start(cluster: &Cluster, name: &str, writers: usize, bytes: usize) -> Self {
         let shared = Arc::new(Shared { stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0) });
         let mut tasks = JoinSet::new();
         for writer in 0..writers {
             let prefix = format!("{name}/{writer}/");
-            tasks.spawn(write_on(cluster.client(), prefix, bytes, Arc::clone(&shared)));
+            tasks.spawn(write_loop(cluster.client(), prefix, bytes, Arc::clone(&shared)));
         }
         Self { shared, writers: tasks }
     }
@@ -70,7 +69,7 @@ impl Load {
         Ok(())
     }
 
-    /// Stops the writers after the writes that are under way.
+    /// Stops the writers after their pending writes.
     pub async fn stop(mut self) -> Result<Record> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut all = Record::default();
@@ -81,7 +80,7 @@ impl Load {
     }
 }
 
-async fn write_on(client: Client, prefix: String, bytes: usize, shared: Arc<Shared>) -> Result<Record> {
+async fn write_loop(client: Client, prefix: String, bytes: usize, shared: Arc<Shared>) -> Result<Record> {
     let mut record = Record::default();
     for i in 0.. {
         if shared.stop.load(Ordering::Relaxed) {
@@ -108,15 +107,15 @@ async fn write_on(client: Client, prefix: String, bytes: usize, shared: Arc<Shar
 }
 
 impl Record {
-    /// Adds what another load was promised.
+    /// Adds the outcomes of another load.
     pub fn merge(&mut self, other: Self) {
         self.acknowledged.extend(other.acknowledged);
         self.unknown.extend(other.unknown);
         self.refused.extend(other.refused);
     }
 
-    /// How many acknowledged writes up to this version are there as they were acknowledged, and how many
-    /// after it are not there.
+    /// Counts the acknowledged writes up to this version that are present, and those after it that are
+    /// missing.
     pub fn kept_to(&self, last: Version, contents: &Contents) -> (usize, usize) {
         let (before, after): (Vec<_>, Vec<_>) =
             self.acknowledged.iter().partition(|(_, value)| value.version <= last);
@@ -128,15 +127,14 @@ impl Record {
         (kept, missing)
     }
 
-    /// Checks, besides, that no write failed at all: the client library got over all that happened.
+    /// Like `verify`, and also checks that the client library masked every fault.
     pub fn verify_without_failures(&self, contents: &Contents) -> Result<()> {
         let failed: Vec<_> = self.unknown.keys().chain(&self.refused).collect();
         ensure!(failed.is_empty(), "{} writes failed, the first of {:?}", failed.len(), failed.first());
         self.verify(contents)
     }
 
-    /// Checks that what is there is what was promised: acknowledged writes as they were acknowledged, unknown
-    /// ones whole or not at all, refused ones never.
+    /// Checks that acknowledged writes are present, unknown ones are atomic, and refused ones are absent.
     pub fn verify(&self, contents: &Contents) -> Result<()> {
         ensure!(!self.acknowledged.is_empty(), "nothing was acknowledged, so nothing is tested");
         let mut versions = BTreeSet::new();
@@ -158,13 +156,13 @@ impl Record {
     }
 }
 
-/// A counter that several tasks increment by compare-and-set, and how often they were told that they did.
+/// A counter that several tasks increment by compare-and-set.
 pub struct Counter {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<Result<Increments>>,
 }
 
-/// Increments by what their writers were told.
+/// Number of increments, by the outcome that the client saw.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Increments {
     acknowledged: u64,
@@ -180,7 +178,7 @@ impl Counter {
         let stop = Arc::new(AtomicBool::new(false));
         let mut set = JoinSet::new();
         for _ in 0..tasks {
-            set.spawn(increment_on(cluster.client(), Arc::clone(&stop)));
+            set.spawn(increment_loop(cluster.client(), Arc::clone(&stop)));
         }
         Self { stop, tasks: set }
     }
@@ -205,7 +203,7 @@ impl Counter {
     }
 }
 
-async fn increment_on(client: Client, stop: Arc<AtomicBool>) -> Result<Increments> {
+async fn increment_loop(client: Client, stop: Arc<AtomicBool>) -> Result<Increments> {
     let mut increments = Increments::default();
     while !stop.load(Ordering::Relaxed) {
         let (version, count) = read_counter(&client).await?;

@@ -1,4 +1,4 @@
-//! Kills the leader of an ensemble again and again, while clients of another server go on.
+//! Repeatedly kills the leader of an ensemble, while clients use another server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -24,8 +24,7 @@ pub struct Killer {
 }
 
 impl Killer {
-    /// Begins. At most so many leaders are killed; the server with the index `spared` is left alone, if there
-    /// is one.
+    /// Starts killing a bounded number of leaders. The server with the index `spared` is never killed.
     pub fn start(servers: Vec<Keeperd>, spared: Option<usize>, most: u32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let killed = Arc::new(AtomicU32::new(0));
@@ -39,7 +38,7 @@ impl Killer {
         self.killed.load(Ordering::Relaxed)
     }
 
-    /// Ends. All servers serve then.
+    /// Stops killing, and returns once all servers serve.
     pub fn stop(&mut self) -> Killed {
         self.stop.store(true, Ordering::Relaxed);
         let running = self.running.take().context("it runs")?;
@@ -68,7 +67,7 @@ fn kill_leaders(
         thread::sleep(LEADER_LIFETIME);
         let leads = |server: &Keeperd| server.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
         let Some(leader) = servers.iter().position(leads) else { continue };
-        // If the spared one leads, another one dies, and that is no change of the leader.
+        // If the spared server leads, a follower is killed instead, which causes no election.
         let victim = if Some(leader) == spared { (leader + 1) % servers.len() } else { leader };
         servers[victim].kill()?;
         killed += u32::from(victim == leader);

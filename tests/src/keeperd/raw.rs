@@ -14,17 +14,17 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
 use quorumkv_keeper::jute::{Decoder, Encoder};
 
-/// How long anything may take that a server owes.
+/// The deadline for a response.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A client's first message.
+/// A connect request.
 #[derive(Clone, Debug)]
 pub struct Hello {
     /// The last transaction that the client claims to have seen.
     pub last_zxid: i64,
-    /// The wished timeout in milliseconds.
+    /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
-    /// The session to go on with, or 0.
+    /// The session to resume, or 0.
     pub session: i64,
     /// Its password.
     pub password: Vec<u8>,
@@ -38,7 +38,7 @@ impl Default for Hello {
     }
 }
 
-/// The server's first message.
+/// A connect response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Welcome {
     /// The negotiated timeout; 0: there is no such session.
@@ -47,7 +47,7 @@ pub struct Welcome {
     pub session: i64,
     /// Its password.
     pub password: Vec<u8>,
-    /// The byte that only those are sent who sent one.
+    /// Present only if the request had the flag.
     pub read_only: Option<bool>,
 }
 
@@ -90,12 +90,12 @@ impl Packet {
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
-    /// The bytes that have come in and are not taken yet.
+    /// Received bytes that have not been consumed.
     incoming: BytesMut,
 }
 
 impl Connection {
-    /// Connects without saying anything.
+    /// Connects without a handshake.
     pub fn open(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true)?;
@@ -114,7 +114,7 @@ impl Connection {
         self.send_bytes(&framed(frame))
     }
 
-    /// Says that nothing more comes.
+    /// Shuts down the write side.
     pub fn finish(&self) -> io::Result<()> {
         self.stream.shutdown(std::net::Shutdown::Write)
     }
@@ -175,7 +175,7 @@ impl Connection {
         Ok(Some(Welcome { timeout_ms, session, password, read_only }))
     }
 
-    /// The socket, for what only it can do.
+    /// The underlying socket.
     pub const fn stream(&self) -> &TcpStream {
         &self.stream
     }
@@ -212,7 +212,7 @@ impl Session {
         Self::with(address, &Hello::default())
     }
 
-    /// Opens a session, or goes on with one.
+    /// Opens or resumes a session.
     pub fn with(address: &str, hello: &Hello) -> Result<Self> {
         let mut connection = Connection::open(address)?;
         let welcome = connection.hello(hello)?.context("the server closes instead of a welcome")?;
@@ -220,15 +220,15 @@ impl Session {
         Ok(Self::over(connection, welcome, hello.last_zxid))
     }
 
-    /// The session that has been welcomed.
+    /// The session of a completed handshake.
     pub fn over(connection: Connection, welcome: Welcome, last_zxid: i64) -> Self {
         let Welcome { timeout_ms, session, password, .. } = welcome;
         Self { connection, id: session, password, timeout_ms, last_zxid, next_xid: 1 }
     }
 
-    /// Cuts the connection and goes on over another.
+    /// Closes the connection and resumes the session on a new one.
     pub fn reattach(&mut self, address: &str) -> Result<()> {
-        // An error means that the server was quicker.
+        // An error means that the server closed first.
         let _ = self.connection.stream.shutdown(std::net::Shutdown::Both);
         let session = Self::with(address, &self.resumption())?;
         ensure!(session.id == self.id && session.password == self.password, "another session");

@@ -19,9 +19,9 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of every server, besides the list of its peers.
 const SETTINGS: [&str; 8] = [
-    // Short ticks allow the short sessions that keep tests quick; 20 of them leave time on a busy machine.
-    // Not more: a server that is elected while another restarts may wait in vain for all of the initial
-    // limit.
+    // Short ticks allow short sessions, which keep tests quick. An initial limit of 20 ticks suffices on a
+    // busy machine; a longer one would delay tests, because a server elected while another restarts may wait
+    // for all of it.
     "ZOO_TICK_TIME=200",
     "ZOO_INIT_LIMIT=20",
     "ZOO_SYNC_LIMIT=20",
@@ -113,7 +113,7 @@ impl Containers {
         }
         let started = Instant::now();
         while !active.iter().all(|&i| self.mode(i).is_some()) {
-            // A server that has ended would be waited for in vain.
+            // Do not wait for a server that has exited.
             if started.elapsed() > SERVING_TIMEOUT || self.running()?.len() < active.len() {
                 return Err(ZooKeeperError::NotServing { waited: started.elapsed(), logs: self.logs() });
             }

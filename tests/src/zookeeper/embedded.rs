@@ -37,7 +37,7 @@ impl Embedded {
         self.keepers[i].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does this with each of these servers.
+    /// Applies an action to each of these servers.
     fn with(
         &self,
         servers: &[usize],
@@ -70,7 +70,7 @@ impl Servers for Embedded {
 
     fn stop(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
         self.with(servers, |keeperd| {
-            // A frozen one would never end.
+            // A stopped process cannot handle SIGTERM.
             send(keeperd, Signal::CONT)?;
             let status = keeperd.stop()?;
             if status.success() {

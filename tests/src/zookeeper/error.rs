@@ -32,7 +32,7 @@ pub enum ZooKeeperError {
     Command {
         /// The command with its arguments.
         command: String,
-        /// How it ended.
+        /// Its exit status.
         status: ExitStatus,
         /// Its output on stderr.
         stderr: String,
@@ -43,7 +43,7 @@ pub enum ZooKeeperError {
     Spawn {
         /// The command.
         command: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 
@@ -65,7 +65,7 @@ pub enum ZooKeeperError {
         action: &'static str,
     },
 
-    /// The test does something with a server that there is not.
+    /// The test refers to a server that does not exist.
     #[error(
         "this test needs the servers {servers:?}, and there are not so many: set KV_TEST_ZOOKEEPER to `ensemble`, or let it take \
          ZooKeeper::in_docker"
@@ -88,7 +88,7 @@ pub enum ZooKeeperError {
         value: String,
     },
 
-    /// The ZooKeeper of `KV_TEST_ZOOKEEPER` did not do as asked.
+    /// An operation on the ZooKeeper of `KV_TEST_ZOOKEEPER` failed.
     #[error("{action} at the ZooKeeper {address} of KV_TEST_ZOOKEEPER")]
     Existing {
         /// The action that failed.

@@ -9,7 +9,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 use super::ZooKeeperError;
 use super::reserve::random;
 
-/// How long ZooKeeper may take to do as asked.
+/// The timeout of an operation.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A path that is created for a test, and deleted with everything below it when dropped.
@@ -75,7 +75,7 @@ async fn delete(addresses: &str, path: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs a future to its end within [`TIMEOUT`], from inside a runtime or outside.
+/// Runs a future to completion within [`TIMEOUT`], inside or outside a runtime.
 fn block_on<F>(future: F) -> Result<(), Error>
 where
     F: Future<Output = Result<(), Error>> + Send,

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use super::ZooKeeperError;
 
-/// Ports for tests. They lie below the range from which systems take the ports of outgoing connections, so
-/// that the port of a server which is stopped for a while is not taken by somebody's client.
+/// Ports for tests. They are below the ephemeral range, so that no outgoing connection takes the port of a
+/// stopped server.
 const FIRST_PORT: u16 = 20_000;
 const LAST_PORT: u16 = 31_999;
 
@@ -24,7 +24,7 @@ const SLOTS: usize = 4;
 /// How often a waiting test looks for a free slot.
 const SLOT_POLL: Duration = Duration::from_millis(50);
 
-/// The right to run one cluster: a ZooKeeper ensemble and what uses it. Given back when dropped.
+/// A permit to run one cluster with its ZooKeeper ensemble. Released on drop.
 #[derive(Debug)]
 pub struct Slot {
     _lock: Lock,
@@ -57,8 +57,7 @@ impl ReservedPort {
         Ok(Self::reserve_together(&[0])?.remove(0))
     }
 
-    /// Reserves ports at these distances from each other: for programs that are told one and take others as
-    /// well.
+    /// Reserves ports at these offsets from a common base, for programs that derive one port from another.
     pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>, ZooKeeperError> {
         let span = distances.iter().max().copied().unwrap_or(0);
         let count = LAST_PORT - FIRST_PORT + 1 - span;
@@ -117,7 +116,7 @@ impl Lock {
         Ok(Self { path, _file: file })
     }
 
-    /// Takes the lock of a holder that died. Nothing if it lives, or if this machine never had such a lock.
+    /// Takes over the lock of a dead holder. `None` if the holder is alive or the lock never existed.
     pub fn inherit(name: &str) -> Result<Option<Self>, ZooKeeperError> {
         if lock_path(name)?.exists() { Self::try_acquire(name) } else { Ok(None) }
     }

@@ -22,7 +22,7 @@ pub(super) trait Servers {
     /// Freezes a server.
     fn pause(&self, server: usize) -> Result<(), ZooKeeperError>;
 
-    /// Lets a frozen server go on.
+    /// Resumes a paused server.
     fn unpause(&self, server: usize) -> Result<(), ZooKeeperError>;
 
     /// Starts servers that were stopped or killed. Waits until all that run serve, if they are a majority.

@@ -11,10 +11,10 @@ use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 
 use crate::process::{expect_failure, run_kvd};
 
-/// Nothing listens there: a node that gets as far as looking for ZooKeeper would never end.
+/// Nothing listens here, so a node that gets as far as connecting to ZooKeeper never exits.
 const NO_ZOOKEEPER: &str = "--zookeeper=127.0.0.1:1/none";
 
-/// Starts `kvd` with this data directory, on ports that are free; it has to fail and say why in these words.
+/// Starts `kvd` with this data directory on free ports, and expects a failure with these words.
 fn refused(data_dir: &Path, words: &[&str]) -> Result<()> {
     let (port, admin_port) = (ReservedPort::reserve()?, ReservedPort::reserve()?);
     let output = run_kvd(&[
@@ -27,7 +27,7 @@ fn refused(data_dir: &Path, words: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn a_directory_that_is_no_data_directory_is_left_alone() -> Result<()> {
+fn a_foreign_directory_is_left_untouched() -> Result<()> {
     let place = tempfile::tempdir()?;
     let path = |name: &str| place.path().join(name);
 
@@ -71,7 +71,7 @@ fn names(directory: &Path) -> Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_in_use_is_refused_and_its_user_goes_on() -> Result<()> {
+async fn a_locked_directory_is_refused_and_its_owner_is_unaffected() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
     cluster.client().put("key", "before").await?;
@@ -113,7 +113,7 @@ async fn a_directory_of_another_cluster_is_refused_and_disturbs_neither() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_waits_outside_and_nobody_takes_its_address() -> Result<()> {
+async fn a_non_member_waits_and_no_member_can_take_its_address() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(1).spares(1).start(&zookeeper).await?;
     cluster.start_node(1)?;
@@ -127,7 +127,7 @@ async fn a_stranger_waits_outside_and_nobody_takes_its_address() -> Result<()> {
     let outside = cluster.client_of(&[1]).with_timeout(Duration::from_secs(1));
     ensure!(outside.put("key", "value").await.is_err() && outside.get("key").await.is_err());
     ensure!(cluster.client_of(&[0]).members().await?.members.len() == 1);
-    // A member that says it is where the stranger answers could not be found by the others.
+    // A member that advertises the foreign node's address would be unreachable.
     cluster.terminate(0).await?;
     let port = ReservedPort::reserve()?;
     let moved = [

@@ -11,7 +11,7 @@ use quorumkv_client::{Client, GetOptions};
 /// Rounds of a write and a read that prove that the client is being served.
 const PROVING_ROUNDS: u64 = 5;
 
-/// The client: it writes a counter and reads it back, through all nodes, without pause.
+/// A client that continuously writes a counter and reads it back, through all nodes.
 pub(crate) struct Bystander {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<Result<()>>>,
@@ -24,7 +24,7 @@ struct Shared {
 }
 
 impl Bystander {
-    /// Starts the client, and sees it served.
+    /// Starts the client and waits until it is served.
     pub(crate) fn start(endpoints: &[String]) -> Result<Self> {
         let shared = Arc::<Shared>::default();
         let (theirs, endpoints) = (Arc::clone(&shared), endpoints.to_vec());
@@ -37,7 +37,7 @@ impl Bystander {
         Ok(bystander)
     }
 
-    /// Waits until the client has been served a few times more. An error if it has failed even once.
+    /// Waits for a few more rounds. Fails if any request has failed.
     pub(crate) fn is_served(&mut self) -> Result<()> {
         let goal = self.shared.rounds.load(Ordering::Relaxed) + PROVING_ROUNDS;
         while self.shared.rounds.load(Ordering::Relaxed) < goal {
@@ -49,7 +49,7 @@ impl Bystander {
         Ok(())
     }
 
-    /// Ends the client. An error if it has failed even once.
+    /// Stops the client. Fails if any request has failed.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.is_served()?;
         self.join()

@@ -31,7 +31,7 @@ async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
             let refusal = refuse(address, &bytes, code).with_context(|| format!("node {node}: {name}"))?;
             ensure!(!refusal.is_empty());
         }
-        half_said(address).with_context(|| format!("node {node}: a Hello that ends too soon"))?;
+        truncated_hellos(address).with_context(|| format!("node {node}: a truncated Hello"))?;
         bystander.is_served()?;
     }
     too_slow(&cluster)?;
@@ -39,10 +39,10 @@ async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// More connections than may be saying Hello at once come while the node is paused, and say nothing: none of
-/// them is turned away, whoever speaks is served, and only they are closed.
+/// While the node is paused, more silent connections arrive than the handshake limit allows. None is refused,
+/// active clients are served, and only the silent ones are closed.
 #[tokio::test(flavor = "multi_thread")]
-async fn silence_keeps_nobody_out() -> Result<()> {
+async fn silent_connections_do_not_block_handshakes() -> Result<()> {
     const SILENT: usize = 1100;
     allow_open_files(2 * SILENT as u64)?;
     let zookeeper = ZooKeeper::start(1)?;
@@ -51,7 +51,7 @@ async fn silence_keeps_nobody_out() -> Result<()> {
     cluster.pause(0)?;
     let mut silent = (0..SILENT).map(|_| Raw::connect(address)).collect::<Result<Vec<_>>>()?;
     cluster.resume(0)?;
-    // Before the first of them has to go for its silence alone, or this shows nothing.
+    // This must finish before the handshake timeout closes any of them, or the test proves nothing.
     let begun = Instant::now();
     Raw::client(address)?.ask(1, put("speaks", "is served"))?;
     ensure!(begun.elapsed() < HELLO_TIMEOUT, "served only after the first were closed for their silence");
@@ -60,7 +60,7 @@ async fn silence_keeps_nobody_out() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// Lets this process, and those that it starts, open so many files.
+/// Raises the open-files limit of this process and its children.
 fn allow_open_files(count: u64) -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
@@ -72,7 +72,7 @@ fn allow_open_files(count: u64) -> Result<()> {
     Ok(())
 }
 
-/// First frames that this node refuses with a word, by name.
+/// Named first frames that the node answers with a refusal.
 async fn refused(cluster: &Cluster, node: usize) -> Result<Vec<(&'static str, Vec<u8>, ErrorCode)>> {
     let client = || Role::Client { name: "x".to_owned() };
     let good = Hello::new(None, client());
@@ -121,8 +121,8 @@ fn refuse(address: &str, bytes: &[u8], code: ErrorCode) -> Result<String> {
     raw.expect_refusal(code)
 }
 
-/// Connections that end in the middle of the Hello: nothing is left to say to them.
-fn half_said(address: &str) -> Result<()> {
+/// Connections that close in the middle of the Hello.
+fn truncated_hellos(address: &str) -> Result<()> {
     let hello = framed(&Hello::new(None, Role::Client { name: "x".to_owned() }));
     for length in [0, 2, 4, hello.len() - 1] {
         let mut raw = Raw::connect(address)?;
@@ -133,10 +133,10 @@ fn half_said(address: &str) -> Result<()> {
     Ok(())
 }
 
-/// A client that sends nothing, half a Hello, or one byte at a time is shut out all the same.
+/// A client that sends nothing, half a Hello, or one byte at a time hits the handshake timeout.
 fn too_slow(cluster: &Cluster) -> Result<()> {
     let address = cluster.endpoint(0);
-    // It would take minutes to say.
+    // Sending this would take minutes.
     let hello = framed(&Hello::new(None, Role::Client { name: "x".repeat(2_000) }));
     let mut silent = Raw::connect(address)?;
     let mut half = Raw::connect(address)?;

@@ -20,15 +20,14 @@ const MAX_VALUE: usize = Limits::DEFAULT.value as usize;
 /// Keys with a large value, so that answers do not share memory.
 const BIG_KEYS: u64 = 16;
 
-/// Bytes in such a value: as many as a connection may have in flight are far more than a node may take, and
-/// yet are read in seconds.
+/// Large enough that a full pipeline of responses far exceeds the memory limit, yet can be read in seconds.
 const BIG_VALUE: usize = 2 << 20;
 
-/// Memory that a node may take beyond what it took before, whatever strangers do, in MiB.
-const UNREASONABLE_MIB: u64 = 600;
+/// Maximum memory growth of a node under any client behaviour, in MiB.
+const MAX_GROWTH_MIB: u64 = 600;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_just_too_large_is_refused_and_what_is_just_not_is_kept() -> Result<()> {
+async fn size_limits_are_exact() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
@@ -42,7 +41,7 @@ async fn what_is_just_too_large_is_refused_and_what_is_just_not_is_kept() -> Res
                 other => bail!("node {node} answered {correlation} with {other:?}"),
             }
         }
-        keys_that_cannot_be(&mut raw).with_context(|| format!("node {node}"))?;
+        invalid_keys(&mut raw).with_context(|| format!("node {node}"))?;
         bystander.is_served()?;
     }
     let key = Bytes::from(vec![b'k'; MAX_KEY_LENGTH]);
@@ -75,8 +74,8 @@ fn too_large() -> Vec<Request> {
     ]
 }
 
-/// Questions about keys that nothing can be stored under are answered: nothing is there.
-fn keys_that_cannot_be(raw: &mut Raw) -> Result<()> {
+/// Reads of invalid keys return "not found".
+fn invalid_keys(raw: &mut Raw) -> Result<()> {
     let long = Bytes::from(vec![b'k'; MAX_KEY_LENGTH + 1]);
     for consistency in [Consistency::Local, Consistency::Quorum] {
         for key in [Bytes::new(), long.clone(), Bytes::from_static(b"too-large")] {
@@ -94,7 +93,7 @@ fn keys_that_cannot_be(raw: &mut Raw) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn those_who_ask_too_much_take_no_memory_from_others() -> Result<()> {
+async fn greedy_clients_do_not_exhaust_memory() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
@@ -105,9 +104,9 @@ async fn those_who_ask_too_much_take_no_memory_from_others() -> Result<()> {
     let before = memory(&cluster)?;
 
     let announced = announced_only(&cluster, &mut bystander).await.context("announced and never sent")?;
-    let crowd = crowd(&cluster).context("five hundred connections")?;
+    let many_connections = many_connections(&cluster).context("five hundred connections")?;
     bystander.is_served()?;
-    drop(crowd);
+    drop(many_connections);
     for node in 0..cluster.size() {
         two_thousand_in_flight(cluster.endpoint(node))
             .with_context(|| format!("2,000 in flight at node {node}"))?;
@@ -116,7 +115,7 @@ async fn those_who_ask_too_much_take_no_memory_from_others() -> Result<()> {
     let mut uncollected = Vec::new();
     for consistency in [Consistency::Local, Consistency::Quorum] {
         for node in 0..cluster.size() {
-            let raw = ask_and_never_collect(cluster.endpoint(node), consistency)?;
+            let raw = request_without_reading(cluster.endpoint(node), consistency)?;
             if consistency == Consistency::Local {
                 something_large_is_read(&cluster, node).await?;
             }
@@ -134,17 +133,17 @@ async fn those_who_ask_too_much_take_no_memory_from_others() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// One full disk stops what makes the data larger, wherever it is asked and whoever leads; nothing else
-/// stops.
+/// One full disk blocks writes that add data, on every node and under any leader. Other requests still
+/// succeed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_without_room_anywhere_refuses_puts_and_nothing_else() -> Result<()> {
+async fn a_full_disk_on_any_node_blocks_only_puts() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().arg_of(2, "--min-free-mib=1000000000").start(&zookeeper).await?;
     let is_refused = async |client: &Client, key: &'static str| match client.put(key, "data").await {
         Err(error) if error.code() == Some(ErrorCode::DiskFull) => Ok(()),
         other => bail!("answered {other:?}"),
     };
-    // The disk is looked at every second: until then, puts are taken.
+    // Free space is checked once a second; puts succeed until then.
     let client = cluster.client();
     wait_until(WAIT_TIMEOUT, "the full disk is noticed", async || is_refused(&client, "first").await).await?;
     for node in 0..cluster.size() {
@@ -156,8 +155,8 @@ async fn a_disk_without_room_anywhere_refuses_puts_and_nothing_else() -> Result<
     let remarks = cluster.status(2).await?.remarks;
     ensure!(remarks.contains("disk"), "the node itself says {remarks:?}");
     cluster.kill(2)?;
-    // A node that is gone needs no room.
-    wait_until(WAIT_TIMEOUT, "puts go on without it", async || client.put("more", "data").await).await?;
+    // The full disk of a stopped node no longer blocks writes.
+    wait_until(WAIT_TIMEOUT, "puts succeed without it", async || client.put("more", "data").await).await?;
     Ok(cluster.end().await?)
 }
 
@@ -167,12 +166,12 @@ fn memory(cluster: &Cluster) -> Result<Vec<u64>> {
 
 fn is_reasonable(cluster: &Cluster, before: &[u64]) -> Result<()> {
     for (node, (before, now)) in before.iter().zip(memory(cluster)?).enumerate() {
-        ensure!(now < before + UNREASONABLE_MIB, "node {node} took {before} MiB, and takes {now} MiB now");
+        ensure!(now < before + MAX_GROWTH_MIB, "node {node} took {before} MiB, and takes {now} MiB now");
     }
     Ok(())
 }
 
-/// The largest frames are announced on many connections, and hardly begun. Returns the connections.
+/// Announces maximum-size frames on many connections without sending them. Returns the connections.
 async fn announced_only(cluster: &Cluster, bystander: &mut Bystander) -> Result<Vec<Raw>> {
     const CONNECTIONS: usize = 200;
     let before = memory(cluster)?;
@@ -189,7 +188,7 @@ async fn announced_only(cluster: &Cluster, bystander: &mut Bystander) -> Result<
         waiting.push(raw);
     }
     bystander.is_served()?;
-    // Nor do they keep out those who have something large to send.
+    // They do not block other large requests.
     cluster.client_of(&[0]).put("large", vec![b'v'; 1 << 20]).await?;
     let (before, now) = (before[0], resident_mib(cluster, 0)?);
     // All that was announced would be over 2 GiB.
@@ -201,18 +200,18 @@ async fn announced_only(cluster: &Cluster, bystander: &mut Bystander) -> Result<
 }
 
 /// Many connections at once, each of which is served.
-fn crowd(cluster: &Cluster) -> Result<Vec<Raw>> {
+fn many_connections(cluster: &Cluster) -> Result<Vec<Raw>> {
     let connect = |i: usize| Raw::client(cluster.endpoint(i % cluster.size()));
-    let mut crowd = (0..500).map(connect).collect::<Result<Vec<_>>>()?;
-    for (i, raw) in crowd.iter_mut().enumerate() {
+    let mut many_connections = (0..500).map(connect).collect::<Result<Vec<_>>>()?;
+    for (i, raw) in many_connections.iter_mut().enumerate() {
         let key = format!("crowd-{i}");
         let answer = raw.ask(1, put(key, "here"))?;
         ensure!(matches!(answer, Response::Written(_)), "connection {i} was answered {answer:?}");
     }
-    Ok(crowd)
+    Ok(many_connections)
 }
 
-/// More requests than a node takes from one connection: it takes the rest as it answers the first.
+/// More requests than the in-flight limit of a connection: the node applies backpressure and answers all.
 fn two_thousand_in_flight(address: &str) -> Result<()> {
     const REQUESTS: u64 = 2_000;
     let mut raw = Raw::client(address)?;
@@ -230,8 +229,7 @@ fn two_thousand_in_flight(address: &str) -> Result<()> {
     Ok(())
 }
 
-/// One who does not collect answers leaves memory for those of others. All at once: nobody is told to try
-/// again.
+/// A client that does not read its responses does not starve others, who need no retry.
 async fn something_large_is_read(cluster: &Cluster, node: usize) -> Result<()> {
     let mut raw = Raw::client(cluster.endpoint(node))?;
     for i in 0..BIG_KEYS {
@@ -242,8 +240,8 @@ async fn something_large_is_read(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
-/// As many questions as a connection may have in flight, whose answers come to 2 GiB; none is read.
-fn ask_and_never_collect(address: &str, consistency: Consistency) -> Result<Raw> {
+/// Fills a connection's pipeline with requests for 2 GiB of responses, and reads none.
+fn request_without_reading(address: &str, consistency: Consistency) -> Result<Raw> {
     let mut raw = Raw::client(address)?;
     for correlation in 1..=u64::from(Limits::DEFAULT.in_flight) {
         let key = format!("big-{}", correlation % BIG_KEYS).into();

@@ -26,7 +26,7 @@ impl LogFile {
         Ok(Self { bytes: fs::read(&path)?, path })
     }
 
-    /// Where a value that was written stands.
+    /// The offset of a written value.
     fn find(&self, value: &str) -> Result<usize> {
         let found = self.bytes.windows(value.len()).position(|window| window == value.as_bytes());
         found.with_context(|| format!("{value} is not in the log"))
@@ -43,7 +43,7 @@ impl LogFile {
     }
 }
 
-/// A node with a cluster of its own that was killed after it had acknowledged some writes.
+/// A single-node cluster, killed after it acknowledged some writes.
 async fn killed(zookeeper: &ZooKeeper) -> Result<(Cluster, LogFile)> {
     let cluster = Cluster::builder().nodes(1).start(zookeeper).await?;
     let client = cluster.client();
@@ -70,7 +70,7 @@ async fn holds_everything(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_is_damaged_in_the_middle_is_refused_and_kept_as_it_is() -> Result<()> {
+async fn a_log_corrupted_in_the_middle_is_refused_and_preserved() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let (cluster, log) = killed(&zookeeper).await?;
     let place = log.find(&value(KEYS / 2))?;
@@ -94,11 +94,11 @@ async fn a_log_that_is_damaged_in_the_middle_is_refused_and_kept_as_it_is() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_end_is_no_damage_and_nothing_acknowledged_is_lost() -> Result<()> {
+async fn a_torn_tail_loses_no_acknowledged_write() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let (cluster, log) = killed(&zookeeper).await?;
     let (end, place) = (log.end(), log.find(&value(KEYS - 1))?);
-    // The crash of a whole machine leaves the beginning of a record that was never acknowledged.
+    // A power loss leaves a prefix of a record that was never acknowledged.
     for torn in [8, 48, end - place] {
         let mut bytes = log.bytes.clone();
         bytes.copy_within(end - torn.next_multiple_of(8)..end, end);

@@ -19,11 +19,11 @@ use crate::raw::{Raw, put};
 const FILES: usize = 256;
 
 /// A process that is killed when it is dropped.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // An error means that it has ended before.
+        // An error means that it has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -44,11 +44,11 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
         .args(["--cluster-size=1", "--log=warn"])
         .stdin(Stdio::null())
         .spawn()?;
-    let mut node = Killed(child);
+    let mut node = KillOnDrop(child);
     let client = Client::builder([&address]).timeout(quorumkv_tests::cluster::WAIT_TIMEOUT).connect()?;
     client.put("key", "value").await?;
 
-    // Those that say nothing hold no place that others need.
+    // Silent connections do not use up the client slots.
     let silent = (0..FILES).map(|_| Raw::connect(&address)).collect::<Result<Vec<_>>>()?;
     let (mut welcome, mut refused) = (Vec::new(), 0);
     for _ in 0..2 * FILES {
@@ -62,7 +62,7 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
     }
     ensure!(welcome.len() > FILES / 8 && refused > 0, "{} of {} are welcome", welcome.len(), 2 * FILES);
 
-    // The log and the state open further files for so much.
+    // This much data makes the log and the state open more files.
     let value = vec![7; 256 << 10];
     for number in 0..256 {
         let answer = welcome[0].ask(number + 1, put(format!("key {number}"), value.clone()))?;
@@ -73,7 +73,7 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
     let mut answer = String::new();
     health.read_to_string(&mut answer)?;
     ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    ensure!(node.0.try_wait()?.is_none(), "the node has ended");
+    ensure!(node.0.try_wait()?.is_none(), "the node has exited");
     drop(silent);
     Ok(())
 }

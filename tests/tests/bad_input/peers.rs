@@ -21,17 +21,16 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use crate::healthy_client::Bystander;
 use crate::raw::Raw;
 
-/// Under this number goes the question that comes after every absurdity; its answer proves that the node
-/// lives.
+/// The correlation id of the liveness probe that follows each invalid message.
 const ALIVE: u64 = 1 << 40;
 
-/// The highest number that a request may bear.
+/// The maximum correlation id.
 const HIGHEST: u64 = (1 << 48) - 1;
 
 const LAST: Version = Version::new(u64::MAX);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claimed_member_that_contradicts_itself_is_ignored() -> Result<()> {
+async fn protocol_violations_by_an_impostor_are_ignored() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
@@ -42,9 +41,9 @@ async fn a_claimed_member_that_contradicts_itself_is_ignored() -> Result<()> {
 
     for &follower in &followers {
         let (mut raw, _) = Raw::introduced(cluster.endpoint(follower), Role::Peer { node: before.node })?;
-        for (name, message) in absurd_from_leader(&before, cluster.status(follower).await?.node) {
+        for (name, message) in invalid_from_leader(&before, cluster.status(follower).await?.node) {
             raw.send(&PeerEnvelope { correlation: 1, body: message })?;
-            lives(&mut raw, &before)
+            check_alive(&mut raw, &before)
                 .with_context(|| format!("from the leader to node {follower}: {name}"))?;
         }
         bystander.is_served()?;
@@ -52,26 +51,26 @@ async fn a_claimed_member_that_contradicts_itself_is_ignored() -> Result<()> {
     }
     let claimed = cluster.status(followers[0]).await?.node;
     let (mut raw, _) = Raw::introduced(cluster.endpoint(leader), Role::Peer { node: claimed })?;
-    for (name, message) in absurd_from_follower(&before, claimed) {
+    for (name, message) in invalid_from_follower(&before, claimed) {
         raw.send(&PeerEnvelope { correlation: 1, body: message })?;
-        lives(&mut raw, &before).with_context(|| format!("from a follower to the leader: {name}"))?;
+        check_alive(&mut raw, &before).with_context(|| format!("from a follower to the leader: {name}"))?;
     }
     kept.push(raw);
     bystander.is_served()?;
 
-    // Each member is needed now in turn, while those who speak for the others still hold their connections.
+    // Each member in turn is needed for the quorum, while the impostors keep their connections open.
     for &follower in &followers {
         cluster.pause(follower)?;
         bystander.is_served().context("with one follower paused")?;
         cluster.resume(follower)?;
-        in_step(&cluster, leader, follower).await?;
+        wait_caught_up(&cluster, leader, follower).await?;
     }
     drop(kept);
     for &follower in &followers {
         cluster.pause(follower)?;
         bystander.is_served().context("after the claimed members have gone")?;
         cluster.resume(follower)?;
-        in_step(&cluster, leader, follower).await?;
+        wait_caught_up(&cluster, leader, follower).await?;
     }
     let after = cluster.status(leader).await?;
     ensure!(after.epoch == before.epoch, "the leader was deposed: {} became {}", before.epoch, after.epoch);
@@ -80,7 +79,7 @@ async fn a_claimed_member_that_contradicts_itself_is_ignored() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn questions_of_a_claimed_member_are_answered_each_by_itself() -> Result<()> {
+async fn requests_of_an_impostor_are_answered_independently() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let bystander = Bystander::start(&cluster.endpoints())?;
@@ -88,7 +87,7 @@ async fn questions_of_a_claimed_member_are_answered_each_by_itself() -> Result<(
     let before = cluster.status(leader).await?;
     let follower = (leader + 1) % cluster.size();
     let (mut raw, _) = Raw::introduced(cluster.endpoint(follower), Role::Peer { node: before.node })?;
-    // The same number again and again, keys that cannot be, and an entry that will never come.
+    // A repeated correlation id, invalid keys, and an entry that will never exist.
     for _ in 0..3 {
         raw.send(&PeerEnvelope {
             correlation: 5,
@@ -113,7 +112,7 @@ async fn questions_of_a_claimed_member_are_answered_each_by_itself() -> Result<(
 }
 
 /// Waits until the follower has caught up with the leader.
-async fn in_step(cluster: &Cluster, leader: usize, follower: usize) -> Result<()> {
+async fn wait_caught_up(cluster: &Cluster, leader: usize, follower: usize) -> Result<()> {
     let reached = cluster.status(leader).await?.committed;
     let caught_up = async || {
         let status = cluster.status(follower).await?;
@@ -128,9 +127,9 @@ async fn in_step(cluster: &Cluster, leader: usize, follower: usize) -> Result<()
     Ok(wait_until(WAIT_TIMEOUT, &format!("node {follower} has caught up"), caught_up).await?)
 }
 
-/// The node still answers on this connection, and what it answered before is no reply to the absurdity,
-/// unless that was a question.
-fn lives(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
+/// Checks that the node still answers on this connection, and has not replied to the invalid message unless
+/// that was a request.
+fn check_alive(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
     raw.send(&PeerEnvelope {
         correlation: ALIVE,
         body: sample(None, vec![Bytes::from_static(b"bystander")]),
@@ -157,7 +156,7 @@ fn lives(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
 }
 
 /// Messages that no leader would send to a follower.
-fn absurd_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static str, PeerMessage)> {
+fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static str, PeerMessage)> {
     let (epoch, me) = (leader.epoch, leader.node);
     let huge = Epoch::new(u64::MAX, me);
     let later = Epoch::new(epoch.counter() + 1, follower);
@@ -211,7 +210,7 @@ fn absurd_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static st
 }
 
 /// Messages that no follower would send to its leader.
-fn absurd_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, PeerMessage)> {
+fn invalid_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, PeerMessage)> {
     let huge = Epoch::new(u64::MAX, me);
     let heartbeat =
         |epoch| PeerMessage::Heartbeat(Heartbeat { epoch, committed: LAST, last: LAST, compare: None });

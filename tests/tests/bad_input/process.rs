@@ -7,11 +7,11 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::{Cluster, kvd_binary};
 
-/// Seconds after which a `kvd` that does not end by itself is killed, and what `timeout` ends with then.
+/// The seconds after which `timeout` kills `kvd`, and its exit status in that case.
 const LIMIT: &str = "60";
 const KILLED: i32 = 137;
 
-/// Runs `kvd` with these arguments, as `--flag=value`, until it ends by itself.
+/// Runs `kvd` with these arguments, as `--flag=value`, until it exits.
 pub(crate) fn run_kvd(arguments: &[String]) -> Result<Output> {
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", LIMIT]).arg(kvd_binary()?);
@@ -24,13 +24,13 @@ pub(crate) fn run_kvd(arguments: &[String]) -> Result<Output> {
     Ok(output)
 }
 
-/// Checks that a `kvd` ended with `code`, and that the last line on stderr says why in all these words.
+/// Checks that `kvd` exited with `code`, and that its last line on stderr contains all these words.
 pub(crate) fn expect_failure(output: &Output, code: i32, words: &[&str]) -> Result<()> {
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(code), "ended with {}, not {code}: {stderr}", output.status);
     ensure!(output.stdout.is_empty(), "errors belong on stderr: {}", String::from_utf8_lossy(&output.stdout));
     let reasons: Vec<&str> = stderr.lines().filter(|line| line.starts_with("kvd: ")).collect();
-    ensure!(reasons.len() == 1, "one line should say why it ended: {stderr}");
+    ensure!(reasons.len() == 1, "expected one line with the reason: {stderr}");
     for word in words {
         ensure!(reasons[0].contains(word), "{word:?} is not in the reason: {}", reasons[0]);
     }

@@ -16,11 +16,10 @@ use quorumkv_protocol::{ClientId, ErrorCode, RequestId, Version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The longest that a test waits for a connection, an answer or the end. Nothing depends on how long it
-/// takes.
+/// The deadline for a connection, a response or a close.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of a frame that a node may send: whatever it likes.
+/// No practical limit on the frames that a node sends.
 const ANY_LENGTH: u32 = 64 << 20;
 
 /// One connection to a node.
@@ -30,7 +29,7 @@ pub(crate) struct Raw {
 }
 
 impl Raw {
-    /// Connects and says nothing.
+    /// Connects without a handshake.
     pub(crate) fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&address.parse()?, WAIT_TIMEOUT)
             .with_context(|| format!("connect to {address}"))?;
@@ -45,7 +44,7 @@ impl Raw {
         Ok(Self::introduced(address, Role::Client { name: "bad input".to_owned() })?.0)
     }
 
-    /// Connects and is welcomed in a role.
+    /// Completes the handshake in this role.
     pub(crate) fn introduced(address: &str, role: Role) -> Result<(Self, Welcome)> {
         let mut raw = Self::connect(address)?;
         raw.send(&Hello::new(None, role))?;
@@ -65,7 +64,7 @@ impl Raw {
         self.send_bytes(&framed(message))
     }
 
-    /// Says that nothing more will be sent.
+    /// Shuts down the write side.
     pub(crate) fn finish(&self) -> Result<()> {
         Ok(self.stream.shutdown(std::net::Shutdown::Write)?)
     }
@@ -100,7 +99,7 @@ impl Raw {
         Ok(answer.body)
     }
 
-    /// Checks that the node refuses the Hello with `code`, says something, and closes the connection.
+    /// Checks that the node refuses the Hello with `code` and a message, and closes the connection.
     pub(crate) fn expect_refusal(&mut self, code: ErrorCode) -> Result<String> {
         let Some(HelloReply::Refused { code: given, message }) = self.receive()? else {
             bail!("the Hello was not refused with {code}")
@@ -111,7 +110,7 @@ impl Raw {
         Ok(message)
     }
 
-    /// Checks that the node says that it did not understand, under no request's number, and closes the
+    /// Checks that the node reports a malformed frame, uncorrelated with any request, and closes the
     /// connection.
     pub(crate) fn expect_malformed(&mut self) -> Result<()> {
         let answer: ResponseEnvelope = self.receive()?.context("the connection was closed without a word")?;
@@ -152,20 +151,20 @@ fn is_reset(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
 
-/// A message as it goes over the wire.
+/// The wire encoding of a message.
 pub(crate) fn framed<T: Serialize>(message: &T) -> Vec<u8> {
     let mut bytes = BytesMut::new();
     frame::encode(message, &mut bytes);
     bytes.to_vec()
 }
 
-/// Bytes as one frame, whatever they mean.
+/// Frames arbitrary bytes.
 pub(crate) fn frame_of(body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len()).expect("a test's frame is short");
     [&length.to_be_bytes(), body].concat()
 }
 
-/// A write of a client of its own, so that no request of another test can be taken for it.
+/// A write with a fresh client id, so that it is never deduplicated.
 pub(crate) fn write(write: quorumkv_protocol::client::Write) -> Request {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     let client = ClientId::new(NEXT.fetch_add(1, Ordering::Relaxed));

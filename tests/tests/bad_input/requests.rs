@@ -14,7 +14,7 @@ use crate::healthy_client::Bystander;
 use crate::raw::{Raw, frame_of, framed, put};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_message_ends_its_connection_and_loses_nothing() -> Result<()> {
+async fn a_malformed_frame_closes_its_connection_and_loses_nothing() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
@@ -48,7 +48,7 @@ fn malformed_requests() -> Vec<(&'static str, Vec<u8>)> {
         ("just over the limit", (CLIENT_FRAME_LIMIT + 1).to_be_bytes().to_vec()),
         ("a browser", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
         ("an empty frame", frame_of(&[])),
-        ("a request that ends too soon", frame_of(&status[4..status.len() - 1])),
+        ("a truncated request", frame_of(&status[4..status.len() - 1])),
         ("trailing bytes", frame_of(&[&status[4..], &[0]].concat())),
         ("an overlong number", frame_of(&[0x81, 0, 1, 3])),
         ("a number over 64 bits", frame_of(&[&[0xff; 10][..], &[1, 3]].concat())),
@@ -83,7 +83,7 @@ fn epoch() -> Epoch {
     Epoch::new(7, NodeId::new(0x0123_4567_89ab_cdef))
 }
 
-/// The requests before the malformed frame are answered, each once, although all came at once.
+/// The requests pipelined before the malformed frame are each answered once.
 fn answered_before(address: &str, key: &str) -> Result<()> {
     const REQUESTS: u64 = 100;
     let request = |correlation| {
@@ -113,13 +113,13 @@ fn answered_before(address: &str, key: &str) -> Result<()> {
     Ok(())
 }
 
-/// A connection that was opened as a member's may send the requests of a member, and nothing else.
+/// A peer connection accepts only peer messages.
 async fn as_a_peer(cluster: &Cluster) -> Result<()> {
     let (here, there) = (cluster.status(0).await?, cluster.status(1).await?);
     let mut raw = Raw::connect(cluster.endpoint(0))?;
     raw.send(&quorumkv_protocol::hello::Hello::new(here.cluster, Role::Peer { node: here.node }))?;
     raw.expect_refusal(ErrorCode::NotPermitted)?;
-    // A node that is no member may ask whether it is, and is told that it is not.
+    // A non-member may ask about its membership, and is told that it is none.
     let stranger = Role::Peer { node: NodeId::new(!here.node.get()) };
     let (mut raw, _) = Raw::introduced(cluster.endpoint(0), stranger)?;
     raw.send(&sample())?;

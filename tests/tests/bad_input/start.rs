@@ -13,7 +13,7 @@ use crate::process::{expect_failure, run_kvd};
 use crate::raw::{Raw, put};
 
 #[test]
-fn settings_that_make_no_sense_are_refused_before_anything_is_made() -> Result<()> {
+fn invalid_settings_are_refused_before_any_file_is_created() -> Result<()> {
     let place = tempfile::tempdir()?;
     let data_dir = place.path().join("data");
     let cases: [(&[&str], &str); 13] = [
@@ -37,12 +37,12 @@ fn settings_that_make_no_sense_are_refused_before_anything_is_made() -> Result<(
         expect_failure(&run_kvd(&arguments)?, 2, &[word]).with_context(|| format!("{arguments:?}"))?;
     }
     expect_failure(&run_kvd(&[])?, 2, &["--data-dir"])?;
-    ensure!(!data_dir.exists(), "a directory was made for settings that make no sense");
+    ensure!(!data_dir.exists(), "a directory was created despite invalid settings");
     Ok(())
 }
 
 #[test]
-fn flags_that_are_none_end_with_the_usage() -> Result<()> {
+fn unknown_flags_exit_with_the_usage() -> Result<()> {
     for (argument, word) in [
         ("--prot=5000", "--port"),
         ("--port=99999", "99999"),
@@ -56,7 +56,7 @@ fn flags_that_are_none_end_with_the_usage() -> Result<()> {
 }
 
 #[test]
-fn a_file_of_settings_that_is_not_understood_is_named() -> Result<()> {
+fn an_invalid_settings_file_is_named() -> Result<()> {
     let place = tempfile::tempdir()?;
     let file = place.path().join("kvd.toml");
     let refused = |words: &[&str]| {
@@ -94,11 +94,11 @@ fn a_port_in_use_is_named() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_waits_for_zookeeper_and_says_so() -> Result<()> {
+async fn a_node_reports_that_it_waits_for_zookeeper() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     zookeeper.stop_all()?;
     let cluster = Cluster::builder().nodes(1).spawn(&zookeeper).await?;
-    let unready = wait_until(WAIT_TIMEOUT, "the node says what it waits for", async || {
+    let unready = wait_until(WAIT_TIMEOUT, "the node reports what it waits for", async || {
         let answer = cluster.http(0, "/health/ready").await?;
         let server = zookeeper.connect_string();
         ensure!(
@@ -114,7 +114,7 @@ async fn a_node_waits_for_zookeeper_and_says_so() -> Result<()> {
     let answer = Raw::client(cluster.endpoint(0))?.ask(1, put("early", "never"))?;
     let Response::Failed(failure) = &answer else { anyhow::bail!("answered {answer:?}") };
     ensure!(failure.code == ErrorCode::NotReady && failure.message.contains("ZooKeeper"), "{failure:?}");
-    wait_until(WAIT_TIMEOUT, "the log says so too", async || {
+    wait_until(WAIT_TIMEOUT, "the log reports it too", async || {
         let log = cluster.log(0)?;
         ensure!(log.lines().any(|line| line.contains("ZooKeeper")), "{log}");
         Ok(())

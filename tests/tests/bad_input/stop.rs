@@ -1,4 +1,4 @@
-//! The orderly end of a node.
+//! Graceful shutdown.
 
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -10,15 +10,15 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::raw::{Raw, put};
 
-/// A `kvd` that nobody has told where ZooKeeper is, or that waits for other nodes. Killed when it is dropped.
-struct Alone {
+/// A `kvd` that waits for ZooKeeper or for other nodes. Dropping it kills it.
+struct WaitingNode {
     child: Child,
     address: String,
     _ports: [ReservedPort; 2],
     _directory: tempfile::TempDir,
 }
 
-impl Alone {
+impl WaitingNode {
     fn start(zookeeper: &str) -> Result<Self> {
         let (directory, ports) = (tempfile::tempdir()?, [ReservedPort::reserve()?, ReservedPort::reserve()?]);
         let child = Command::new(kvd_binary()?)
@@ -37,15 +37,15 @@ impl Alone {
         })
     }
 
-    /// Waits until it says about itself what contains `words`.
-    async fn says(&self, words: &str) -> Result<()> {
-        let says = async || {
+    /// Waits until its status contains `words`.
+    async fn wait_for_status(&self, words: &str) -> Result<()> {
+        let wait_for_status = async || {
             let answer = Raw::client(&self.address)?.ask(1, Request::Status)?;
             let Response::Status(status) = answer else { bail!("answered {answer:?}") };
             ensure!(status.remarks.contains(words), "says {:?}", status.remarks);
             Ok(())
         };
-        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd says {words:?}"), says).await?)
+        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd reports {words:?}"), wait_for_status).await?)
     }
 
     fn send(&self, signal: Signal) -> Result<()> {
@@ -56,45 +56,45 @@ impl Alone {
     async fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
         self.send(signal)?;
         let ended = async || self.child.try_wait()?.context("it still runs");
-        Ok(wait_until(WAIT_TIMEOUT, "kvd ends", ended).await?)
+        Ok(wait_until(WAIT_TIMEOUT, "kvd has exited", ended).await?)
     }
 }
 
-impl Drop for Alone {
+impl Drop for WaitingNode {
     fn drop(&mut self) {
-        // An error means that it has ended before.
+        // An error means that it has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_being_formed_stops_when_told() -> Result<()> {
+async fn a_bootstrapping_node_stops_on_a_signal() -> Result<()> {
     for signal in [Signal::TERM, Signal::INT] {
-        let mut unreachable = Alone::start("127.0.0.1:1/none")?;
-        unreachable.says("waiting for ZooKeeper").await?;
+        let mut unreachable = WaitingNode::start("127.0.0.1:1/none")?;
+        unreachable.wait_for_status("waiting for ZooKeeper").await?;
         unreachable.send(Signal::HUP)?;
-        unreachable.says("waiting for ZooKeeper").await?;
+        unreachable.wait_for_status("waiting for ZooKeeper").await?;
         let ended = unreachable.end(signal).await?;
         ensure!(ended.code() == Some(0), "without ZooKeeper: {signal:?} ended it with {ended}");
     }
     let zookeeper = ZooKeeper::start(1)?;
-    let mut lonely = Alone::start(&format!("{}/lonely", zookeeper.connect_string()))?;
-    lonely.says("1 of 3 nodes").await?;
+    let mut lonely = WaitingNode::start(&format!("{}/lonely", zookeeper.connect_string()))?;
+    lonely.wait_for_status("1 of 3 nodes").await?;
     let ended = lonely.end(Signal::TERM).await?;
     ensure!(ended.code() == Some(0), "waiting for the others: SIGTERM ended it with {ended}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_told_to_stop_ends_well_and_comes_back() -> Result<()> {
+async fn a_member_stops_gracefully_and_restarts() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().start(&zookeeper).await?;
     cluster.client().put("key", "kept").await?;
     for node in [1, 2] {
         let answer = Raw::client(cluster.endpoint(node))?.ask(1, Request::Stop { at_once: false })?;
         ensure!(matches!(answer, Response::Stopping), "answered {answer:?}");
-        ensure!(cluster.wait_ended(node).await?.code() == Some(0), "a node that is told to stop ends well");
+        ensure!(cluster.wait_ended(node).await?.code() == Some(0), "unclean exit after a stop request");
     }
     for node in [1, 2] {
         cluster.start_node(node)?;
@@ -102,20 +102,19 @@ async fn a_member_that_is_told_to_stop_ends_well_and_comes_back() -> Result<()> 
     cluster.wait_ready().await?;
     ensure!(cluster.client().get("key").await?.value.is_some_and(|value| value.value == "kept"));
     for node in 0..cluster.size() {
-        ensure!(cluster.terminate(node).await?.code() == Some(0), "SIGTERM ends a member well");
+        ensure!(cluster.terminate(node).await?.code() == Some(0), "unclean exit after SIGTERM");
     }
     Ok(cluster.end().await?)
 }
 
-/// A node that stops does not leave its clients in doubt about what the leader is about to answer.
+/// A stopping node waits for the outcome of forwarded writes, so that its clients get a definite answer.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_waits_for_the_writes_that_it_handed_on() -> Result<()> {
+async fn a_stopping_node_waits_for_forwarded_writes() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().proxied().start(&zookeeper).await?;
     let leader = cluster.leader().await?;
     let (stops, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    // Of its replicas the leader needs one, and neither has the write yet: one is paused, the other hears
-    // nothing.
+    // The leader needs one follower, and neither has the write: one is paused, the other partitioned.
     cluster.pause(other)?;
     cluster.cut(leader, stops).await?;
     let mut raw = Raw::client(cluster.endpoint(stops))?;

@@ -5,7 +5,7 @@ use quorumkv_tests::dev::{Dev, Ports, command, until_none_in};
 use rustix::process::Signal;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_start_deletes_what_one_that_was_killed_has_left_and_nothing_else() -> Result<()> {
+async fn the_next_start_deletes_only_the_leftovers_of_a_killed_run() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);
     let arguments = ports.flags();
     let start = || -> Result<_> {
@@ -13,7 +13,7 @@ async fn the_next_start_deletes_what_one_that_was_killed_has_left_and_nothing_el
         command.env("TMPDIR", place.path());
         Ok(command)
     };
-    // Somebody's, although it is called like ours.
+    // A user's directory with a similar name.
     let foreign = place.path().join("kvd-dev-notes");
     std::fs::create_dir(&foreign)?;
     std::fs::write(foreign.join("dev.json"), "my notes on it")?;
@@ -32,7 +32,7 @@ async fn the_next_start_deletes_what_one_that_was_killed_has_left_and_nothing_el
     dev.until_begun().await?;
     dev.until(&format!("deleted {}, which was left by a killed kvd dev", left.display())).await?;
     ensure!(!left.exists());
-    // This one finds the ports in use, and looks round before it does.
+    // This start cleans up before it fails on the ports in use.
     let second = start()?.output()?;
     ensure!(second.status.code() == Some(1), "{second:?}");
     ensure!(dev.directory()?.join("node-2").exists(), "the one that runs keeps its directory");

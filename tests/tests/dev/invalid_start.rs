@@ -6,14 +6,14 @@ use std::process::Output;
 use anyhow::{Result, ensure};
 use quorumkv_tests::dev::{Dev, Ports, command_that_survives_limits, run};
 
-/// Checks that `kvd dev` does not start, with this exit code, and says why in one line with all these words.
+/// Checks that `kvd dev` fails with this exit code and a one-line error that contains all these words.
 fn expect_refusal(arguments: &[String], code: i32, words: &[&str]) -> Result<()> {
     refuses(&run(arguments)?, arguments, code, words)
 }
 
 fn refuses(output: &Output, arguments: &[String], code: i32, words: &[&str]) -> Result<()> {
     let reason = String::from_utf8(output.stderr.clone())?;
-    ensure!(output.status.code() == Some(code), "{arguments:?} ended with {}: {reason}", output.status);
+    ensure!(output.status.code() == Some(code), "{arguments:?} exited with {}: {reason}", output.status);
     ensure!(reason.lines().count() == 1 && reason.starts_with("kvd: "), "{arguments:?}: {reason}");
     for word in words {
         ensure!(reason.contains(word), "{word:?} is not in {reason}");
@@ -40,7 +40,7 @@ fn a_port_in_use_is_named_and_nothing_is_left_behind() -> Result<()> {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() -> Result<()> {
+fn invalid_options_are_refused() -> Result<()> {
     let place = tempfile::tempdir()?;
     std::fs::write(place.path().join("letter.txt"), "dear")?;
     let foreign = format!("--data-dir={}", place.path().display());
@@ -63,7 +63,7 @@ fn what_makes_no_sense_is_refused() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_start_that_fails_leaves_a_directory_for_the_next() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);
-    // One that has to be made, and one that is there and empty.
+    // A directory that does not exist, and an empty one.
     let directory = place.path().join("cluster");
     for exists in [false, true] {
         if exists {

@@ -6,13 +6,13 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use zookeeper_client::Client;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_its_keeper_the_cluster_goes_on_until_that_is_back() -> Result<()> {
+async fn the_cluster_serves_while_its_keeper_is_down() -> Result<()> {
     let ports = Ports::reserve()?;
     let dev = Dev::spawn(command_that_survives_limits(&ports.flags(), "")?)?;
     dev.until_begun().await?;
     let [put, get, kill] = dev.pasteable()?;
 
-    // From now on no file of its process can be written, and the keeper's log is the one that has to be.
+    // From now on all file writes of the process fail, including those to the keeper's log.
     let unlimited = limit_files(&dev, Some(0))?;
     let keeper = format!("127.0.0.1:{}", ports.keeper());
     let asks = tokio::spawn(async move { Client::connect(&keeper).await.is_ok() });
@@ -32,7 +32,7 @@ async fn without_its_keeper_the_cluster_goes_on_until_that_is_back() -> Result<(
     Ok(())
 }
 
-/// Sets how large files of the process may become, in bytes; returns how large they might be before.
+/// Sets the file size limit of the process, in bytes, and returns the previous one.
 fn limit_files(dev: &Dev, bytes: Option<u64>) -> Result<Option<u64>> {
     let process = Pid::from_raw(dev.id()?.try_into()?).context("a process has an id")?;
     let before = rustix::process::getrlimit(Resource::Fsize);

@@ -5,7 +5,7 @@ use quorumkv_tests::dev::{Dev, Ports, paste, processes_in, run, send, until_none
 use rustix::process::Signal;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_come_back_and_so_does_everything_whatever_ended_it() -> Result<()> {
+async fn nodes_and_the_cluster_restart_after_any_kind_of_exit() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);
     let directory = place.path().join("cluster");
     let data_dir = format!("--data-dir={}", directory.display());
@@ -29,7 +29,7 @@ async fn nodes_come_back_and_so_does_everything_whatever_ended_it() -> Result<()
     dev.until_nth(3, "leads (epoch").await?;
     ensure!(paste(&get)?.stdout.starts_with(b"hello"));
     dev.signal(Signal::TERM)?;
-    ensure!(dev.end().await?.code() == Some(0), "SIGTERM ends it well");
+    ensure!(dev.end().await?.code() == Some(0), "unclean exit after SIGTERM");
     ensure!(processes_in(&directory)?.is_empty());
     drop(dev);
 
@@ -41,7 +41,7 @@ async fn nodes_come_back_and_so_does_everything_whatever_ended_it() -> Result<()
     let second = run(std::slice::from_ref(&data_dir))?;
     ensure!(second.status.code() == Some(1));
     ensure!(String::from_utf8(second.stderr)?.contains("another kvd dev runs in"));
-    // Nothing can be done by one that is killed; its nodes notice.
+    // A killed `kvd dev` cannot clean up; its nodes notice and exit.
     dev.signal(Signal::KILL)?;
     dev.end().await?;
     until_none_in(&directory).await?;
@@ -67,7 +67,7 @@ async fn nodes_come_back_and_so_does_everything_whatever_ended_it() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_cannot_start_ends_the_rest_and_says_why() -> Result<()> {
+async fn a_node_that_cannot_start_stops_the_cluster_with_the_reason() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);
     let directory = place.path().join("cluster");
     let [base_port, keeper_port] = ports.flags();

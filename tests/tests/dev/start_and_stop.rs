@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use zookeeper_client::Client;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_it_prints_can_be_pasted_and_it_tells_what_comes_of_it() -> Result<()> {
+async fn printed_commands_work_and_their_effects_are_reported() -> Result<()> {
     let ports = Ports::reserve()?;
     let dev = Dev::start(&ports.flags())?;
     dev.until_begun().await?;
@@ -49,7 +49,7 @@ async fn what_it_prints_can_be_pasted_and_it_tells_what_comes_of_it() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_it_prints_finds_all_of_five_nodes() -> Result<()> {
+async fn printed_commands_reach_all_five_nodes() -> Result<()> {
     let ports = Ports::reserve()?;
     let [base_port, keeper_port] = ports.flags();
     let dev = Dev::start(&["--nodes=5".to_owned(), base_port, keeper_port])?;
@@ -71,7 +71,7 @@ async fn what_it_prints_finds_all_of_five_nodes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_zookeeper_takes_the_keepers_place_and_is_left_as_it_was() -> Result<()> {
+async fn an_external_zookeeper_replaces_the_keeper_and_is_cleaned_up() -> Result<()> {
     let ports = Ports::reserve()?;
     let zookeeper = ZooKeeper::start(1)?;
     let client = Client::connect(&zookeeper.connect_string()).await?;
@@ -91,7 +91,7 @@ async fn a_real_zookeeper_takes_the_keepers_place_and_is_left_as_it_was() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_node_is_told_and_does_not_hold_up_the_end() -> Result<()> {
+async fn a_frozen_node_is_reported_and_does_not_block_shutdown() -> Result<()> {
     let ports = Ports::reserve()?;
     let dev = Dev::start(&ports.flags())?;
     dev.until_begun().await?;
@@ -113,7 +113,7 @@ fn health(port: u16) -> Result<String> {
 
 /// A script that retries `kill-leader` hits the leader before `kvd dev` has seen all nodes serve.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_killed_while_the_cluster_starts_ends_nothing_else() -> Result<()> {
+async fn killing_a_node_during_startup_does_not_stop_the_cluster() -> Result<()> {
     for signal in [Signal::KILL, Signal::TERM] {
         let (ports, directory) = (Ports::reserve()?, tempfile::tempdir()?);
         let zookeeper = ZooKeeper::start(1)?;

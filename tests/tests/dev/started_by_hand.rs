@@ -1,4 +1,4 @@
-//! Nodes that the user starts in place of those that have ended.
+//! Nodes that the user restarts by hand.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_is_not_ready_is_waited_for_at_the_end() -> Result<()> {
+async fn shutdown_waits_for_a_node_that_is_not_ready() -> Result<()> {
     let ports = Ports::reserve()?;
     let mut dev = Dev::start(&ports.flags())?;
     dev.until_begun().await?;
@@ -35,7 +35,7 @@ async fn one_that_is_not_ready_is_waited_for_at_the_end() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
+async fn a_node_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
     let ports = Ports::reserve()?;
     let mut dev = Dev::start(&ports.flags())?;
     dev.until_begun().await?;
@@ -53,24 +53,24 @@ async fn one_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
     ensure!(directory.join("dev.json").exists());
     by_hand.kill()?;
     by_hand.wait()?;
-    // Nobody uses it any more, and it was to be temporary.
+    // The temporary directory is no longer in use.
     fs::remove_dir_all(directory)?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restart_replaces_one_that_has_ended() -> Result<()> {
+async fn restart_replaces_a_node_that_has_exited() -> Result<()> {
     let ports = Ports::reserve()?;
     let dev = Dev::start(&[&ports.flags()[..], &["--restart".to_owned()]].concat())?;
     dev.until_begun().await?;
     let directory = dev.directory()?;
     let mut by_hand = replace(&directory).await?;
     dev.until("serves again, started manually").await?;
-    // When it is the turn of `kvd dev`, it finds somebody there.
+    // `kvd dev` finds the node already running when its restart is due.
     let printed = dev.printed();
     let pause = printed.lines().rev().find_map(|line| line.split("restarting it in ").nth(1));
     let seconds: u64 =
-        pause.and_then(|pause| pause.strip_suffix('s')?.parse().ok()).context("it says when")?;
+        pause.and_then(|pause| pause.strip_suffix('s')?.parse().ok()).context("the delay was not printed")?;
     sleep(Duration::from_secs(seconds + 1)).await;
     ensure!(processes_in(&directory)?.contains(&by_hand.id()), "it was left alone");
     send(by_hand.id(), Signal::KILL)?;
@@ -85,7 +85,7 @@ async fn restart_replaces_one_that_has_ended() -> Result<()> {
     Ok(())
 }
 
-/// Kills node 0 and starts it by hand, until that was quicker than `kvd dev`, whose pauses grow.
+/// Kills node 0 and starts it by hand, until that wins the race against the backoff of `kvd dev`.
 async fn replace(directory: &Path) -> Result<Child> {
     loop {
         let runs = async || process_of(directory, 0)?.context("it does not run");
@@ -97,7 +97,7 @@ async fn replace(directory: &Path) -> Result<Child> {
             ensure!(process_of(directory, 0)? != Some(node), "it still runs");
             Ok(())
         };
-        wait_until(WAIT_TIMEOUT, "node 0 has ended", gone).await?;
+        wait_until(WAIT_TIMEOUT, "node 0 has exited", gone).await?;
         let mut command = Command::new(words.next().context("a program")?);
         let mut by_hand = command.args(words).stdin(Stdio::null()).stderr(Stdio::null()).spawn()?;
         let decided = async || match by_hand.try_wait()? {
@@ -110,7 +110,7 @@ async fn replace(directory: &Path) -> Result<Child> {
     }
 }
 
-/// Fails unless a process has its log below this directory open: then the lock on it is its own.
+/// Fails unless the process has its log under this directory open, and therefore holds the lock.
 fn uses(process: u32, directory: &Path) -> Result<()> {
     let files = fs::read_dir(format!("/proc/{process}/fd"))?;
     let is_log = |path: PathBuf| path.starts_with(directory) && path.iter().any(|part| part == "log");

@@ -10,7 +10,7 @@ use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::zookeeper::Slot;
 use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate, Error};
 
-/// How long a server may take until it says what is wrong.
+/// The deadline for a server to log a problem.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The writes of each client in a row.
@@ -26,14 +26,14 @@ fn leader(servers: &[Keeperd]) -> Result<usize> {
     servers.iter().position(leads).context("somebody leads")
 }
 
-/// A number that grows with each leader: the upper half of the last transaction's.
+/// The epoch: the upper half of the last zxid.
 fn elections(server: &Keeperd) -> Result<u64> {
     let answer = server.ask("srvr")?;
     let zxid = answer.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).context("a zxid")?;
     Ok(u64::from_str_radix(zxid, 16)? >> 32)
 }
 
-/// Writes in a row, and says which.
+/// Writes sequentially, and returns what was written.
 async fn write(client: &Client, name: &str) -> Result<Vec<String>> {
     let mode = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let mut written = Vec::new();
@@ -62,7 +62,7 @@ async fn survive(count: usize) -> Result<()> {
     servers[follower].kill()?;
     written.extend(write(&clients[first], "without-a-follower").await?);
     servers[follower].start_again()?;
-    ensure!(elections(&servers[first])? == before, "nobody is elected because a follower died");
+    ensure!(elections(&servers[first])? == before, "the death of a follower caused an election");
 
     servers[first].kill()?;
     for (i, client) in clients.iter().enumerate().filter(|(i, _)| ![first, follower].contains(i)) {
@@ -94,7 +94,7 @@ async fn ensembles_of_every_size_survive_the_death_of_a_follower_and_of_the_lead
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_lose_their_disks_one_after_the_other_get_their_places_back() -> Result<()> {
+async fn servers_that_lose_their_disks_in_turn_rejoin_as_voters() -> Result<()> {
     let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
@@ -127,7 +127,7 @@ async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> 
     servers[0].start_again()?;
     let client = connect(&servers[0]).await?;
     let written = write(&client, "alone").await?;
-    // Its log no longer has the beginning, so that the others need a snapshot.
+    // Its log is trimmed, so the others need a snapshot.
     let large = vec![b'x'; 900 << 10];
     for _ in 0..120 {
         client.set_data("/alone-0", &large, None).await?;
@@ -136,7 +136,7 @@ async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> 
     servers[0].kill()?;
     servers[0].set_list(1, &list);
     servers.iter_mut().try_for_each(Keeperd::spawn)?;
-    // Its client goes on with its session meanwhile.
+    // Its client keeps its session meanwhile.
     let more = write(&client, "growing").await?;
     for server in &mut servers[1..] {
         server.wait_until("srvr", "Mode: follower")?;
@@ -170,21 +170,21 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
         server.set_list(i + 1, &list);
         server.spawn()?;
     }
-    // At least one of them ends, so that no client can write to both.
+    // At least one of them exits, so that no client can write to both.
     let refusal = "both have data that began without the other";
     let started = Instant::now();
     while !servers.iter().any(|server| server.log().contains(refusal)) {
-        ensure!(started.elapsed() < WAIT_TIMEOUT, "both go on: {}", servers[0].log());
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "both keep running: {}", servers[0].log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
 }
 
-/// Waits until the log of a server says this.
-async fn says(server: &Keeperd, what: &str) -> Result<()> {
+/// Waits until a server's log contains this text.
+async fn wait_for_log(server: &Keeperd, what: &str) -> Result<()> {
     let started = Instant::now();
     while !server.log().contains(what) {
-        ensure!(started.elapsed() < WAIT_TIMEOUT, "it does not say {what:?}: {}", server.log());
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "the log lacks {what:?}: {}", server.log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -196,28 +196,28 @@ async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -
     let mut servers = Keeperd::plan_ensemble(3, &["--tick-time=500ms"])?;
     let list = servers[0].list();
     servers[0].spawn()?;
-    says(&servers[0], "missing=\"2 at 127.0.0.1:").await?;
-    says(&servers[0], "; 3 at 127.0.0.1:").await?;
-    // The operator has forgotten one.
+    wait_for_log(&servers[0], "missing=\"2 at 127.0.0.1:").await?;
+    wait_for_log(&servers[0], "; 3 at 127.0.0.1:").await?;
+    // The operator has omitted a server.
     servers[1].set_list(2, &list[..2]);
     servers[1].spawn()?;
-    says(&servers[1], "another server has another list").await?;
+    wait_for_log(&servers[1], "another server has another list").await?;
     servers[1].kill()?;
-    // And has mixed up two numbers.
+    // The operator has swapped two ids.
     let swapped = [list[1].replace("server.2", "server.1"), list[0].replace("server.1", "server.2")];
     servers[1].set_list(1, &swapped);
     servers[1].spawn()?;
-    says(&servers[1], "this data directory is that of server 2, and --id is 1").await?;
+    wait_for_log(&servers[1], "this data directory is that of server 2, and --id is 1").await?;
     servers[1].stop()?;
     servers[1].lose_disk()?;
     servers[1].spawn()?;
     // A client that asks the other first sees it.
-    says(&servers[1], "is server 1 by its own account").await?;
+    wait_for_log(&servers[1], "is server 1 by its own account").await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nonsense_and_a_full_disk_disturb_nobody() -> Result<()> {
+async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
     let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
@@ -230,7 +230,7 @@ async fn nonsense_and_a_full_disk_disturb_nobody() -> Result<()> {
     let client = connect(&servers[1]).await?;
     client.set_data("/before-0", b"x", None).await?;
 
-    // The disk of the leader has less room than it needs.
+    // The leader's disk is below its free-space limit.
     let full = leader(&servers)?;
     servers[full].kill()?;
     servers[full].add_argument("--min-free-mib=1000000000");
@@ -238,7 +238,7 @@ async fn nonsense_and_a_full_disk_disturb_nobody() -> Result<()> {
     servers[full].wait_until_led()?;
     let client = connect(&servers[(full + 1) % 3]).await?;
     let mode = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    says(&servers[full], "is nearly full").await?;
+    wait_for_log(&servers[full], "is nearly full").await?;
     write(&client, "one-full").await?;
 
     // With a second one, no quorum has free space.
@@ -250,7 +250,7 @@ async fn nonsense_and_a_full_disk_disturb_nobody() -> Result<()> {
     let started = Instant::now();
     while client.create("/more", b"", &mode).await.is_ok() {
         client.delete("/more", None).await?;
-        ensure!(started.elapsed() < WAIT_TIMEOUT, "writes go on although two disks are full");
+        ensure!(started.elapsed() < WAIT_TIMEOUT, "writes succeed although two disks are full");
     }
     ensure!(client.get_data("/before-0").await?.0 == b"x");
     client.delete(&format!("/{}", written[1]), None).await?;
@@ -290,7 +290,7 @@ async fn the_super_user_adds_and_removes_servers() -> Result<()> {
     let version = i64::from_str_radix(text.rsplit_once("version=").context("a version")?.1, 16)?;
     ensure!(client.update_ensemble(change(fourth, ""), Some(version + 1)).await == Err(Error::BadVersion));
 
-    // The leader itself goes. A client of that server loses the connection, and not the list.
+    // The leader itself is removed. Its clients lose the connection, but the change is applied.
     let old = leader(&servers)?;
     let number = (old + 1).to_string();
     let through_it = connect(&servers[old]).await?;
@@ -310,7 +310,7 @@ async fn the_super_user_adds_and_removes_servers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_server_is_enough_to_begin_anew_after_the_loss_of_a_majority() -> Result<()> {
+async fn one_server_can_force_a_new_ensemble_after_quorum_loss() -> Result<()> {
     let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
@@ -329,7 +329,7 @@ async fn one_server_is_enough_to_begin_anew_after_the_loss_of_a_majority() -> Re
         ensure!(written.iter().all(|znode| found.contains(znode)), "only {found:?}");
     }
     ensure!(elections(&servers[0])? > before + 1000, "the lost servers may have issued these zxids");
-    // The flag does nothing more.
+    // The flag has no further effect.
     let more = write(&connect(&servers[1]).await?, "after").await?;
     servers[0].kill()?;
     servers[0].start_again()?;

@@ -15,7 +15,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 /// Clients for each server.
 const CLIENTS: u32 = 3;
-/// Fewer than clients, so that they meet.
+/// Fewer than clients, to cause contention.
 const ZNODES: usize = 5;
 /// The run lasts this long, and longer on a busy machine, until enough leaders were killed.
 const RUN_TIME: Duration = Duration::from_secs(12);

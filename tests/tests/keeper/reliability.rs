@@ -18,9 +18,9 @@ const KILLS: u32 = 100;
 const SERVING_MS: u64 = 300;
 /// How long anybody waits for the server to be back.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// For sessions that are to live through everything.
+/// The timeout of sessions that must survive.
 const LONG_MS: i32 = 60_000;
-/// For sessions that are left to die.
+/// The timeout of sessions that must expire.
 const SHORT_MS: i32 = 400;
 
 /// Small snapshots, so that many are taken, and short ticks, so that sessions can be short.
@@ -58,7 +58,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
         world.stop.store(true, Ordering::Relaxed);
         for worker in workers {
             let done = worker.join().expect("no panic in a worker")?;
-            // One that never got through would prove nothing.
+            // A worker without successful requests proves nothing.
             ensure!(done > u64::from(KILLS), "a worker has had only {done} answers");
         }
         killed.map(drop)
@@ -79,7 +79,7 @@ struct World {
 }
 
 impl World {
-    fn goes_on(&self) -> bool {
+    fn is_running(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }
 
@@ -95,7 +95,7 @@ impl World {
 
 fn kills(world: &World, keeperd: &mut Keeperd) -> Result<u64> {
     for kill in 0..KILLS {
-        if !world.goes_on() {
+        if !world.is_running() {
             break;
         }
         thread::sleep(Duration::from_millis(fastrand::u64(20..SERVING_MS)));
@@ -105,7 +105,7 @@ fn kills(world: &World, keeperd: &mut Keeperd) -> Result<u64> {
     Ok(0)
 }
 
-/// A session that goes on over every restart.
+/// A session that is resumed after every restart.
 struct Survivor<'a> {
     world: &'a World,
     session: Session,
@@ -121,7 +121,7 @@ impl<'a> Survivor<'a> {
         })
     }
 
-    /// Asks once. Nothing if the connection broke, so that nobody knows whether it was done.
+    /// Sends a request once. `None` if the connection broke, which leaves the outcome unknown.
     fn ask(&mut self, op: i32, body: &[u8]) -> Result<Option<Answer>> {
         if let Ok(answer) = self.session.call(op, body) {
             self.answers += 1;
@@ -134,8 +134,8 @@ impl<'a> Survivor<'a> {
         Ok(None)
     }
 
-    /// Asks until there is an answer: for what can be asked twice.
-    fn insist(&mut self, op: i32, body: &[u8]) -> Result<Answer> {
+    /// Retries an idempotent request until it is answered.
+    fn retry(&mut self, op: i32, body: &[u8]) -> Result<Answer> {
         loop {
             if let Some(answer) = self.ask(op, body)? {
                 return Ok(answer);
@@ -144,7 +144,7 @@ impl<'a> Survivor<'a> {
     }
 
     fn data(&mut self, path: &str) -> Result<Option<Vec<u8>>> {
-        let answer = self.insist(op::GET_DATA, &body::watched(path, false))?;
+        let answer = self.retry(op::GET_DATA, &body::watched(path, false))?;
         match answer.reply.error {
             0 => Ok(Some(Decoder::new(&answer.reply.body).buffer()?.unwrap_or_default().to_vec())),
             -101 => Ok(None),
@@ -153,7 +153,7 @@ impl<'a> Survivor<'a> {
     }
 }
 
-/// Connects, as often as it takes. A session that cannot be gone on with is an error.
+/// Retries until connected. A session that cannot be resumed is an error.
 fn connect(world: &World, hello: &Hello) -> Result<Session> {
     let started = Instant::now();
     loop {
@@ -163,7 +163,7 @@ fn connect(world: &World, hello: &Hello) -> Result<Session> {
         });
         match welcome {
             Ok((connection, Some(welcome))) => {
-                ensure!(welcome.timeout_ms > 0, "session {:x} is said to be over", hello.session);
+                ensure!(welcome.timeout_ms > 0, "session {:x} was reported as expired", hello.session);
                 return Ok(Session::over(connection, welcome, hello.last_zxid));
             }
             Ok((_, None)) | Err(_) if started.elapsed() < WAIT_TIMEOUT => {
@@ -182,7 +182,7 @@ fn sequential(world: &World, worker: u32) -> Result<u64> {
     let mut survivor = Survivor::start(world)?;
     let mut kept = BTreeMap::new();
     for count in 0_u64.. {
-        if !world.goes_on() {
+        if !world.is_running() {
             break;
         }
         let token = format!("{worker}-{count}").into_bytes();
@@ -190,13 +190,13 @@ fn sequential(world: &World, worker: u32) -> Result<u64> {
         let Some(answer) = survivor.ask(op::CREATE, &create)? else { continue };
         ensure!(answer.reply.error == 0, "a creation fails with {}", answer.reply.error);
         let path = Decoder::new(&answer.reply.body).string()?;
-        let is_new = world.numbers.lock().expect("nobody panics").insert(path.clone());
+        let is_new = world.numbers.lock().expect("no worker panics").insert(path.clone());
         ensure!(is_new, "{path} is given a second time");
         if count % 2 == 0 {
             kept.insert(path, token);
         } else {
-            let deleted = survivor.insist(op::DELETE, &body::numbered(&path, -1))?;
-            // The first attempt may have been done without anybody knowing.
+            let deleted = survivor.retry(op::DELETE, &body::numbered(&path, -1))?;
+            // The first attempt may have succeeded unacknowledged.
             ensure!(matches!(deleted.reply.error, 0 | -101), "a deletion fails with {}", deleted.reply.error);
         }
     }
@@ -211,11 +211,11 @@ fn sequential(world: &World, worker: u32) -> Result<u64> {
 fn setting(world: &World, worker: u32) -> Result<u64> {
     let mut survivor = Survivor::start(world)?;
     let path = format!("/set/{worker}");
-    let created = survivor.insist(op::CREATE, &body::create(&path, Some(b"0"), &open_acl(), 0))?;
+    let created = survivor.retry(op::CREATE, &body::create(&path, Some(b"0"), &open_acl(), 0))?;
     ensure!(matches!(created.reply.error, 0 | -110), "{created:?}");
     let mut acknowledged = 0;
     let mut count = 0_u64;
-    while world.goes_on() {
+    while world.is_running() {
         count += 1;
         let set = survivor.ask(op::SET_DATA, &body::set(&path, Some(count.to_string().as_bytes()), -1))?;
         match set {
@@ -236,18 +236,18 @@ fn setting(world: &World, worker: u32) -> Result<u64> {
     Ok(survivor.answers)
 }
 
-/// Leaves sessions with ephemeral znodes to die, and keeps one that must not.
+/// Abandons sessions with ephemeral znodes, and keeps one session that must survive.
 fn ephemeral(world: &World) -> Result<u64> {
     let mut survivor = Survivor::start(world)?;
     let mine = "/ephemeral/of-a-survivor";
-    let created = survivor.insist(op::CREATE, &body::create(mine, None, &open_acl(), 1))?;
+    let created = survivor.retry(op::CREATE, &body::create(mine, None, &open_acl(), 1))?;
     ensure!(matches!(created.reply.error, 0 | -110), "{created:?}");
     for count in 0_u64.. {
-        if !world.goes_on() {
+        if !world.is_running() {
             break;
         }
         let mut short = connect(world, &Hello { timeout_ms: SHORT_MS, ..Hello::default() })?;
-        // It is no matter whether that gets through: the session is left alone either way.
+        // The outcome does not matter: the session is abandoned either way.
         let path = format!("/ephemeral/{count}");
         let _ = short.call(op::CREATE, &body::create(&path, None, &open_acl(), 1));
         ensure!(survivor.data(mine)?.is_some(), "the znode of a living session is gone");
@@ -255,12 +255,12 @@ fn ephemeral(world: &World) -> Result<u64> {
     Ok(survivor.answers)
 }
 
-/// Creates and deletes; what was acknowledged last is so in the end.
+/// Creates and deletes znodes; the final state must match the last acknowledgements.
 fn plain(world: &World) -> Result<u64> {
     let mut survivor = Survivor::start(world)?;
     let mut expected = BTreeMap::new();
     for count in 0_u64.. {
-        if !world.goes_on() {
+        if !world.is_running() {
             break;
         }
         let path = format!("/plain/{}", count % 50);
@@ -270,7 +270,7 @@ fn plain(world: &World) -> Result<u64> {
         } else {
             (op::CREATE, body::create(&path, Some(b"x"), &open_acl(), 0))
         };
-        let answer = survivor.insist(op, &body)?;
+        let answer = survivor.retry(op, &body)?;
         let done_before = if there { -101 } else { -110 };
         ensure!(answer.reply.error == 0 || answer.reply.error == done_before, "{path}: {answer:?}");
         expected.insert(path, !there);
@@ -281,8 +281,8 @@ fn plain(world: &World) -> Result<u64> {
     Ok(survivor.answers)
 }
 
-/// All sessions are over: some were left to die, the others' connections are closed and they have to be
-/// waited for no longer than the short ones.
+/// Checks that all ephemeral znodes disappear within the short timeout, once every session is abandoned or
+/// closed.
 fn ephemerals_are_gone(world: &World) -> Result<()> {
     let mut session = Session::start(&world.address)?;
     let started = Instant::now();

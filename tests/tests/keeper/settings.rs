@@ -8,11 +8,11 @@ use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::keeperd::raw::{Session, body, op, open_acl};
 
-/// How long what is due may take.
+/// The deadline for an expiry.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn used_containers_and_old_znodes_go_by_themselves_also_after_a_kill() -> Result<()> {
+fn empty_containers_and_ttl_znodes_expire_even_after_a_kill() -> Result<()> {
     let mut keeperd = Keeperd::start(&["--container-check-interval", "100ms"])?;
     let mut session = Session::start(&keeperd.address())?;
     let container = |path: &str| body::create(path, None, &open_acl(), 4);
@@ -35,8 +35,8 @@ fn used_containers_and_old_znodes_go_by_themselves_also_after_a_kill() -> Result
         let listed = session.ok(op::GET_CHILDREN, &body::watched("/r", false))?;
         let mut names = Decoder::new(&listed).vector(Decoder::string)?;
         names.sort_unstable();
-        // A container that never had children, a znode with children and one whose time has not come: they
-        // stay.
+        // These stay: a container that never had children, a znode with children, and one with an unexpired
+        // TTL.
         if names == ["fresh", "lasting", "parent"] {
             break;
         }

@@ -1,4 +1,4 @@
-//! Writes sent to any node end at the leader; every key is readable at every node, with its version.
+//! Writes sent to any node reach the leader; every key is readable at every node, with its version.
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Outcome, Version};
@@ -7,7 +7,7 @@ use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_any_node_is_given_every_node_returns_with_its_version() -> Result<()> {
+async fn a_write_at_any_node_is_readable_at_every_node() -> Result<()> {
     let zookeeper = ZooKeeper::start(3)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let leader = cluster.leader().await?;
@@ -34,13 +34,13 @@ async fn what_any_node_is_given_every_node_returns_with_its_version() -> Result<
 
     let all = wait_identical(&cluster).await?;
     ensure!(all.values().map(|value| value.version).collect::<Vec<_>>() == versions);
-    local_reads_say_how_old_they_are(&cluster, versions[0]).await?;
-    metrics_tell_what_is_asked_for_first(&cluster, leader).await?;
+    local_reads_report_their_staleness(&cluster, versions[0]).await?;
+    metrics_cover_the_main_indicators(&cluster, leader).await?;
     cluster.end().await?;
     Ok(())
 }
 
-async fn metrics_tell_what_is_asked_for_first(cluster: &Cluster, leader: usize) -> Result<()> {
+async fn metrics_cover_the_main_indicators(cluster: &Cluster, leader: usize) -> Result<()> {
     let refused = cluster.client_of(&[leader]).put("", "value").await;
     ensure!(refused.is_err(), "an empty key was written");
     let told = async || -> Result<()> {
@@ -64,7 +64,7 @@ async fn metrics_tell_what_is_asked_for_first(cluster: &Cluster, leader: usize) 
     Ok(())
 }
 
-async fn local_reads_say_how_old_they_are(cluster: &Cluster, version: Version) -> Result<()> {
+async fn local_reads_report_their_staleness(cluster: &Cluster, version: Version) -> Result<()> {
     for i in 0..cluster.size() {
         let client = cluster.client_of(&[i]);
         let aged = async || -> Result<()> {

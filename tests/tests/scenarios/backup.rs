@@ -1,4 +1,4 @@
-//! Backups show one moment of a cluster that is written to, and fill another cluster with the same content.
+//! A backup under write load is a consistent snapshot, and restores into another cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -44,7 +44,7 @@ fn records(file: &Path) -> Result<BTreeMap<String, String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_under_load_shows_one_moment_and_fills_another_cluster() -> Result<()> {
+async fn a_backup_under_load_is_consistent_and_restores_into_another_cluster() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let folder = tempfile::tempdir()?;

@@ -71,7 +71,7 @@ async fn exchange<T: Serialize + DeserializeOwned>(
     loop {
         let mut body = vec![0; stream.read_u32().await? as usize];
         stream.read_exact(&mut body).await?;
-        // An empty frame only says that the node is at work.
+        // An empty frame is a keepalive.
         if !body.is_empty() {
             return Ok(frame::decode(&body)?);
         }

@@ -7,11 +7,10 @@ use quorumkv_client::Client;
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-/// Much less than a client waits by itself for a node that says nothing, and much more than it takes to ask
-/// another.
+/// Far below the client's own timeout for a silent node, and far above the time of a redirect.
 const REDIRECT_WITHIN: Duration = Duration::from_secs(8);
 
-/// Clients that know nothing of each other: some begin with the node that is cut off.
+/// Independent clients, some of which start at the partitioned node.
 const CLIENTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,7 +20,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
     let leader = cluster.leader().await?;
     let (cut_off, other) = ((leader + 1) % 3, (leader + 2) % 3);
 
-    part(&cluster, cut_off, leader).await?;
+    partition(&cluster, cut_off, leader).await?;
     // A client that knows only this node is told where the leader is.
     let alone = cluster.client_of(&[cut_off]).with_timeout(REDIRECT_WITHIN);
     for number in 0..3 {
@@ -29,7 +28,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
     }
     each_is_served(&cluster, "without the leader").await?;
 
-    part(&cluster, cut_off, other).await?;
+    partition(&cluster, cut_off, other).await?;
     each_is_served(&cluster, "without anybody").await?;
     cluster.heal_all();
     cluster.wait_ready().await?;
@@ -37,7 +36,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
 }
 
 /// Cuts all links between two nodes.
-async fn part(cluster: &Cluster, one: usize, other: usize) -> Result<()> {
+async fn partition(cluster: &Cluster, one: usize, other: usize) -> Result<()> {
     cluster.cut(one, other).await?;
     Ok(cluster.cut(other, one).await?)
 }

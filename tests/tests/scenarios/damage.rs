@@ -16,19 +16,18 @@ use xxhash_rust::xxh3::xxh3_64;
 /// get files of their own.
 const VALUE_BYTES: usize = 7 << 10;
 
-/// Tables from this size on are those of the data: smaller ones soon are merged with others.
+/// The minimum size of a data table; smaller ones are soon compacted.
 const LARGE: u64 = 4 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_tables_change_is_repaired_by_the_leader() -> Result<()> {
+async fn a_follower_with_corrupt_tables_is_repaired() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     let follower = (cluster.leader().await? + 1) % 3;
     flip_tables(&cluster, follower).await?;
     let found = repaired(&cluster, follower, DamagedPart::State).await?;
-    // By the table that is read back, or by a task that needs its content: a comparison, or a merge of
-    // tables.
+    // The scrubber finds it, or a task that reads the table: a comparison or a compaction.
     let known = ["does not match its checksum", "cannot read the state", "cannot store applied entries"];
     ensure!(known.iter().any(|known| found.what.contains(known)), "it says {:?}", found.what);
     load.progress(100).await?;
@@ -46,7 +45,7 @@ async fn a_follower_whose_tables_change_is_repaired_by_the_leader() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_large_values_change_is_repaired_by_the_leader() -> Result<()> {
+async fn a_follower_with_corrupt_large_values_is_repaired() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 4, 60 << 10);
@@ -76,7 +75,7 @@ async fn a_follower_whose_large_values_change_is_repaired_by_the_leader() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_tables_change_gives_up_its_place_and_is_repaired() -> Result<()> {
+async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
@@ -93,8 +92,7 @@ async fn a_leader_whose_tables_change_gives_up_its_place_and_is_repaired() -> Re
     Ok(cluster.end().await?)
 }
 
-/// The value has other bytes at one replica, and everything that is stored with it fits them: only a
-/// comparison can tell.
+/// One replica's value is changed along with its checksums, so that only a comparison can detect it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
@@ -119,7 +117,7 @@ async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_changes_is_got_rid_of_before_it_is_needed() -> Result<()> {
+async fn a_corrupt_log_segment_is_discarded_before_it_is_needed() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 4, 100);
@@ -148,7 +146,7 @@ async fn a_log_that_changes_is_got_rid_of_before_it_is_needed() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// Waits until a node has found damage and repaired it, and is ready; returns what it says.
+/// Waits until a node has detected and repaired damage and is ready. Returns its report.
 async fn repaired(cluster: &Cluster, i: usize, part: DamagedPart) -> Result<DamageFound> {
     let repaired = async || -> Result<DamageFound> {
         let status = cluster.status(i).await?;

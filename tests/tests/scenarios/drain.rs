@@ -11,7 +11,7 @@ use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
-/// Readers that go on until they are told to stop. A read that fails fails the test.
+/// Readers that run until stopped. A failed read fails the test.
 struct Readers {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,
@@ -76,7 +76,7 @@ async fn a_rolling_restart_fails_no_request_whether_drained_first_or_only_stoppe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drained_node_votes_and_serves_again_when_it_is_told_to() -> Result<()> {
+async fn a_drained_node_still_votes_and_can_be_undrained() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let drained = cluster.leader().await?;
@@ -101,6 +101,6 @@ async fn a_drained_node_votes_and_serves_again_when_it_is_told_to() -> Result<()
 async fn drain(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<()> {
     let output = cluster.kvctl(&[&["drain", cluster.endpoint(node)], arguments].concat()).await?;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "kvctl drain ended with {}: {said}", output.status);
+    ensure!(output.status.success(), "kvctl drain exited with {}: {said}", output.status);
     Ok(())
 }

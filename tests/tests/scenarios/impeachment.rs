@@ -11,15 +11,15 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 
 const IMPEACHMENTS: &str = "kvd_impeachments_total";
 
-/// The longest that the harness's ZooKeepers grant, so that only an impeachment can be sooner.
+/// The longest session that the harness's ZooKeepers grant, so that any earlier failover comes from deposing
+/// the leader.
 const SESSION: &str = "--session-timeout=4s";
 
-/// How long a node stays cut off from the leader: several failover timeouts. A fault's length, and no
-/// patience.
+/// The duration of the partition: several failover timeouts.
 const CUT: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_gone_or_silent_is_impeached_by_its_successor() -> Result<()> {
+async fn a_dead_or_silent_leader_is_deposed_by_its_successor() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).arg(SESSION).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 2, 20);
@@ -37,7 +37,7 @@ async fn a_leader_that_is_gone_or_silent_is_impeached_by_its_successor() -> Resu
         cluster.leader_among(&others).await?;
         ensure!(
             impeachments(&cluster, &others).await? > before,
-            "nobody impeached node {first} (silent: {silent}): its session ended"
+            "node {first} was not deposed (silent: {silent}): its session expired"
         );
         load.progress(50).await?;
         if silent {
@@ -55,7 +55,7 @@ async fn a_leader_that_is_gone_or_silent_is_impeached_by_its_successor() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_alone_does_not_hear_the_leader_costs_it_nothing() -> Result<()> {
+async fn one_partitioned_follower_cannot_depose_the_leader() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster =
         Cluster::builder().nodes(3).proxied().arg("--failover-timeout=1500ms").start(&zookeeper).await?;

@@ -15,10 +15,10 @@ async fn a_killed_leader_is_succeeded_and_nothing_acknowledged_is_lost_or_applie
     let counter = Counter::start(&cluster, 3);
     load.progress(100).await?;
 
-    for way in [Way::Sigkill, Way::Kvctl] {
+    for method in [KillMethod::Sigkill, KillMethod::Kvctl] {
         let leader = cluster.leader().await?;
         let epoch = cluster.status(leader).await?.epoch;
-        way.kill(&cluster, leader).await?;
+        method.kill(&cluster, leader).await?;
         let next = cluster.leader().await?;
         ensure!(next != leader && cluster.status(next).await?.epoch > epoch);
         load.progress(100).await?;
@@ -36,19 +36,19 @@ async fn a_killed_leader_is_succeeded_and_nothing_acknowledged_is_lost_or_applie
 }
 
 #[derive(Clone, Copy)]
-enum Way {
+enum KillMethod {
     Sigkill,
     Kvctl,
 }
 
-impl Way {
+impl KillMethod {
     async fn kill(self, cluster: &Cluster, leader: usize) -> Result<()> {
         match self {
             Self::Sigkill => cluster.kill(leader)?,
             Self::Kvctl => {
                 let output = cluster.kvctl(&["kill-leader"]).await?;
                 let said = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success(), "kvctl kill-leader ended with {}: {said}", output.status);
+                ensure!(output.status.success(), "kvctl kill-leader exited with {}: {said}", output.status);
                 let status = cluster.wait_ended(leader).await?;
                 ensure!(status.success(), "the leader ended with {status}");
             }

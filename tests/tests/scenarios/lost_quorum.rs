@@ -1,4 +1,4 @@
-//! With a minority stopped, writes go on. With a majority stopped, nothing is acknowledged, and nothing is
+//! With a minority stopped, writes continue. With a majority stopped, nothing is acknowledged, and nothing is
 //! lost.
 
 use std::time::Duration;
@@ -25,18 +25,18 @@ async fn one_of_three_may_stop_and_two_may_not() -> Result<()> {
     let record = load.stop().await?;
 
     cluster.kill(second)?;
-    nothing_is_promised_by(&cluster, leader, "left with the leader").await?;
+    assert_unavailable(&cluster, leader, "left with the leader").await?;
     cluster.start_node(first)?;
     cluster.start_node(second)?;
     cluster.wait_ready().await?;
     record.verify(&wait_identical(&cluster).await?)?;
 
-    // Once more with a follower left over, who has nobody to forward to.
+    // Again with a follower as the survivor, which has no leader to forward to.
     let leader = cluster.leader().await?;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(leader)?;
     cluster.kill(other)?;
-    nothing_is_promised_by(&cluster, follower, "left with a follower").await?;
+    assert_unavailable(&cluster, follower, "left with a follower").await?;
     cluster.start_node(leader)?;
     cluster.start_node(other)?;
     cluster.wait_ready().await?;
@@ -68,9 +68,9 @@ async fn two_of_five_may_stop_the_leader_among_them() -> Result<()> {
 }
 
 /// A write through node `i` ends as unknown or as not applied, and a quorum read ends with an error.
-async fn nothing_is_promised_by(cluster: &Cluster, i: usize, key: &'static str) -> Result<()> {
+async fn assert_unavailable(cluster: &Cluster, i: usize, key: &'static str) -> Result<()> {
     let client = cluster.client_of(&[i]).with_timeout(Duration::from_secs(6));
-    // Every error of a write says which of the two it is; only success would be a lie.
+    // Either error is valid; only success would be wrong.
     let error = client.put(key, "lost?").await.err().context("a write without a quorum was acknowledged")?;
     let read = client.get(key).await.err().context("a read without a quorum was answered")?;
     let says_why =

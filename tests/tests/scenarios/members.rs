@@ -1,4 +1,4 @@
-//! Members come and go while the cluster serves.
+//! Membership changes while the cluster serves.
 
 use std::fs;
 
@@ -19,7 +19,7 @@ const DUPLICATE: i32 = 4;
 pub(crate) async fn member(cluster: &Cluster, arguments: &[&str]) -> Result<String> {
     let output = cluster.kvctl(&[&["member"], arguments].concat()).await?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "kvctl member {arguments:?} ended with {}: {err}", output.status);
+    ensure!(output.status.success(), "kvctl member {arguments:?} exited with {}: {err}", output.status);
     Ok(out.into_owned())
 }
 
@@ -42,7 +42,7 @@ pub(crate) async fn wait_voters(cluster: &Cluster, nodes: &[usize]) -> Result<Me
 
 pub(crate) fn id_at(members: &Members, address: &str) -> Result<NodeId> {
     let known = members.members.iter().find(|known| known.member.address == address);
-    Ok(known.with_context(|| format!("nobody is at {address}"))?.member.node)
+    Ok(known.with_context(|| format!("no member is at {address}"))?.member.node)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,7 +59,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> R
         wait_voters(&cluster, &nodes).await?;
         load.progress(100).await?;
     }
-    // The one that leads goes, and then another.
+    // Remove the leader, and then another node.
     for _ in 0..2 {
         let leader = cluster.leader().await?;
         member(&cluster, &["remove", cluster.endpoint(leader)]).await?;
@@ -108,7 +108,7 @@ async fn a_node_that_lost_its_disk_comes_back_under_a_new_identity_during_writes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_directory_is_deleted_ends_and_is_restored() -> Result<()> {
+async fn a_node_whose_directory_is_deleted_exits_and_is_restored() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     cluster.client().put("key", "value").await?;
@@ -131,7 +131,7 @@ async fn a_node_whose_directory_is_deleted_ends_and_is_restored() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_log_is_damaged_is_restored_and_what_it_had_is_kept() -> Result<()> {
+async fn a_node_with_a_damaged_log_is_restored_and_its_old_data_is_kept() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let client = cluster.client();
@@ -185,7 +185,7 @@ async fn a_dead_member_is_replaced_by_a_node_elsewhere() -> Result<()> {
     load.progress(100).await?;
     let record = load.stop().await?;
     record.verify_without_failures(&wait_identical(&cluster).await?)?;
-    // The dead one comes back, and learns that it belongs here no longer.
+    // The dead node restarts and learns of its removal.
     cluster.start_node(dead)?;
     let ended = cluster.wait_ended(dead).await?;
     ensure!(ended.code() == Some(REMOVED), "it ended with {ended}");
@@ -218,18 +218,18 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     ensure!(id_at(&members, cluster.endpoint(back))? != id_at(&first, cluster.endpoint(back))?);
     cluster.wait_ready().await?;
 
-    // Nobody is left: what comes back is another cluster, and says so.
+    // All state is lost, so the nodes form a new cluster and report that.
     (0..3).try_for_each(|i| cluster.kill(i))?;
     (0..3).try_for_each(|i| cluster.start_node(i))?;
-    // A client that knew the old one would refuse to speak with them.
+    // A client of the old cluster would reject the new cluster id.
     let client = cluster.client();
     client.put("other", "value").await?;
-    ensure!(client.members().await?.cluster != first.cluster, "it is said to be the same cluster");
+    ensure!(client.members().await?.cluster != first.cluster, "the cluster id is unchanged");
     ensure!(client.get("key").await?.value.is_none(), "the data is still there");
     let logs = (0..3).map(|i| cluster.log(i)).collect::<Result<Vec<_>, _>>()?;
     ensure!(logs.iter().any(|log| log.contains("forming a new cluster")), "nobody says so");
     client.put("key", "another").await?;
-    // In good order they leave nothing in memory.
+    // A graceful stop removes their in-memory data.
     for i in 0..3 {
         cluster.terminate(i).await?;
     }
@@ -248,7 +248,7 @@ async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
     let ended = cluster.wait_ended(3).await?;
     ensure!(ended.code() == Some(DUPLICATE), "it ended with {ended}");
     ensure!(cluster.log(3)?.contains("runs already at"), "it does not say why");
-    // Where the original is gone, the node has moved. Then it is the original that is refused.
+    // With the original stopped, the copy counts as a move, and the original is then refused.
     cluster.terminate(0).await?;
     fs::remove_dir_all(copy)?;
     let copied = std::process::Command::new("cp").arg("-a").args([original, copy]).status()?;
@@ -264,7 +264,7 @@ async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_that_make_no_sense_are_refused_and_change_nothing() -> Result<()> {
+async fn invalid_changes_are_refused_without_effect() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).spares(1).start(&zookeeper).await?;
     let other = Cluster::builder().nodes(1).root("/other").start(&zookeeper).await?;
@@ -284,7 +284,7 @@ async fn changes_that_make_no_sense_are_refused_and_change_nothing() -> Result<(
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(
             output.status.code() == Some(code) && said.contains(words) && said.lines().count() == 1,
-            "kvctl member {arguments:?} ended with {}: {said}",
+            "kvctl member {arguments:?} exited with {}: {said}",
             output.status
         );
     }

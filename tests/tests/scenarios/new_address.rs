@@ -12,14 +12,14 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::members::{id_at, member, wait_voters};
 
-/// Takes what node `from` has to the address of node `to`, which is started there.
-fn carry(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
+/// Moves the data of node `from` to node `to`, and starts that.
+fn move_data(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
     fs::rename(cluster.data_dir(from), cluster.data_dir(to)).context("the directory cannot be moved")?;
     Ok(cluster.start_node(to)?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_move_one_after_the_other_are_taken_in_under_load() -> Result<()> {
+async fn nodes_change_their_addresses_in_turn_under_load() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).spares(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 8, 32);
@@ -34,7 +34,7 @@ async fn nodes_that_move_one_after_the_other_are_taken_in_under_load() -> Result
             continue;
         }
         cluster.terminate(node).await?;
-        carry(&cluster, node, node + 3)?;
+        move_data(&cluster, node, node + 3)?;
         at[node] += 3;
         let members = wait_voters(&cluster, &at).await?;
         let stayed = id_at(&members, cluster.endpoint(at[node]))? == id_at(&before, cluster.endpoint(node))?;
@@ -48,7 +48,7 @@ async fn nodes_that_move_one_after_the_other_are_taken_in_under_load() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_move_at_once_and_two_exchange_their_places() -> Result<()> {
+async fn all_nodes_move_at_once_and_two_swap_addresses() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).spares(3).start(&zookeeper).await?;
     cluster.client().put("key", "value").await?;
@@ -61,7 +61,7 @@ async fn all_nodes_move_at_once_and_two_exchange_their_places() -> Result<()> {
     for node in 0..3 {
         cluster.terminate(node).await?;
     }
-    (0..3).try_for_each(|node| carry(&cluster, node, node + 3))?;
+    (0..3).try_for_each(|node| move_data(&cluster, node, node + 3))?;
     ensure!(ids([3, 4, 5]).await? == before, "they are others now");
     let value = cluster.client_of(&[3, 4, 5]).get("key").await?.value.context("the data is gone")?;
     ensure!(value.value == "value");
@@ -69,8 +69,8 @@ async fn all_nodes_move_at_once_and_two_exchange_their_places() -> Result<()> {
     cluster.terminate(3).await?;
     cluster.terminate(4).await?;
     fs::rename(cluster.data_dir(3), cluster.data_dir(0))?;
-    carry(&cluster, 4, 3)?;
-    carry(&cluster, 0, 4)?;
+    move_data(&cluster, 4, 3)?;
+    move_data(&cluster, 0, 4)?;
     wait_until(WAIT_TIMEOUT, "they have exchanged their addresses", async || {
         let now = ids([4, 3, 5]).await?;
         ensure!(now == before, "they are {now:?}, and were {before:?}");
@@ -88,14 +88,14 @@ async fn the_only_node_moves_and_a_learner_is_moved_by_hand() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).spares(3).start(&zookeeper).await?;
     cluster.client().put("key", "value").await?;
     cluster.terminate(0).await?;
-    carry(&cluster, 0, 1)?;
+    move_data(&cluster, 0, 1)?;
     wait_voters(&cluster, &[1]).await?;
 
     cluster.start_node(2)?;
     let (old, new) = (cluster.endpoint(2).to_owned(), cluster.endpoint(3).to_owned());
     member(&cluster, &["add", "--learner", &old]).await?;
     let refused = cluster.kvctl(&["member", "move", &old, &new]).await?;
-    ensure!(refused.status.code() == Some(4), "a node that answers was moved to where nobody is");
+    ensure!(refused.status.code() == Some(4), "a live node was moved to an unused address");
     cluster.terminate(2).await?;
     wait_until(WAIT_TIMEOUT, "it is missed", async || {
         let members = cluster.client().members().await?;
@@ -108,7 +108,7 @@ async fn the_only_node_moves_and_a_learner_is_moved_by_hand() -> Result<()> {
     ensure!(!address().await?, "it was moved although it was only asked whether");
     member(&cluster, &["move", &old, &new]).await?;
     ensure!(address().await?, "it was not moved");
-    carry(&cluster, 2, 3)?;
+    move_data(&cluster, 2, 3)?;
     cluster.wait_ready().await?;
     wait_identical(&cluster).await?;
     Ok(cluster.end().await?)

@@ -31,11 +31,11 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     copy.put_back(&cluster)?;
     cluster.start_node(copied)?;
     cluster.start_node(behind)?;
-    waits(&cluster, copied, "it waits for a leader").await?;
+    wait_for_status(&cluster, copied, "it waits for a leader").await?;
     let got = cluster.client_of(&[copied, behind]).with_timeout(WAIT_TIMEOUT / 20).get("key").await;
     ensure!(got.is_err(), "two nodes that lack the value answer {got:?}");
 
-    // To make a new cluster of these two would lose it, and that is said.
+    // Recovering from these two would lose the write, which the report says.
     for i in [copied, behind] {
         cluster.terminate(i).await?;
     }
@@ -55,7 +55,7 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     wait_identical(&cluster).await?;
     check_serving(&cluster, &[0, 1, 2]).await?;
 
-    // The copy is of an identity that is no member any more by now.
+    // The copy's identity is no longer a member.
     cluster.terminate(copied).await?;
     copy.put_back(&cluster)?;
     cluster.start_node(copied)?;
@@ -83,7 +83,7 @@ async fn a_copy_of_a_running_node_is_recognised_too() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_which_all_nodes_have_older_copies_goes_on_from_them() -> Result<()> {
+async fn a_cluster_resumes_when_all_nodes_have_older_copies() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let client = cluster.client();
@@ -98,7 +98,7 @@ async fn a_cluster_of_which_all_nodes_have_older_copies_goes_on_from_them() -> R
     copies.put_back(&cluster)?;
     cluster.start_node(0)?;
     cluster.start_node(1)?;
-    waits(&cluster, 0, "it waits for a leader").await?;
+    wait_for_status(&cluster, 0, "it waits for a leader").await?;
     cluster.start_node(2)?;
     cluster.wait_ready().await?;
     ensure!(value(&client).await? == "old");
@@ -113,7 +113,7 @@ async fn a_cluster_of_which_all_nodes_have_older_copies_goes_on_from_them() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_all_directories_are_lost_one_message_names_the_ways_out() -> Result<()> {
+async fn losing_all_directories_reports_the_recovery_options() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     cluster.client().put("key", "value").await?;
@@ -125,19 +125,19 @@ async fn where_all_directories_are_lost_one_message_names_the_ways_out() -> Resu
     }
     (0..3).try_for_each(|i| cluster.start_node(i))?;
     for i in 0..2 {
-        waits(&cluster, i, "2 of this cluster's 3 members have lost their data").await?;
+        wait_for_status(&cluster, i, "2 of this cluster's 3 members have lost their data").await?;
     }
     cluster.terminate(2).await?;
     fs::remove_dir_all(cluster.data_dir(2))?;
     cluster.start_node(2)?;
     for i in 0..3 {
-        waits(&cluster, i, "another root in --zookeeper").await?;
+        wait_for_status(&cluster, i, "another root in --zookeeper").await?;
     }
     let refusal = cluster.client().with_timeout(WAIT_TIMEOUT / 20).put("key", "value").await;
     let refusal = refusal.err().context("a cluster of which nothing is left took a write")?.to_string();
     ensure!(refusal.contains("none of this cluster's members is left"), "{refusal}");
 
-    // With these directories they have no place below another root either, and leave no trace there.
+    // These directories cannot join under another root either, and leave no znodes there.
     for i in 0..3 {
         cluster.terminate(i).await?;
     }
@@ -164,7 +164,7 @@ struct Copies {
 }
 
 impl Copies {
-    /// Stops these nodes, and copies what they have.
+    /// Stops these nodes and copies their directories.
     async fn take(cluster: &Cluster, nodes: &[usize]) -> Result<Self> {
         for &i in nodes {
             cluster.terminate(i).await?;
@@ -172,7 +172,7 @@ impl Copies {
         Self::of(cluster, nodes)
     }
 
-    /// Copies what these nodes have, whether they run or not.
+    /// Copies the directories of these nodes, running or not.
     fn of(cluster: &Cluster, nodes: &[usize]) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         for &i in nodes {
@@ -181,7 +181,7 @@ impl Copies {
         Ok(Self { directory, nodes: nodes.to_vec() })
     }
 
-    /// Puts the copies in the place of what the nodes have now.
+    /// Replaces the nodes' directories with the copies.
     fn put_back(&self, cluster: &Cluster) -> Result<()> {
         self.nodes.iter().try_for_each(|&i| {
             fs::remove_dir_all(cluster.data_dir(i))?;
@@ -196,14 +196,14 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a node says this of itself.
-async fn waits(cluster: &Cluster, node: usize, why: &str) -> Result<()> {
+/// Waits until a node's status contains this text.
+async fn wait_for_status(cluster: &Cluster, node: usize, why: &str) -> Result<()> {
     let says = async || -> Result<()> {
         let remarks = cluster.status(node).await?.remarks;
         ensure!(remarks.contains(why), "{remarks}");
         Ok(())
     };
-    Ok(wait_until(WAIT_TIMEOUT, &format!("node {node} says {why:?}"), says).await?)
+    Ok(wait_until(WAIT_TIMEOUT, &format!("node {node} reports {why:?}"), says).await?)
 }
 
 async fn value(client: &Client) -> Result<String> {

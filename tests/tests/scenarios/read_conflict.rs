@@ -1,4 +1,4 @@
-//! Members cannot agree on a key. A read asks again until they can, or gives up with evidence.
+//! Replicas disagree on a key. A read resamples until they agree, or fails with evidence.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn a_read_that_meets_a_held_back_replica_resamples_or_gives_up_with_eviden
     let local = client.get_with("key", LOCAL).await?.value.context("the old value")?;
     ensure!(local.version == old);
 
-    // Healed while a read waits: it is answered, and with what can be committed now.
+    // The links heal while a read waits, and it returns the value that can now be committed.
     let (read, before) = begin_conflicting_read(&cluster, &client, reader).await?;
     cluster.heal_all();
     let got = read.await??;

@@ -12,7 +12,7 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_which_one_old_node_is_left_goes_on_from_what_that_has() -> Result<()> {
+async fn a_cluster_is_recovered_from_one_stale_node() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let old = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&old, "load", 4, 100);
@@ -30,7 +30,7 @@ async fn a_cluster_of_which_one_old_node_is_left_goes_on_from_what_that_has() ->
     ensure!(text(&report, "may_be_lost_after")? == kept_to.to_string(), "{report}");
     let contents = grow(&new).await?;
     let (kept, missing) = record.kept_to(Version::new(kept_to), &contents);
-    // Writes that were on their way when the node was killed may be on either side.
+    // Writes in flight when the node was killed may count either way.
     ensure!(kept >= 250 && missing >= 250, "{kept} writes are kept, {missing} are lost: {report}");
     check_serving(&new, &[0, 1, 2]).await?;
     Ok(new.end().await?)
@@ -57,7 +57,7 @@ async fn half_of_four_nodes_hold_everything_that_was_acknowledged() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_should_not_be_recovered_is_refused_and_nothing_is_made() -> Result<()> {
+async fn an_invalid_recovery_is_refused_and_creates_nothing() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let old = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let other = Cluster::builder().nodes(1).root("/other").start(&zookeeper).await?;
@@ -68,8 +68,8 @@ async fn what_should_not_be_recovered_is_refused_and_nothing_is_made() -> Result
         let output = run(&paths.collect::<Vec<_>>(), &new, more).await?;
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(output.status.code() == Some(code) && told.contains(why), "{:?}: {told}", output.status);
-        ensure!(told.trim_end().lines().count() == 1, "it is told in one line: {told}");
-        ensure!(!new.data_dir(0).exists(), "something was made: {told}");
+        ensure!(told.trim_end().lines().count() == 1, "expected one line: {told}");
+        ensure!(!new.data_dir(0).exists(), "the directory was created: {told}");
         Ok::<_, anyhow::Error>(())
     };
     refused(&[&old], &[0], &[], 4, "stop it first").await?;

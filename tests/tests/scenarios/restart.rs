@@ -9,7 +9,7 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 const ROUNDS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_that_every_node_is_killed() -> Result<()> {
+async fn acknowledged_writes_survive_killing_every_node() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let mut record = Record::default();

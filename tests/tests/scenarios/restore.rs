@@ -1,4 +1,4 @@
-//! A replica that was away during thousands of writes comes back and becomes identical, while writes go on.
+//! A replica that missed thousands of writes catches up under load.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ const WRITERS: usize = 32;
 const SNAPSHOTS: &str = "kvd_snapshots_received_total";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_away_is_restored_by_entries() -> Result<()> {
+async fn a_lagging_replica_catches_up_from_the_log() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", WRITERS, 32);
@@ -35,7 +35,7 @@ async fn a_replica_that_was_away_is_restored_by_entries() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_away_for_longer_than_the_log_reaches_is_restored_by_a_snapshot() -> Result<()> {
+async fn a_replica_behind_the_retained_log_catches_up_from_a_snapshot() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let builder = Cluster::builder().nodes(3).arg("--log-segment-kib=16384").arg("--log-retain-kib=1");
     let cluster = builder.start(&zookeeper).await?;
@@ -60,7 +60,7 @@ async fn a_replica_that_was_away_for_longer_than_the_log_reaches_is_restored_by_
     Ok(())
 }
 
-/// Starts the replica again and waits until it has caught up with writes that go on, and then holds the same.
+/// Restarts the replica, and waits until it has caught up under load and has the same state.
 async fn becomes_identical(cluster: &Cluster, replica: usize, load: Load) -> Result<()> {
     let leader = cluster.leader().await?;
     let target = cluster.status(leader).await?.committed;

@@ -7,7 +7,7 @@ use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_returned_leader_reads_old_values_alone_and_never_with_a_quorum() -> Result<()> {
+async fn a_former_leader_serves_stale_local_reads_but_no_stale_quorum_reads() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).proxied().start(&zookeeper).await?;
     let client = cluster.client();
@@ -16,7 +16,7 @@ async fn a_returned_leader_reads_old_values_alone_and_never_with_a_quorum() -> R
     wait_identical(&cluster).await?;
 
     let returned = cluster.leader().await?;
-    // Nobody will reach it when it is back, so that it cannot learn what has happened except by asking.
+    // The restarted node gets no inbound messages, so it learns of new writes only by sampling.
     for i in (0..3).filter(|&i| i != returned) {
         cluster.cut(i, returned).await?;
     }

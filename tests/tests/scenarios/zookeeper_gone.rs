@@ -8,8 +8,7 @@ use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-/// Several times the sessions' timeout, which the harness sets to two seconds. This is a fault's length and
-/// no patience: a slow machine makes nothing of it untrue.
+/// The duration of the outage: several times the harness's session timeout of two seconds.
 const OUTAGE: Duration = Duration::from_secs(7);
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
-//! What all four servers have in common: start and stop, limits, the log, variables, data directories and metrics. The tests use real
-//! processes.
+//! Behaviour common to all four servers: start and stop, limits, logs, settings, data directories and
+//! metrics. The tests use real processes.
 
 mod data_dir;
 mod lifecycle;

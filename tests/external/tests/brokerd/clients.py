@@ -76,7 +76,7 @@ def confluent() -> None:
                 seen.add((message.partition(), message.offset()))
     assert len(seen) == sent, f"{len(seen)} of {sent}"
     assert sum(len(one.assignment()) for one in consumers) == 3
-    # Who has got a partition late may have read nothing of it.
+    # A consumer that was assigned a partition late may have read nothing from it.
     ends = Counter(partition for partition, _ in seen)
     for consumer in consumers:
         mine = [one.partition for one in consumer.assignment()]

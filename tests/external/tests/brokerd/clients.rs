@@ -13,7 +13,7 @@ const NEW_CLIENTS: &[&str] = &["confluent-kafka==2.16.2", "kafka-python==3.0.13"
 pub(crate) const OLD_CLIENTS: &[&str] = &["kafka-python==2.0.2"];
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/brokerd/clients.py");
 
-/// A Python with these packages: made once, in cargo's directory for such things.
+/// A virtual environment with these packages, created once in cargo's temporary directory.
 pub(crate) fn python(packages: &[&str]) -> Result<PathBuf> {
     static MAKING: Mutex<()> = Mutex::new(());
     let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -24,7 +24,7 @@ fn bytes(path: &Path) -> u64 {
 
 /// A script writes a hundred times as much as a topic may keep.
 #[test]
-fn old_records_go_and_their_room_with_them() -> Result<()> {
+fn retention_deletes_old_records_and_frees_space() -> Result<()> {
     let cluster = Cluster::start(3)?;
     let printed = run(Command::new(newest()?).args([RETENTION, &cluster.addresses()]))?;
     ensure!(printed.ends_with("all is well\n"), "{printed}");
@@ -69,14 +69,14 @@ fn topics_are_compacted_and_compressed_for_real_clients_and_repaired_afterwards(
 }
 
 #[test]
-fn a_disk_that_is_nearly_full_takes_no_more_and_loses_nothing() -> Result<()> {
+fn a_nearly_full_disk_refuses_records_and_loses_nothing() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let disk =
         Disk::mount(&directory.path().join("disk")).context("a disk: that needs root and /dev/fuse")?;
     let cluster = Cluster::start_on(3, Some(disk.path().to_owned()))?;
     match_of(&cluster, 0, 10)?;
     disk.leave_free(200 << 20);
-    // The next look at the disk finds it.
+    // The next free-space check detects it.
     let mut sent = 10;
     let refused = loop {
         match play(&[&cluster.address(0)], 1, &["--first", &(sent + 1).to_string()]) {
@@ -86,7 +86,7 @@ fn a_disk_that_is_nearly_full_takes_no_more_and_loses_nothing() -> Result<()> {
         ensure!(sent < 1000, "nothing is refused");
     };
     ensure!(refused.contains("disk"), "{refused}");
-    cluster.wait_until("the log and the metrics say so", |cluster| {
+    cluster.wait_until("the log and the metrics report it", |cluster| {
         Ok(cluster.log(0).contains("is nearly full")
             && cluster.page(0, "/metrics")?.contains("brokerd_disk_full 1"))
     })?;

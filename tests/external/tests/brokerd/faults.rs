@@ -13,11 +13,11 @@ use super::clients::newest;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/brokerd/load.py");
 
-/// Faults continue for this long, and until there have been so many.
+/// Faults continue until both this duration and this count are reached.
 const SECONDS: u64 = 15;
 const MIN_FAULTS: usize = 3;
 
-/// Has a client produce meanwhile, and checks that every broker has everything that it was told of, once and
+/// Injects faults while a client produces, and checks that every broker has each acknowledged record once and
 /// in order.
 fn survives(cluster: &mut Cluster, mut fault: impl FnMut(&mut Cluster, usize) -> Result<()>) -> Result<()> {
     let (python, addresses) = (newest()?, cluster.addresses());
@@ -41,7 +41,7 @@ fn survives(cluster: &mut Cluster, mut fault: impl FnMut(&mut Cluster, usize) ->
 }
 
 #[test]
-fn nothing_is_lost_or_doubled_when_brokers_die() -> Result<()> {
+fn nothing_is_lost_or_duplicated_when_brokers_die() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     survives(&mut cluster, |cluster, victim| {
         cluster.kill(victim)?;
@@ -52,7 +52,7 @@ fn nothing_is_lost_or_doubled_when_brokers_die() -> Result<()> {
 }
 
 #[test]
-fn a_broker_that_has_lost_its_disk_gets_everything_back() -> Result<()> {
+fn a_broker_that_lost_its_disk_catches_up() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     survives(&mut cluster, |cluster, victim| {
         cluster.lose_disk(victim)?;
@@ -64,7 +64,7 @@ fn a_broker_that_has_lost_its_disk_gets_everything_back() -> Result<()> {
 }
 
 #[test]
-fn the_queue_goes_on_without_its_keeper() -> Result<()> {
+fn the_cluster_serves_without_its_keeper() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     cluster.keepers[0].kill()?;
     survives(&mut cluster, |cluster, victim| {
@@ -75,7 +75,7 @@ fn the_queue_goes_on_without_its_keeper() -> Result<()> {
 }
 
 #[test]
-fn the_queue_goes_on_while_the_keepers_leader_dies_and_comes_back() -> Result<()> {
+fn the_cluster_serves_during_keeper_failovers() -> Result<()> {
     let mut cluster = Cluster::start_with_ensemble(3)?;
     let leads = |keeper: &Keeperd| keeper.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
     survives(&mut cluster, |cluster, broker| {

@@ -12,7 +12,7 @@ use quorumkv_tests::zookeeper::ReservedPort;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Chromium with one page open. It tells programs on this machine what it shows.
+/// Chromium with one open page, inspected through its debugging port.
 struct Browser {
     process: Child,
     port: ReservedPort,
@@ -21,7 +21,7 @@ struct Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -45,7 +45,7 @@ impl Browser {
         stream.set_read_timeout(Some(Duration::from_secs(5)))?;
         write!(stream, "GET /json/list HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
         let (mut answer, mut piece) = (Vec::new(), [0; 4096]);
-        // It keeps the connection open, so the end of the list is that of the answer.
+        // The connection stays open, so the response ends where the JSON list does.
         let pages: Value = loop {
             let read = stream.read(&mut piece)?;
             ensure!(read > 0, "an answer without an end");
@@ -78,7 +78,7 @@ impl Browser {
 }
 
 #[test]
-fn an_open_page_shows_what_happens_and_goes_on_when_its_broker_is_killed() -> Result<()> {
+fn the_console_updates_live_and_fails_over_to_another_broker() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     match_of(&cluster, 0, 10)?;
     let browsers: Vec<Browser> = (0..3)

@@ -33,7 +33,7 @@ while True:
         break
     assert time.time() < until, f"{last - first} records are left"
     time.sleep(0.2)
-# Who asks for what is gone begins with what is there.
+# A fetch below the log start offset resets to the earliest record.
 consumer.assign([TopicPartition(TOPIC, 0, 0)])
 message = consumer.poll(20)
 assert message is not None and message.error() is None and message.offset() >= first

@@ -18,7 +18,7 @@ fn ask(clock: &Clock) -> (i64, f64) {
 }
 
 #[test]
-fn a_clock_jumps_and_drifts_for_the_process_that_has_it_alone() {
+fn a_clock_jumps_and_drifts_only_for_its_own_process() {
     let directory = std::env::temp_dir().join(format!("quorumkv-clock-{}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("made");
     let clock = Clock::new(&Shim::build(&directory).expect("built"), &directory.join("clock")).expect("made");

@@ -1,4 +1,4 @@
-//! Each fault of a disk has the effect that it is said to have, and nothing else.
+//! Each disk fault has its documented effect, and no other.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -40,7 +40,7 @@ fn a_slow_sync_is_slow_and_everything_else_is_not() -> Result<()> {
         // The kernel lets nobody write to a file that is being synced.
         let write = time(&|| other.write_all_at(b"y", 1))?;
         ensure!(begun.elapsed() < Duration::from_millis(600), "a write took {write:?}");
-        // A disk that is well again answers what it still owes.
+        // A healed disk completes its pending requests.
         disk.heal();
         syncing.join().expect("no panic")?;
         Ok(())
@@ -50,18 +50,18 @@ fn a_slow_sync_is_slow_and_everything_else_is_not() -> Result<()> {
 }
 
 #[test]
-fn a_full_disk_takes_nothing_new_and_says_so() -> Result<()> {
+fn a_full_disk_refuses_new_data() -> Result<()> {
     let disk = mounted("full")?;
     let file = File::create(disk.path().join("file"))?;
     file.write_all_at(b"x", 0)?;
     disk.leave_free(0);
     file.write_all_at(b"y", 0)?;
-    let more = file.write_all_at(b"z", 1 << 20).err().context("there is room")?;
-    let new = File::create(disk.path().join("new")).err().context("there is room for a file")?;
+    let more = file.write_all_at(b"z", 1 << 20).err().context("the write succeeded")?;
+    let new = File::create(disk.path().join("new")).err().context("the file was created")?;
     for error in [more, new] {
         ensure!(error.kind() == ErrorKind::StorageFull, "{error}");
     }
-    ensure!(rustix::fs::statvfs(disk.path())?.f_bavail == 0, "it says that it has room");
+    ensure!(rustix::fs::statvfs(disk.path())?.f_bavail == 0, "it reports free space");
     disk.heal();
     file.write_all_at(b"z", 1 << 20)?;
     drop(file);
@@ -87,7 +87,7 @@ fn a_failed_sync_keeps_or_drops_what_was_written() -> Result<()> {
 }
 
 #[test]
-fn a_loss_of_power_takes_what_was_not_synced_and_nothing_else() -> Result<()> {
+fn a_power_loss_drops_only_unsynced_data() -> Result<()> {
     let disk = mounted("power")?;
     let directory = disk.path().join("data");
     fs::create_dir(&directory)?;

@@ -1,5 +1,5 @@
-//! Faults after which a node must keep its identity: if all gave it up at once, nothing would be left of the
-//! cluster.
+//! Faults after which a node must keep its identity: if all nodes discarded theirs at once, the cluster would
+//! be lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

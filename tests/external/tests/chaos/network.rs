@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use quorumkv_chaos::testbed::{Harm, Network, Owner, between, ip, within};
 
-/// How long a packet may take that is not lost.
+/// The deadline for a packet that should arrive.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long to wait for one that is.
+/// How long to wait for a packet that should be dropped.
 const LOST: Duration = Duration::from_millis(300);
 
-/// Whether a packet arrives; it is sent again where it would be a pity if it had been lost for another
-/// reason.
+/// Whether a packet arrives. One that should arrive is resent, in case of an unrelated loss.
 fn arrives(from: &UdpSocket, to: &UdpSocket, within: Duration) -> Result<bool> {
     to.set_read_timeout(Some(Duration::from_millis(100)))?;
     let begun = Instant::now();
@@ -30,7 +29,7 @@ fn arrives(from: &UdpSocket, to: &UdpSocket, within: Duration) -> Result<bool> {
 }
 
 #[test]
-fn cuts_are_of_the_direction_that_they_name() -> Result<()> {
+fn cuts_are_directional() -> Result<()> {
     let owner = Owner::new()?;
     let network = Network::new(&owner)?;
     let (mut places, mut sockets) = (Vec::new(), Vec::new());
@@ -52,7 +51,7 @@ fn cuts_are_of_the_direction_that_they_name() -> Result<()> {
         arrives(1, 0, DELIVERY_TIMEOUT)? && arrives(0, 2, DELIVERY_TIMEOUT)?,
         "another direction is cut as well"
     );
-    // A second fault cuts the same: the first one's end does not mend it.
+    // Two faults cut the same link: healing the first must not restore it.
     let both = between(&places[..1], &places[1..]);
     network.harm(Harm::Cut, &both)?;
     network.heal(Harm::Cut, &[(places[0], places[1])])?;

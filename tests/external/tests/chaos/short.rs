@@ -7,12 +7,11 @@ use quorumkv_chaos::faults::Kind;
 use quorumkv_chaos::run::{Options, run};
 use quorumkv_tests::zookeeper::Slot;
 
-/// The first faults are of all kinds, one each; these are some more, and a kind that made no sense when it
-/// was its turn gets another.
+/// One fault of each kind, plus extra ones, so that a kind that was not applicable gets another turn.
 const FAULTS: u64 = 60;
 
-/// Kinds that may not happen at all. They wait until all voters have caught up, and two of them for a long
-/// log: a slow machine may never come so far within a short run.
+/// Kinds that may be skipped. They wait until all voters have caught up, and two also need a long log, which
+/// a slow machine may not reach in a short run.
 const MAY_BE_SKIPPED: [Kind; 5] =
     [Kind::CorruptLog, Kind::CorruptLogRunning, Kind::Wipe, Kind::AddOrRemove, Kind::Replace];
 

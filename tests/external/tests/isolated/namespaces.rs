@@ -44,7 +44,7 @@ pub(crate) fn isolated(programs: &[&str], test: impl FnOnce(&Sandbox) -> Result<
     Ok(())
 }
 
-/// Runs a command of the system, whose words are separated by spaces.
+/// Runs a system command, split at spaces.
 pub(crate) fn run(line: &str) -> Result<()> {
     let mut words = line.split(' ');
     let output =
@@ -93,7 +93,7 @@ impl Sandbox {
         Ok(Process { child, log: path })
     }
 
-    /// Runs a command to its end, through `wrapper`.
+    /// Runs a command to completion, through `wrapper`.
     pub(crate) fn output(&self, wrapper: &[&str], line: &str) -> Result<Output> {
         Ok(self.command(wrapper, line)?.output()?)
     }

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::raw::{Packet, op};
 
-/// The values that are only true of one server, and their names in both.
+/// Maps server-specific values to names that are the same for both servers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
     /// The znode below which everything happens, and which is shown as `/r`.
@@ -36,8 +36,8 @@ impl Names {
         self.transactions.entry(zxid).or_insert(operation);
     }
 
-    /// The latest named transaction up to `zxid`. In between are those that no two servers have in common: of
-    /// failed requests and of sessions.
+    /// The latest named transaction up to `zxid`. Unnamed ones, of failed requests and of sessions, differ
+    /// between servers.
     pub(crate) fn upto(&self, zxid: i64) -> String {
         self.transactions
             .range(..=zxid)
@@ -65,8 +65,8 @@ impl Names {
     }
 }
 
-/// Reads and shows.
-struct Shower<'a> {
+/// Decodes a reply and renders it as text.
+struct Renderer<'a> {
     decoder: Decoder<'a>,
     names: &'a Names,
     parts: &'a [i32],
@@ -75,22 +75,22 @@ struct Shower<'a> {
 
 /// The body of a successful reply to `op`; `parts` are the operations of a multi.
 pub(crate) fn reply(op: i32, parts: &[i32], packet: &Packet, names: &Names) -> Result<String> {
-    let mut shower = Shower { decoder: Decoder::new(&packet.body), names, parts, out: String::new() };
-    shower.body(op)?;
-    while !shower.decoder.is_empty() {
-        let more = shower.decoder.int()?;
-        shower.say(&format!("+{more}"));
+    let mut renderer = Renderer { decoder: Decoder::new(&packet.body), names, parts, out: String::new() };
+    renderer.body(op)?;
+    while !renderer.decoder.is_empty() {
+        let more = renderer.decoder.int()?;
+        renderer.push(&format!("+{more}"));
     }
-    Ok(shower.out.trim_end().to_owned())
+    Ok(renderer.out.trim_end().to_owned())
 }
 
-/// Whether a multi's reply tells of an error.
+/// Whether a multi's reply reports an error.
 pub(crate) fn has_failed(op: i32, packet: &Packet) -> bool {
     let first = packet.body.split_first_chunk::<4>().map(|(kind, _)| i32::from_be_bytes(*kind));
     packet.error != 0 || (op == op::MULTI && first == Some(-1) && packet.body.len() > 9)
 }
 
-impl Shower<'_> {
+impl Renderer<'_> {
     fn body(&mut self, op: i32) -> Result<()> {
         match op {
             op::CREATE | op::SYNC => self.path(),
@@ -114,7 +114,7 @@ impl Shower<'_> {
             }
             op::GET_ALL_CHILDREN_NUMBER => {
                 let number = self.decoder.int()?;
-                self.say(&number.to_string());
+                self.push(&number.to_string());
                 Ok(())
             }
             op::WHO_AM_I => self.who(),
@@ -124,7 +124,7 @@ impl Shower<'_> {
         }
     }
 
-    fn say(&mut self, what: &str) {
+    fn push(&mut self, what: &str) {
         write!(self.out, "{what} ").expect("a string takes everything");
     }
 
@@ -134,13 +134,13 @@ impl Shower<'_> {
 
     fn path(&mut self) -> Result<()> {
         let path = self.text()?.map_or_else(|| "null".to_owned(), |path| self.names.path(&path));
-        self.say(&path);
+        self.push(&path);
         Ok(())
     }
 
     fn data(&mut self) -> Result<()> {
         let data = self.text()?;
-        self.say(&format!("{data:?}"));
+        self.push(&format!("{data:?}"));
         Ok(())
     }
 
@@ -152,7 +152,7 @@ impl Shower<'_> {
         }
         // Names have no order that anybody could rely on.
         strings.sort();
-        self.say(&format!("{strings:?}"));
+        self.push(&format!("{strings:?}"));
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl Shower<'_> {
         for _ in 0..self.decoder.int()? {
             let permissions = self.decoder.int()?;
             let (scheme, id) = (self.text()?, self.text()?);
-            self.say(&format!("{permissions}:{scheme:?}:{id:?}"));
+            self.push(&format!("{permissions}:{scheme:?}:{id:?}"));
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl Shower<'_> {
             who.push((scheme, user));
         }
         who.sort();
-        self.say(&format!("{who:?}"));
+        self.push(&format!("{who:?}"));
         Ok(())
     }
 
@@ -193,7 +193,7 @@ impl Shower<'_> {
             n.owner(owner),
             if czxid == mzxid && ctime != mtime { " times differ" } else { "" },
         );
-        self.say(&shown);
+        self.push(&shown);
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl Shower<'_> {
             let (kind, done, error) = (self.decoder.int()?, self.decoder.boolean()?, self.decoder.int()?);
             // A create2 answers as a create in 3.8 and in keeper, and as itself, with a stat, in 3.9.
             if self.parts.get(at) == Some(&op::CREATE2) && matches!(kind, op::CREATE | op::CREATE2) {
-                self.say("[create2]");
+                self.push("[create2]");
                 self.path()?;
                 let length = self.out.len();
                 if kind == op::CREATE2 {
@@ -211,14 +211,14 @@ impl Shower<'_> {
                 self.out.truncate(length);
                 continue;
             }
-            self.say(&format!("[{kind} {done} {error}]"));
+            self.push(&format!("[{kind} {done} {error}]"));
             if done {
                 break;
             }
             match kind {
                 -1 => {
                     let code = self.decoder.int()?;
-                    self.say(&code.to_string());
+                    self.push(&code.to_string());
                 }
                 op::DELETE | op::CHECK => {}
                 _ => self.body(kind)?,

@@ -7,26 +7,26 @@ use crate::keeperd::servers::{Kind, Server};
 
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
-    /// An error, and the connection goes on.
+enum Outcome {
+    /// An error; the connection stays open.
     Error(i32),
     /// The connection is closed, perhaps after an error.
     Closed,
 }
 
-/// A request that makes no sense, and what comes of it.
-struct Bad {
+/// An invalid request and its expected outcome.
+struct BadRequest {
     name: &'static str,
     op: i32,
     body: Vec<u8>,
-    fate: Fate,
-    /// The outcome at Apache ZooKeeper, if that is another; nothing if it must not be asked.
-    apache: Option<Fate>,
+    outcome: Outcome,
+    /// The outcome at Apache ZooKeeper; `None` if the request must not be sent to it.
+    apache: Option<Outcome>,
 }
 
 #[allow(clippy::too_many_lines, reason = "it is a table")]
-fn bad_requests() -> Vec<Bad> {
-    let bad = |name, op, body, fate| Bad { name, op, body, fate, apache: Some(fate) };
+fn bad_requests() -> Vec<BadRequest> {
+    let bad = |name, op, body, outcome| BadRequest { name, op, body, outcome, apache: Some(outcome) };
     let create = |path: &str| body::create(path, None, &open_acl(), 0);
     let raw_path = |bytes: &[u8]| {
         encoded(|e| {
@@ -38,8 +38,8 @@ fn bad_requests() -> Vec<Bad> {
             e.string("/bad/x").buffer(None).int(length).int(0);
         })
     };
-    let marshalling = Fate::Error(-5);
-    let arguments = Fate::Error(-8);
+    let marshalling = Outcome::Error(-5);
+    let arguments = Outcome::Error(-8);
     vec![
         bad("a create without anything", op::CREATE, Vec::new(), marshalling),
         bad("a getData without anything", op::GET_DATA, Vec::new(), marshalling),
@@ -67,14 +67,14 @@ fn bad_requests() -> Vec<Bad> {
             }),
             marshalling,
         ),
-        bad("an ACL of length -1", op::CREATE, acl_of(-1), Fate::Error(-114)),
+        bad("an ACL of length -1", op::CREATE, acl_of(-1), Outcome::Error(-114)),
         // Apache ZooKeeper takes any negative length for null.
-        Bad {
-            apache: Some(Fate::Error(-114)),
+        BadRequest {
+            apache: Some(Outcome::Error(-114)),
             ..bad("an ACL of length -2", op::CREATE, acl_of(-2), marshalling)
         },
         bad("an ACL of a huge length", op::CREATE, acl_of(i32::MAX), marshalling),
-        bad("an empty ACL", op::CREATE, body::create("/bad/x", None, &[], 0), Fate::Error(-114)),
+        bad("an empty ACL", op::CREATE, body::create("/bad/x", None, &[], 0), Outcome::Error(-114)),
         bad(
             "data of a negative length",
             op::SET_DATA,
@@ -122,25 +122,30 @@ fn bad_requests() -> Vec<Bad> {
         ),
         bad("a path without a slash", op::CREATE, create("bad"), arguments),
         bad("an empty path", op::CREATE, create(""), arguments),
-        bad("a trailing slash", op::CREATE, create("/bad/x/"), Fate::Error(-101)),
-        bad("a double slash", op::CREATE, create("/bad//x"), Fate::Error(-101)),
-        bad("a dot", op::CREATE, create("/bad/./x"), Fate::Error(-101)),
+        bad("a trailing slash", op::CREATE, create("/bad/x/"), Outcome::Error(-101)),
+        bad("a double slash", op::CREATE, create("/bad//x"), Outcome::Error(-101)),
+        bad("a dot", op::CREATE, create("/bad/./x"), Outcome::Error(-101)),
         bad("two dots", op::CREATE, create("/bad/.."), arguments),
-        bad("two dots at the end of a delete", op::DELETE, body::numbered("/bad/..", -1), Fate::Error(-101)),
+        bad(
+            "two dots at the end of a delete",
+            op::DELETE,
+            body::numbered("/bad/..", -1),
+            Outcome::Error(-101),
+        ),
         bad("a NUL", op::CREATE, create("/bad/\0x"), arguments),
         bad("a control character", op::CREATE, create("/bad/\u{7f}"), arguments),
         bad("a private character", op::CREATE, create("/bad/\u{f000}"), arguments),
         bad("a character beyond 16 bits", op::CREATE, create("/bad/\u{1f600}"), arguments),
         bad("a special character", op::CREATE, create("/bad/\u{fff5}"), arguments),
         bad("two dots in a setData", op::SET_DATA, body::set("/bad/../bad", None, -1), arguments),
-        bad("two dots in a read", op::GET_DATA, body::watched("/bad/../bad", false), Fate::Error(-101)),
-        bad("the root again", op::CREATE, create("/"), Fate::Error(-110)),
+        bad("two dots in a read", op::GET_DATA, body::watched("/bad/../bad", false), Outcome::Error(-101)),
+        bad("the root again", op::CREATE, create("/"), Outcome::Error(-110)),
         bad("the root's end", op::DELETE, body::numbered("/", -1), arguments),
         bad("the end of /zookeeper", op::DELETE, body::numbered("/zookeeper", -1), arguments),
-        Bad {
+        BadRequest {
             // It would delete whatever is empty, without asking for permission.
             apache: None,
-            ..bad("deleteContainer from outside", op::DELETE_CONTAINER, body::path("/bad"), Fate::Closed)
+            ..bad("deleteContainer from outside", op::DELETE_CONTAINER, body::path("/bad"), Outcome::Closed)
         },
         bad(
             "a reconfiguration",
@@ -148,30 +153,30 @@ fn bad_requests() -> Vec<Bad> {
             encoded(|e| {
                 e.string("").string("").string("").long(-1);
             }),
-            Fate::Error(-123),
+            Outcome::Error(-123),
         ),
-        Bad {
+        BadRequest {
             name: "createTTL with the flags of another kind",
             op: op::CREATE_TTL,
             body: body::create_ttl("/bad/x", None, &open_acl(), 0, -1),
-            fate: arguments,
-            // It would end for good.
+            outcome: arguments,
+            // It would crash.
             apache: None,
         },
         // Apache ZooKeeper replaces what is not UTF-8 by question marks.
-        Bad {
-            apache: Some(Fate::Error(-101)),
+        BadRequest {
+            apache: Some(Outcome::Error(-101)),
             ..bad("no UTF-8", op::GET_DATA, raw_path(b"/bad/\xff\xfe"), marshalling)
         },
-        Bad {
-            apache: Some(Fate::Error(-101)),
+        BadRequest {
+            apache: Some(Outcome::Error(-101)),
             ..bad("a lone surrogate", op::EXISTS, raw_path(b"/bad/\xed\xa0\x80"), marshalling)
         },
     ]
 }
 
 #[test]
-fn what_makes_no_sense_is_answered_as_by_apache_zookeeper() -> Result<()> {
+fn invalid_requests_are_answered_as_by_apache_zookeeper() -> Result<()> {
     let (apache, keeper) = (Server::apache()?, Server::keeper()?);
     let mut wrong = Vec::new();
     for server in [&apache, &keeper] {
@@ -180,9 +185,9 @@ fn what_makes_no_sense_is_answered_as_by_apache_zookeeper() -> Result<()> {
         }
         Session::start(&server.address)?.create("/bad", b"", 0)?;
         for bad in bad_requests() {
-            let expected = if server.kind == Kind::Keeper { Some(bad.fate) } else { bad.apache };
+            let expected = if server.kind == Kind::Keeper { Some(bad.outcome) } else { bad.apache };
             let Some(expected) = expected else { continue };
-            let found = fate(server, &bad)?;
+            let found = outcome(server, &bad)?;
             if found != expected {
                 wrong.push(format!("{:?}: {}: {found:?} instead of {expected:?}", server.kind, bad.name));
             }
@@ -197,12 +202,12 @@ fn what_makes_no_sense_is_answered_as_by_apache_zookeeper() -> Result<()> {
     Ok(())
 }
 
-fn fate(server: &Server, bad: &Bad) -> Result<Fate> {
+fn outcome(server: &Server, bad: &BadRequest) -> Result<Outcome> {
     let mut session = Session::start(&server.address)?;
     let xid = session.send(bad.op, &bad.body)?;
-    let Some(answer) = session.answer()? else { return Ok(Fate::Closed) };
+    let Some(answer) = session.answer()? else { return Ok(Outcome::Closed) };
     ensure!(answer.reply.xid == xid, "{}: {answer:?}", bad.name);
-    // Whether it goes on, a ping tells.
-    let goes_on = session.send(op::PING, &[]).is_ok() && matches!(session.answer(), Ok(Some(_)));
-    Ok(if goes_on { Fate::Error(answer.reply.error) } else { Fate::Closed })
+    // A ping shows whether the connection is still open.
+    let stays_open = session.send(op::PING, &[]).is_ok() && matches!(session.answer(), Ok(Some(_)));
+    Ok(if stays_open { Outcome::Error(answer.reply.error) } else { Outcome::Closed })
 }

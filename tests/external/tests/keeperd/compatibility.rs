@@ -21,25 +21,25 @@ const TRAPS: [Trap; 27] = [
     ("a failed multi has header error 0 and a result for each operation", failed_multi),
     ("create2 in a multi answers as create", create2_in_a_multi),
     ("containers and TTL znodes of a multi answer as create2", containers_and_ttl_in_a_multi),
-    ("an unknown operation is answered -6, and the connection ends", unknown_operation),
+    ("an unknown operation is answered -6, and the connection is closed", unknown_operation),
     ("a check outside of a multi is unknown too", check_alone),
-    ("bad auth is answered -115, and the connection ends", identities::bad_auth),
+    ("bad auth is answered -115, and the connection is closed", identities::bad_auth),
     ("null proves nothing, unless there is nothing to prove", identities::null_auth),
     ("without a port for certificates no ACL names any", identities::no_certificates),
-    ("a transaction from the future ends the connection without a word", zxid_from_the_future),
+    ("a transaction from the future closes the connection silently", zxid_from_the_future),
     ("a wrong password is answered with no session", wrong_password),
     ("a session that does not exist is answered with no session", unknown_session),
     ("a closed session is answered with no session", closed_session),
     ("createContainer and createTTL answer with a stat", containers_and_ttl_have_a_stat),
-    ("recursive watches never tell of changed children", watches::recursive),
-    ("persistent watches tell of created, changed, children and deleted", watches::persistent),
+    ("recursive watches never report changed children", watches::recursive),
+    ("persistent watches report created, changed, children and deleted", watches::persistent),
     ("containers and TTL znodes show no owner", owners),
     ("the answer to hello mirrors a missing read-only byte", missing_read_only_byte),
     ("the timeout is between the least and the most", timeouts_are_clamped),
-    ("watches are no state of a session", watches::go_with_the_connection),
+    ("watches are no state of a session", watches::end_with_the_connection),
     ("addWatch answers with an error code of its own", watches::add_watch_has_a_body),
-    ("four-letter words tell of data watches only", watches::in_four_letter_words),
-    ("watches that a client brings along tell strangers nothing", watches::of_strangers),
+    ("four-letter words report data watches only", watches::in_four_letter_words),
+    ("re-registered watches send no events to unauthorised clients", watches::of_strangers),
     ("what is null stays null", null_is_not_empty),
 ];
 
@@ -125,10 +125,15 @@ fn own_event_comes_before_the_reply(server: &Server) -> Result<()> {
     session.ok(op::GET_DATA, &body::watched("/own", true))?;
     let set = session.call(op::SET_DATA, &body::set("/own", Some(b"1"), 0))?;
     ensure!(set.events.len() == 1 && set.events[0].1 == event(3, "/own"), "{set:?}");
-    // In 3.9 an event says which transaction it tells of; before, it says -1.
+    // Since 3.9 an event carries its zxid; earlier versions send -1.
     let zxid = if server.kind == Kind::Old { -1 } else { set.reply.zxid };
-    ensure!(set.events[0].0 == zxid, "the event of transaction {} says {}", set.reply.zxid, set.events[0].0);
-    // It was for once.
+    ensure!(
+        set.events[0].0 == zxid,
+        "the event of transaction {} has zxid {}",
+        set.reply.zxid,
+        set.events[0].0
+    );
+    // The watch was one-shot.
     ensure!(session.call(op::SET_DATA, &body::set("/own", Some(b"2"), 1))?.events.is_empty());
     session.close()
 }
@@ -215,7 +220,7 @@ fn containers_and_ttl_in_a_multi(server: &Server) -> Result<()> {
 }
 
 /// A packet with nothing but a header, after which the server closes.
-fn last_words(connection: &mut Connection) -> Result<Packet> {
+fn expect_final_packet(connection: &mut Connection) -> Result<Packet> {
     let packet = connection.packet()?.context("closed without a word")?;
     let rest = connection.rest()?;
     ensure!(packet.body.is_empty() && rest.is_empty(), "more than a header: {packet:?}, {rest:?}");
@@ -226,7 +231,7 @@ fn unknown_operation(server: &Server) -> Result<()> {
     for unknown in [10, 18_000, -3, i32::MIN] {
         let mut session = Session::start(&server.address)?;
         session.connection.send(&request(77, unknown, b"whatever"))?;
-        let packet = last_words(&mut session.connection)?;
+        let packet = expect_final_packet(&mut session.connection)?;
         ensure!((packet.xid, packet.zxid, packet.error) == (77, -1, -6), "{unknown}: {packet:?}");
         // Only the connection has ended.
         session.reattach(&server.address)?;
@@ -242,7 +247,7 @@ fn check_alone(server: &Server) -> Result<()> {
     }
     let mut session = Session::start(&server.address)?;
     session.connection.send(&request(5, op::CHECK, &body::numbered("/", 0)))?;
-    let packet = last_words(&mut session.connection)?;
+    let packet = expect_final_packet(&mut session.connection)?;
     ensure!((packet.xid, packet.zxid, packet.error) == (5, -1, -6), "{packet:?}");
     Ok(())
 }
@@ -256,7 +261,7 @@ fn zxid_from_the_future(server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// The answer to a hello that goes on with what cannot be gone on with.
+/// The response to a connect request for a session that cannot be resumed.
 fn is_refused(server: &Server, hello: &Hello) -> Result<()> {
     let mut connection = Connection::open(&server.address)?;
     connection.send(&encode_hello(hello))?;

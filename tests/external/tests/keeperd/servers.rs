@@ -23,8 +23,8 @@ const SETTINGS: [&str; 8] = [
     "1h",
 ];
 
-/// Leaders that die. Each new one gives all sessions their whole time again, so none would expire if that
-/// went on for ever.
+/// Maximum number of leaders killed. Each new leader renews all sessions, so with endless kills none would
+/// expire.
 const MAX_KILLS: u32 = 5;
 
 /// One server.
@@ -82,7 +82,7 @@ impl Server {
         Ok(Self { address, kind: Kind::Keeper, _apache: None, _keeper: None, killer })
     }
 
-    /// Ends that. A test in which nobody died has shown nothing.
+    /// Stops killing leaders. Fails if none was killed.
     pub(crate) fn count_kills(&mut self) -> Result<()> {
         let (killed, _) = self.killer.as_mut().context("an ensemble")?.stop()?;
         ensure!(killed > 0, "no leader was killed");

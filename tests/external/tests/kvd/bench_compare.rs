@@ -86,7 +86,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Errors mean that it has ended before.
+        // An error means that it has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -120,7 +120,7 @@ impl Peers {
         let redis = Server::redis(&[], "role:master").await?;
         let (host, port) = redis.address.split_once(':').context("an address")?;
         let replica = Server::redis(&["--replicaof", host, port], "master_link_status:up").await?;
-        // It is a peer here, and tells how long its syncs take.
+        // It is compared too, and reports its sync latency.
         let zookeeper = ZooKeeper::in_docker(1)?;
         let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
         Ok(Self { cluster, zookeeper, etcd, redis, replica })
@@ -144,7 +144,7 @@ impl Peers {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kvd_is_measured_beside_its_peers_and_each_says_how_durable_it_is() -> Result<()> {
+async fn kvd_is_compared_with_its_peers_and_their_durability_is_reported() -> Result<()> {
     let peers = Peers::start().await?;
     for (op, operations) in [
         ("put", ["put", "Put", "setData", "SET + WAIT 1"]),
@@ -181,12 +181,12 @@ async fn kvd_is_measured_beside_its_peers_and_each_says_how_durable_it_is() -> R
             ensure!(node["appendonly"] == "yes" && node["appendfsync"] == "always", "{redis}");
         }
     }
-    people_see_a_table_of_all(&peers).await?;
+    the_human_output_is_a_table_of_all_systems(&peers).await?;
     peers.cluster.end().await?;
     Ok(())
 }
 
-async fn people_see_a_table_of_all(peers: &Peers) -> Result<()> {
+async fn the_human_output_is_a_table_of_all_systems(peers: &Peers) -> Result<()> {
     let output = peers.compare("get", "table").await?;
     let text = String::from_utf8(output.stdout)?;
     for part in [
@@ -207,7 +207,7 @@ async fn people_see_a_table_of_all(peers: &Peers) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_cannot_be_compared_is_told_before_anything_is_measured() -> Result<()> {
+async fn an_unusable_peer_is_reported_before_any_measurement() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
     let locked = Server::redis(&["--requirepass", "secret"], "NOAUTH").await?;

@@ -113,7 +113,7 @@ async fn write(client: &Client, count: usize, value_bytes: Option<usize>) -> Res
     writers.join_all().await.into_iter().collect()
 }
 
-/// Waits until puts are refused, and the node says why wherever it is asked.
+/// Waits until puts are refused, and the node reports the reason on every interface.
 async fn is_full(cluster: &Cluster, node: usize, reason: &str) -> Result<()> {
     let client = cluster.client();
     wait_until(DEADLINE, "the full disk is reported", async || {
@@ -181,7 +181,7 @@ async fn a_follower_without_inodes_serves_restarts_and_recovers() -> Result<()> 
     fs::create_dir(&others)?;
     ensure!((0..200).any(|number| File::create(others.join(number.to_string())).is_err()), "no limit");
     is_full(&cluster, 2, "inodes").await?;
-    wait_until(DEADLINE, "another node leads, and tells of the disk", async || {
+    wait_until(DEADLINE, "another node leads and reports the full disk", async || {
         let leader = cluster.leader().await?;
         ensure!(cluster.status(leader).await?.remarks.contains("the disk of another node"), "node {leader}");
         Ok(())

@@ -10,7 +10,7 @@ use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-/// Fewer records than this are no test of anything.
+/// The minimum number of records for a meaningful test.
 const RECORDS: usize = 50_000;
 
 /// Names and versions of packages, with their descriptions.

@@ -11,7 +11,7 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_log_stalls_gives_up_and_the_status_says_why() -> Result<()> {
+async fn a_leader_with_a_stalled_log_resigns_and_reports_why() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 2, 20);
@@ -21,7 +21,7 @@ async fn a_leader_whose_log_stalls_gives_up_and_the_status_says_why() -> Result<
     let stalled = SlowDisk::of(cluster.pid(first)?, Duration::from_mins(1))?;
     cluster.leader_among(&others).await?;
     load.progress(50).await?;
-    let gave_up = cluster.status(first).await?.gave_up.context("it does not say that it gave up")?;
+    let gave_up = cluster.status(first).await?.gave_up.context("it reports no resignation")?;
     ensure!(gave_up.why.contains("the log has not synced"), "it says {:?}", gave_up.why);
     ensure!(gave_up.epoch.node() == cluster.status(first).await?.node, "it led epoch {}", gave_up.epoch);
     let output = cluster.kvctl(&["status", "-o", "table"]).await?;
@@ -34,8 +34,8 @@ async fn a_leader_whose_log_stalls_gives_up_and_the_status_says_why() -> Result<
     Ok(cluster.end().await?)
 }
 
-/// Each node answers reads from what it holds itself, as if that were a quorum. One of them is always behind,
-/// so that what it answers is old.
+/// With this bug, each node answers quorum reads from its local state. One node always lags, so its answers
+/// are stale.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bug_in_the_read_rule_is_found_and_shown() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);

@@ -17,8 +17,7 @@ const INSIDE: &str = "QUORUMKV_TEST_INSIDE_NAMESPACE";
 /// Where ZooKeeper is: an address of this machine that can be taken away.
 const ZOOKEEPER: &str = "10.77.0.1";
 
-/// Several times the sessions' timeout, which the harness sets to two seconds. This is a fault's length and
-/// no patience.
+/// The duration of the outage: several times the harness's session timeout of two seconds.
 const OUTAGE: Duration = Duration::from_secs(8);
 
 #[test]
@@ -55,7 +54,7 @@ async fn lose_the_route() -> Result<()> {
     let load = Load::start(&cluster, "load", 2, 20);
     load.progress(50).await?;
 
-    // One of them does not run while it happens, and learns of it when its session should be over.
+    // One node is paused during the outage, and resumes after its session has expired.
     cluster.pause(others[0])?;
     ip(&["address", "delete", &address, "dev", "lo"])?;
     tokio::time::sleep(OUTAGE).await;
@@ -75,7 +74,7 @@ async fn lose_the_route() -> Result<()> {
         let busy = processor_time(cluster.pid(i)?)? - busy;
         ensure!(busy < begun.elapsed() / 2, "node {i} has nothing to do, and was busy for {busy:?}");
     }
-    // Long before the harness loses patience: within the time that a service manager gives.
+    // It must stop within a service manager's timeout, well before the harness's deadline.
     let begun = Instant::now();
     ensure!(cluster.terminate(others[1]).await?.success());
     ensure!(begun.elapsed() < Duration::from_secs(8), "it took {:?} to end", begun.elapsed());

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Result, ensure};
 use quorumkv_tests::keeperd::raw::{Session, body, op};
 
-/// A session that writes and reads, one after the other, until it is asked how that went.
+/// A session that alternates writes and reads until it is stopped.
 #[derive(Debug)]
 pub(super) struct Bystander {
     stop: Arc<AtomicBool>,
@@ -44,7 +44,7 @@ impl Bystander {
 
     /// Waits until it has been served once more, from now on.
     pub(super) fn is_served(&self) -> Result<()> {
-        // Each time is bounded by the patience of its session.
+        // The session's timeout bounds each round.
         let before = self.served();
         while self.served() < before + 2 {
             ensure!(!self.thread.is_finished(), "the bystander has given up");

@@ -13,7 +13,7 @@ use super::healthy_client::Bystander;
 
 const SESSIONS: usize = 10_000;
 const CHILDREN: usize = 60_000;
-/// Requests that are on their way at once.
+/// Number of pipelined requests.
 const BATCH: usize = 1000;
 
 #[test]
@@ -103,7 +103,7 @@ fn pipelined(session: &mut Session, asked: impl Fn(usize) -> (i32, Vec<u8>)) -> 
     Ok(())
 }
 
-/// Sessions need files, here as well as in the server, which does the same for itself.
+/// Each session needs a file descriptor here too. The server raises its own limit.
 fn raise_file_limit(files: u64) -> Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current.is_some_and(|current| current < files) {

@@ -13,7 +13,7 @@ use super::healthy_client::Bystander;
 const MAX_PACKET_BYTES: usize = 0xf_ffff;
 
 #[test]
-fn what_is_no_hello_ends_the_connection_without_a_word() -> Result<()> {
+fn a_malformed_connect_request_closes_the_connection_silently() -> Result<()> {
     let mut keeperd = Keeperd::start(&[])?;
     let bystander = Bystander::start(&keeperd.address(), "hello")?;
     let mut random = fastrand::Rng::with_seed(7);
@@ -44,7 +44,7 @@ fn what_is_no_hello_ends_the_connection_without_a_word() -> Result<()> {
     for _ in 0..300 {
         let length = random.usize(4..100);
         let mut noise: Vec<u8> = (0..length).map(|_| random.u8(..)).collect();
-        // Not too often a length that is negative or huge.
+        // Limit the share of negative or huge lengths.
         if random.bool() {
             noise[..3].fill(0);
         }
@@ -94,7 +94,7 @@ fn lengths_of_packets_are_bounded_and_the_largest_one_is_served() -> Result<()> 
     session.reattach(&keeperd.address())?;
     let read = session.ok(op::GET_DATA, &body::watched("/large", false))?;
     ensure!(read.len() == 4 + MAX_PACKET_BYTES - around + 68, "{} bytes come back", read.len());
-    // A hundred at once are as many times a mebibyte, at most.
+    // A hundred such packets take at most 100 MiB.
     for _ in 0..100 {
         let mut large = Session::start(&keeperd.address())?;
         large

@@ -17,7 +17,7 @@ fn silent_connections_are_closed_and_slow_ones_are_served() -> Result<()> {
     let bystander = Bystander::start(&keeperd.address(), "slow")?;
     let silent = (0..300).map(|_| Connection::open(&keeperd.address())).collect::<Result<Vec<_>>>()?;
 
-    // Byte by byte, the others are not kept waiting and this one gets there.
+    // A client that sends byte by byte is served, and delays nobody.
     let mut slow = Connection::open(&keeperd.address())?;
     for byte in framed(&encode_hello(&Hello::default())) {
         slow.send_bytes(&[byte])?;
@@ -50,7 +50,7 @@ fn a_client_that_does_not_read_fills_only_its_own_buffers() -> Result<()> {
     for _ in 0..20 {
         let mut session = Session::start(&keeperd.address())?;
         session.connection.stream().set_write_timeout(Some(Duration::from_millis(200)))?;
-        // As much as the server takes, and a gigabyte of answers at most.
+        // As many requests as the server accepts, for at most a gigabyte of responses.
         let asked = framed(&request(1, op::GET_DATA, &body::watched("/large", false)));
         for _ in 0..1000 {
             if session.connection.send_bytes(&asked).is_err() {
@@ -61,8 +61,8 @@ fn a_client_that_does_not_read_fills_only_its_own_buffers() -> Result<()> {
         bystander.is_served()?;
         check(&mut keeperd)?;
     }
-    // Watches are not waited for either: a client that does not take them is closed in the end, and meanwhile
-    // costs little.
+    // Watch events do not block either: a client that does not read them costs little and is eventually
+    // disconnected.
     drop(greedy);
     bystander.end()?;
     session.close()?;

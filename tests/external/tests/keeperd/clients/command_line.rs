@@ -19,7 +19,7 @@ const RUN: &str = "if command -v zkCli.sh >/dev/null; then exec zkCli.sh -server
 fn the_command_line_prints_the_same_of_keeper_as_of_apache_zookeeper() -> Result<()> {
     let (apache, keeper) = (Server::apache()?, Server::keeper()?);
     let (expected, found) = (session(&apache)?, session(&keeper)?);
-    // That it has done what it was asked for at all.
+    // Check that the commands had any effect.
     for line in
         ["Created /cli/n-0000000001", "[/cli/es-0000000003]", "'digest,'ann:grDcJ7OS1jCu/cG2TyJHw/I9L8o="]
     {
@@ -55,7 +55,7 @@ fn compare(expected: &[String], found: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The output of the command line. Watch events come when they come, and so are kept apart.
+/// The output of the command line. Watch events are asynchronous, so they are kept separately.
 #[derive(Debug)]
 struct Printed {
     replies: Vec<String>,

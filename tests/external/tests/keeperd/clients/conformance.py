@@ -126,7 +126,7 @@ def permissions(client, other):
     friend.create("/acl/below")
     raises(NoAuthError, other.get, "/acl/below")
     friend.delete("/acl", recursive=True)
-    # Names no id at all, and means whoever asks.
+    # The ACL names no id, and stands for the creator.
     friend.create("/own", b"mine", acl=CREATOR_ALL_ACL)
     assert friend.get_acls("/own")[0] == [ann], friend.get_acls("/own")
     raises(NoAuthError, other.get, "/own")
@@ -208,7 +208,7 @@ def reattachment(client, other):
 
 
 def expiry(other):
-    """A client that is silent for too long loses the session, and is told so when it comes back."""
+    """A client that is silent for too long loses the session, and learns that when it reconnects."""
     child = subprocess.Popen(
         [sys.executable, __file__, HOSTS, "child"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )

@@ -37,7 +37,7 @@ fn conforms(server: &Server) -> Result<()> {
     Ok(())
 }
 
-/// A Python that has kazoo: made once, in cargo's directory for such things.
+/// A virtual environment with kazoo, created once in cargo's temporary directory.
 fn python() -> Result<PathBuf> {
     static MAKING: Mutex<()> = Mutex::new(());
     let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// Runs a command to its end; what it printed is in the error, or returned. `needs` says what to install if
-/// it is missing.
+/// Runs a command to completion and returns its output, which the error also includes. `needs` names what to
+/// install if it is missing.
 fn run(command: &mut Command, needs: &str) -> Result<String> {
     let output = command
         .stdin(Stdio::null())

@@ -152,7 +152,7 @@ async fn locks(client: &Client, other: &Client) -> Result<()> {
     Ok(())
 }
 
-/// A session goes on over another connection, until it expires because nobody is heard of it.
+/// A session resumes on another connection, and expires once its client is silent.
 async fn sessions(server: &Server, other: &Client) -> Result<()> {
     let short = Duration::from_secs(1);
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());

@@ -34,7 +34,7 @@ fn sees(server: &Server, path: &str, mode: i32, expected: &[(i32, String)]) -> R
     writer.close()
 }
 
-pub(super) fn go_with_the_connection(server: &Server) -> Result<()> {
+pub(super) fn end_with_the_connection(server: &Server) -> Result<()> {
     let (mut watcher, mut writer) = (Session::start(&server.address)?, Session::start(&server.address)?);
     writer.create("/moved", b"", 0)?;
     watcher.ok(op::GET_DATA, &body::watched("/moved", true))?;
@@ -43,7 +43,7 @@ pub(super) fn go_with_the_connection(server: &Server) -> Result<()> {
     writer.ok(op::SET_DATA, &body::set("/moved", None, -1))?;
     let events = watcher.drain()?;
     ensure!(events.is_empty(), "{events:?}");
-    // Until the client brings them along: what has happened since is told at once.
+    // When the client re-registers them with `setWatches`, missed events are delivered immediately.
     let lists = ["/moved"].map(|path| vec![path.to_owned()]);
     let lists = [lists[0].clone(), Vec::new(), Vec::new(), lists[0].clone(), Vec::new()];
     let answer = watcher.call(op::SET_WATCHES2, &body::set_watches(0, &lists))?;
@@ -110,7 +110,7 @@ pub(super) fn of_strangers(server: &Server) -> Result<()> {
             brought[list].clone_from(&path);
             let brought = body::set_watches(0, &brought);
             let events = stranger.call(op, &brought)?.events;
-            ensure!(events.is_empty(), "list {list} of operation {op} tells {events:?}");
+            ensure!(events.is_empty(), "list {list} of operation {op} triggers {events:?}");
             let events = owner.call(op, &brought)?.events;
             ensure!(events.len() == 1 && events[0].1 == event(kind, &path[0]), "{events:?}");
         }

@@ -7,7 +7,7 @@ use super::ops::{Request, Step};
 
 /// How many sessions take part.
 pub(crate) const SESSIONS: usize = 3;
-/// Users that `auth` can be told of, and how ACLs name them.
+/// Users for `auth`, and their ids in ACLs.
 const USERS: [(&str, &str); 2] =
     [("ann:one", "ann:grDcJ7OS1jCu/cG2TyJHw/I9L8o="), ("bob:two", "bob:yqVrLFrvoaI9z9fohteaNPJvRu8=")];
 /// Longer than any run, in milliseconds.
@@ -66,8 +66,8 @@ impl Generator {
                 let count = if self.one_in(2) { 1 } else { self.random.usize(1..=4) };
                 let mut requests: Vec<(usize, Request)> =
                     (0..count).map(|_| (self.number(), self.request())).collect();
-                // Apache ZooKeeper checks what follows a setACL against the ACL before or after it, as it
-                // happens to be quick.
+                // Apache ZooKeeper checks a request after a setACL against the old or the new ACL, depending
+                // on timing.
                 if let Some(at) = requests.iter().position(|(_, request)| request.op() == op::SET_ACL) {
                     requests.truncate(at + 1);
                 }
@@ -214,7 +214,7 @@ impl Generator {
 
     fn auth(&mut self) -> Request {
         let auth = match self.random.u32(..6) {
-            // The worst that does not end the connection.
+            // The worst credentials that do not close the connection.
             0 => "ann".to_owned(),
             1 => "ann:wrong".to_owned(),
             n => USERS[n as usize % 2].0.to_owned(),
@@ -232,8 +232,8 @@ impl Generator {
         // Before 3.9, a multi with the flags of no kind at all is answered in another way.
         let odd = self.only.is_none() && self.one_in(25);
         let flags = match op {
-            // With the flags of another kind, createContainer and createTTL make Apache ZooKeeper create
-            // something between the two kinds, or end for good.
+            // With the flags of another kind, createContainer and createTTL make Apache ZooKeeper create a
+            // hybrid znode, or crash.
             op::CREATE_CONTAINER | op::CREATE_TTL if odd => self.pick(&[-1, 7, 8]),
             op::CREATE_CONTAINER => 4,
             op::CREATE_TTL => self.random.i32(5..7),

@@ -9,10 +9,10 @@ pub(crate) enum Step {
     Requests {
         /// Which session.
         session: usize,
-        /// What, each with a number that stays when others are removed.
+        /// The requests, each with a number that is stable under shrinking.
         requests: Vec<(usize, Request)>,
     },
-    /// A session's connection is cut and it goes on over another.
+    /// A session's connection is closed, and the session resumes on a new one.
     Reattach {
         /// Which session.
         session: usize,
@@ -26,7 +26,7 @@ pub(crate) enum Step {
     },
 }
 
-/// One request. Paths begin with `/r`, in place of which stands a znode of the run's own.
+/// One request. Paths start with `/r`, a placeholder for the run's root znode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Request {
     /// `create`, `create2`, `createContainer` and `createTTL`.
@@ -76,8 +76,7 @@ impl Request {
         }
     }
 
-    /// The body on the wire. `path` says what stands in place of a path, `zxid` what the state after a step
-    /// is called.
+    /// The encoded body. `path` resolves a placeholder path, and `zxid` maps a step to its last transaction.
     pub(crate) fn body(&self, path: &impl Fn(&str) -> String, zxid: &impl Fn(usize) -> i64) -> Vec<u8> {
         match self {
             Self::Create { op, path: at, data, acl, flags, ttl } => {

@@ -28,7 +28,7 @@ pub(crate) fn run(address: &str, root: &str, steps: &[Step]) -> Result<Transcrip
     Ok(run.transcript)
 }
 
-/// The kind of event that tells of a deletion.
+/// The event type of a deletion.
 const DELETED: i32 = 2;
 
 /// The error for a client that may not read.
@@ -111,7 +111,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Before 3.9.6, Apache ZooKeeper tells of znodes that the client may not read (CVE-2026-59739).
+    /// Before 3.9.6, Apache ZooKeeper sends events for znodes that the client may not read (CVE-2026-59739).
     fn forget_secrets(&mut self, session: usize, answer: &mut Answer) -> Result<()> {
         let mut told = Vec::new();
         for event in std::mem::take(&mut answer.events) {

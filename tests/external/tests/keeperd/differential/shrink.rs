@@ -2,7 +2,7 @@
 
 use super::ops::{Request, Step};
 
-/// Most sequences that are tried.
+/// Maximum number of candidate sequences.
 const TRIES: usize = 400;
 
 /// Removes steps, requests and parts of requests for as long as `fails` says that it still fails.
