@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A `keeperd` with a data directory of its own. Dropping it kills it and deletes the directory.
 #[derive(Debug)]
 pub struct Keeperd {
-    process: Process,
+    pub(crate) process: Process,
     binary: PathBuf,
     arguments: Vec<String>,
     directory: TempDir,

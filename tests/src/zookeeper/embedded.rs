@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use super::ZooKeeperError;
 use super::servers::Servers;
@@ -56,7 +56,8 @@ impl Servers for Embedded {
     }
 
     fn running(&self) -> Result<Vec<usize>, ZooKeeperError> {
-        Ok((0..self.len()).filter(|&i| self.keeper(i).pid().is_ok()).collect())
+        // A server that has crashed is included, so that the next operation on it reports the crash.
+        Ok((0..self.len()).filter(|&i| self.keeper(i).process.check_stopped().is_err()).collect())
     }
 
     fn leader(&self) -> Result<Option<usize>, ZooKeeperError> {
@@ -71,12 +72,12 @@ impl Servers for Embedded {
     fn stop(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
         self.with(servers, |keeperd| {
             // A stopped process cannot handle SIGTERM.
-            send(keeperd, Signal::CONT)?;
+            keeperd.process.signal(Signal::CONT)?;
             let status = keeperd.stop()?;
             if status.success() {
                 Ok(())
             } else {
-                Err(ClusterError::Ended { node: 0, status, log: keeperd.log() })
+                Err(ClusterError::Exited { name: "keeperd".to_owned(), status, log: keeperd.log() })
             }
         })
     }
@@ -86,11 +87,11 @@ impl Servers for Embedded {
     }
 
     fn pause(&self, server: usize) -> Result<(), ZooKeeperError> {
-        self.with(&[server], |keeperd| send(keeperd, Signal::STOP))
+        self.with(&[server], |keeperd| keeperd.process.signal(Signal::STOP))
     }
 
     fn unpause(&self, server: usize) -> Result<(), ZooKeeperError> {
-        self.with(&[server], |keeperd| send(keeperd, Signal::CONT))
+        self.with(&[server], |keeperd| keeperd.process.signal(Signal::CONT))
     }
 
     fn start_again(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
@@ -98,11 +99,4 @@ impl Servers for Embedded {
         let running = self.running()?;
         if running.len() * 2 > self.len() { self.with(&running, Keeperd::wait_until_led) } else { Ok(()) }
     }
-}
-
-fn send(keeperd: &Keeperd, signal: Signal) -> Result<(), ClusterError> {
-    let pid = i32::try_from(keeperd.pid()?).ok().and_then(Pid::from_raw);
-    kill_process(pid.ok_or(ClusterError::NotRunning { node: 0 })?, signal).map_err(|source| {
-        ClusterError::Io { action: "send a signal to keeperd".to_owned(), source: source.into() }
-    })
 }

@@ -39,13 +39,13 @@ impl WaitingNode {
 
     /// Waits until its status contains `words`.
     async fn wait_for_status(&self, words: &str) -> Result<()> {
-        let wait_for_status = async || {
+        let has_status = async || {
             let answer = Raw::client(&self.address)?.ask(1, Request::Status)?;
             let Response::Status(status) = answer else { bail!("answered {answer:?}") };
             ensure!(status.remarks.contains(words), "says {:?}", status.remarks);
             Ok(())
         };
-        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd reports {words:?}"), wait_for_status).await?)
+        Ok(wait_until(WAIT_TIMEOUT, &format!("kvd reports {words:?}"), has_status).await?)
     }
 
     fn send(&self, signal: Signal) -> Result<()> {
