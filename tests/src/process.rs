@@ -77,6 +77,7 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<(), ClusterError> {
+        self.check_not_exited()?;
         if self.signal_if_running(signal)? { Ok(()) } else { Err(self.not_running()) }
     }
 

@@ -3,14 +3,14 @@
 use anyhow::{Result, ensure};
 use quorumkv_tests::keeperd::raw::{Session, body, op};
 
-use super::last_words;
+use super::expect_final_packet;
 use crate::keeperd::servers::Server;
 
 pub(super) fn bad_auth(server: &Server) -> Result<()> {
     for scheme in ["nonsense", "", "world", "auth"] {
         let mut session = Session::start(&server.address)?;
         session.send(op::AUTH, &body::auth(scheme, Some(b"ann:one")))?;
-        let packet = last_words(&mut session.connection)?;
+        let packet = expect_final_packet(&mut session.connection)?;
         ensure!((packet.xid, packet.zxid, packet.error) == (-4, 0, -115), "{scheme}: {packet:?}");
     }
     Ok(())
@@ -22,7 +22,7 @@ pub(super) fn null_auth(server: &Server) -> Result<()> {
     for scheme in ["digest", "x509"] {
         let mut session = Session::start(&server.address)?;
         session.send(op::AUTH, &body::auth(scheme, None))?;
-        let packet = last_words(&mut session.connection)?;
+        let packet = expect_final_packet(&mut session.connection)?;
         ensure!((packet.xid, packet.zxid, packet.error) == (-4, 0, -115), "{scheme}: {packet:?}");
     }
     session.close()
