@@ -10,12 +10,12 @@ use quorumkv_protocol::membership::Configuration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::checkpoint::Checkpoint;
-use crate::client::single;
-use crate::log::{Change, Committed, Part, PartitionId};
-use crate::records;
-use crate::state::State;
-use crate::store::{Kept, Store, file_name};
+use crate::core::log::{Change, Committed, Part, PartitionId};
+use crate::core::state::State;
+use crate::storage::checkpoint::Checkpoint;
+use crate::storage::records;
+use crate::storage::{Kept, Store, file_name};
+use crate::wire::batch::single;
 use crate::wire::batch::{Batch, HEADER_BYTES, placed, refilled};
 use crate::wire::codec::Uuid;
 use crate::wire::{Key, Request};
@@ -49,7 +49,7 @@ fn records_of_a_batch() {
             return;
         }
         let batch = placed(&Bytes::copy_from_slice(&case.bytes), BASE, 1);
-        let _ = records::validated(&batch, &crate::settings::Admission::default(), 0);
+        let _ = records::validated(&batch, &crate::core::settings::Admission::default(), 0);
         let _ = records::retain(&batch, 0, |record| record.offset % 2 == 0);
         let _ = records::read(&batch, |record| {
             let end = Batch::read(&batch).expect("the batch has records").end();

@@ -1,26 +1,46 @@
-//! A queue that speaks Kafka's protocol.
+//! `brokerd`: a Kafka-compatible message broker on one replicated log.
+//!
+//! Kafka replicates each partition separately. Here the whole cluster shares **one log**
+//! (`quorumkv_replica`) with one elected leader, and every broker stores all partitions. The entries
+//! ([`core::log::Change`]) hold record batches, topic changes and committed offsets, so the leader is also
+//! the controller and the coordinator of every group. ZooKeeper is used only for discovery.
+//!
+//! ```text
+//! client ─► server::connection ─► server::owner ─► core ─► proposal ─► replica ─► log, followers
+//!    ▲        decodes, validates     one task        ▲                               │ committed
+//!    └──────── response ◄────────────────────────────┴──── storage (segments) ◄──────┘
+//! ```
+//!
+//! - **Writes.** The leader validates a request against the state as it will be once all its proposals are
+//!   applied, and assigns the offsets. Applying an entry therefore cannot fail. The response is held until
+//!   the entry is applied, by which time a majority has it on disk.
+//! - **Reads.** Any broker serves fetches from what it has applied, so consumers see only committed records.
+//!   End offsets and committed offsets are linearizable: the leader serves them after a ReadIndex round.
+//! - **Durability.** Appends sync only the log. A checkpoint syncs the segments and lets the log be trimmed;
+//!   a restart truncates the segments to the checkpoint and replays the rest. A broker that lags beyond the
+//!   retained log copies a peer's checkpoint.
+//! - **Retention** is decided by the leader and logged. **Compaction and repair** are local to each broker.
+//!
+//! Each module imports only those above it:
+//!
+//! | Module | Role |
+//! |---|---|
+//! | [`wire`] | Kafka's protocol: messages, codec, record batches |
+//! | [`core`] | the state machine, without IO; the simulator runs it too |
+//! | [`storage`] | data directory, segments, compaction, checkpoints and their transfer |
+//! | [`console`] | web console, readiness and metrics |
+//! | [`server`] | connections, the owner task, discovery, repair |
+//! | [`config`], [`dev`], [`demo`] | settings; `brokerd dev` and `compose`; `brokerd demo` |
+//! | [`program`] | the command line, and `brokerd brokers` |
 
-mod admin;
-pub mod brokers;
-pub mod checkpoint;
-pub mod client;
-pub mod compose;
 pub mod config;
+pub mod console;
 pub mod core;
 pub mod demo;
 pub mod dev;
 #[cfg(test)]
 mod fuzz;
-pub mod home;
-pub mod log;
-pub mod page;
 pub mod program;
-pub mod records;
-pub mod registry;
 pub mod server;
-pub mod settings;
-pub mod state;
-pub mod store;
-mod transfer;
-pub mod view;
+pub mod storage;
 pub mod wire;

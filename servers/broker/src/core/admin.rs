@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::configs::{described, initial};
 use super::meta::{is_internal, is_name};
 use super::{Answer, Asked, Core, Refused, RequestId};
-use crate::log::{Change, PartitionId};
-use crate::settings;
+use crate::core::log::{Change, PartitionId};
+use crate::core::settings;
 use crate::wire::codec::Uuid;
 use crate::wire::records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::refused;
 use super::{Answer, Core, Refused, RequestId};
-use crate::log::PartitionId;
-use crate::state::{Group, LAGGING, REMOVED};
+use crate::core::log::PartitionId;
+use crate::core::state::{Group, LAGGING, REMOVED};
 use crate::wire::admin::{
     ConfigResource, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsTopic,
     DescribeQuorumRequest, DescribeQuorumResponse, ElectLeadersRequest, ElectLeadersResponse,

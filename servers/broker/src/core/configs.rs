@@ -6,9 +6,9 @@ use quorumkv_mutants::mutant;
 
 use super::admin::refused;
 use super::{Answer, Broker, Core, Refused, RequestId};
-use crate::client::address;
-use crate::log::Change;
-use crate::settings::{self, Kind, SETTINGS, Setting};
+use crate::core::log::Change;
+use crate::core::settings::{self, Kind, SETTINGS, Setting};
+use crate::wire::address;
 use crate::wire::codec::Uuid;
 use crate::wire::topics::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, AlterableConfig,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorumkv_mutants::mutant;
 
 use super::{Answer, Asked, Broker, Core, Fetching, Read, RequestId};
-use crate::log::PartitionId;
+use crate::core::log::PartitionId;
 use crate::wire::codec::Uuid;
 use crate::wire::records::{
     FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,

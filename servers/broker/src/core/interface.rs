@@ -6,9 +6,8 @@ use std::sync::Arc;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_replica::PeerProgress;
-use serde::{Deserialize, Serialize};
 
-use crate::log::{Change, PartitionId};
+use crate::core::log::{Broker, Change, PartitionId};
 use crate::wire::admin::DescribeLogDirsTopic;
 use crate::wire::records::{FetchResponse, ListOffsetsResponse};
 use crate::wire::{Request, Response};
@@ -24,19 +23,6 @@ pub struct Now {
     pub monotonic_ms: u64,
     /// Since 1970.
     pub wall_ms: i64,
-}
-
-/// Where clients reach a broker.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Broker {
-    /// Its number.
-    pub id: i32,
-    /// Its name or address.
-    pub host: String,
-    /// Its port.
-    pub port: u16,
-    /// The place where it stands, if an operator has named it. Consumers at the same place read from it.
-    pub rack: Option<String>,
 }
 
 /// The settings of a broker.

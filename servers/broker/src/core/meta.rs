@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::METADATA_TOPIC;
 use super::{Asked, Core};
-use crate::log::Change;
-use crate::state::Topic;
+use crate::core::log::Change;
+use crate::core::state::Topic;
 use crate::wire::codec::Uuid;
 use crate::wire::meta::{
     ApiVersionsResponse, Coordinator, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,

@@ -6,20 +6,23 @@
 
 mod acls;
 mod admin;
-mod certainty;
 mod cluster;
 mod configs;
 mod dispatch;
-mod elsewhere;
 mod fetch;
 mod groups;
 mod interface;
+pub mod log;
 mod meta;
+mod not_leader;
 mod offsets;
 mod partitions;
 mod produce;
 mod quotas;
+mod read_index;
 mod replication;
+pub mod settings;
+pub mod state;
 #[cfg(test)]
 mod tests;
 
@@ -29,18 +32,19 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::entry::Body;
 
-use self::certainty::Doubts;
 use self::cluster::Removal;
 pub use self::cluster::broker_number;
 use self::fetch::Fetches;
 use self::groups::Groups;
 pub use self::interface::{
-    Answer, Asked, Broker, Effects, Fetching, Forwarding, Input, Lookup, Now, Read, RequestId, Settings,
+    Answer, Asked, Effects, Fetching, Forwarding, Input, Lookup, Now, Read, RequestId, Settings,
 };
+pub use self::log::Broker;
+use self::log::{Change, PartitionId};
 use self::quotas::Quotas;
+use self::read_index::Doubts;
 use self::replication::Replication;
-use crate::log::{Change, PartitionId};
-use crate::state::{Partition, State};
+use self::state::{Partition, State};
 use crate::wire::codec::Uuid;
 use crate::wire::{ErrorCode, Response};
 

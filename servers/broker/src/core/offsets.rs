@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Answer, Core, Lookup, RequestId};
-use crate::log::{Committed, PartitionId};
-use crate::state::Group;
+use crate::core::log::{Committed, PartitionId};
+use crate::core::state::Group;
 use crate::wire::groups::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,

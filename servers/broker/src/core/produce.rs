@@ -4,10 +4,10 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 
 use super::{Answer, Asked, Core, Refused};
-use crate::log::{Change, Part, PartitionId};
-use crate::records::Refusal;
-use crate::settings::Admission;
-use crate::state::Numbered;
+use crate::core::log::{Change, Part, PartitionId};
+use crate::core::settings::Admission;
+use crate::core::state::Numbered;
+use crate::storage::records::Refusal;
 use crate::wire::batch::{BadBatch, Batch, TimestampType, placed, stamped};
 use crate::wire::records::{
     InitProducerIdResponse, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,

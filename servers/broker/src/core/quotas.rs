@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::admin::refused;
 use super::{Answer, Asked, Core, Refused, RequestId};
-use crate::state::{Group, QUOTAS, State};
+use crate::core::state::{Group, QUOTAS, State};
 use crate::wire::access::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribedQuota, QuotaAlteration, QuotaAlterationResult, QuotaEntity,

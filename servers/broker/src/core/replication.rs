@@ -8,7 +8,7 @@ use quorumkv_protocol::Version;
 use quorumkv_replica::PeerProgress;
 
 use super::{Answer, Core, Refused, RequestId, broker_number};
-use crate::settings;
+use crate::core::settings;
 use crate::wire::codec::Uuid;
 use crate::wire::records::{ProduceResponse, TopicProduceResponse};
 use crate::wire::{ErrorCode, Response};

@@ -17,8 +17,8 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{EntryId, NodeId, Version};
 
 use super::*;
-use crate::client::single;
 use crate::wire::Request;
+use crate::wire::batch::single;
 use crate::wire::records::{
     FetchPartition, FetchRequest, FetchTopic, PartitionProduceData, ProduceRequest, TopicProduceData,
 };

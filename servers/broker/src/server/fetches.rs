@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
 use crate::core::{Asked, Fetching};
-use crate::store::Store;
+use crate::storage::Store;
 use crate::wire::records::FetchResponse;
 use crate::wire::{ErrorCode, Response};
 
@@ -143,7 +143,7 @@ mod tests {
 
     use super::*;
     use crate::core::{Read, RequestId};
-    use crate::store::tests::{Data, ID};
+    use crate::storage::tests::{Data, ID};
     use crate::wire::Request;
     use crate::wire::records::{FetchRequest, FetchableTopicResponse, PartitionData};
 

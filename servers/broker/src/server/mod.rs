@@ -1,11 +1,13 @@
 //! The broker as a server: a task that owns core, log and records, and one for each connection.
 
+pub mod client;
 mod connection;
+mod discovery;
 mod fetches;
 mod frames;
-mod others;
 mod owner;
 mod peers;
+pub mod registry;
 mod repair;
 mod tasks;
 
@@ -25,10 +27,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::owner::Owner;
-use crate::admin::{self, Names};
+use crate::console::Page;
+use crate::console::metrics::{self, Names};
 use crate::core::{Broker, Settings};
-use crate::home::{First, Home, HomeError};
-use crate::page::Page;
+use crate::storage::data_dir::{First, Home, HomeError};
 
 /// Requests of all connections that wait for the owner.
 const MAX_EVENTS: usize = 4_096;
@@ -141,14 +143,20 @@ impl Server {
         let (to_view, view) = watch::channel(Arc::default());
         // Liveness probes must succeed while the broker waits for the others.
         if let Some(listener) = admin_listener {
-            let routes = admin::routes(view.clone(), Names::Shown);
+            let routes = metrics::routes(view.clone(), Names::Shown);
             tasks.spawn(quorumkv_server::admin::serve(listener, routes, stopping.clone()));
         }
         let others = match &config.cluster {
             Some(cluster) => {
-                let others =
-                    others::find(&mut home, cluster, config.host, (&me, page_port), &tasks, stopping.clone())
-                        .await?;
+                let others = discovery::find(
+                    &mut home,
+                    cluster,
+                    config.host,
+                    (&me, page_port),
+                    &tasks,
+                    stopping.clone(),
+                )
+                .await?;
                 Some(others)
             }
             None if home.identity.first.as_ref().is_some_and(|first| first.members.len() > 1) => {

@@ -23,18 +23,18 @@ use tokio_util::sync::CancellationToken;
 
 use self::space::Space;
 use super::StartError;
-use super::others::Others;
+use super::discovery::Others;
 use super::peers::PeerListener;
 use super::tasks::Done;
-use crate::checkpoint::{Checkpoint, Checkpoints};
+use crate::console::view::View;
+use crate::core::log::Change;
+use crate::core::state::State;
 use crate::core::{Answer, Asked, Broker, Core, Input, Now, RequestId, Settings};
-use crate::home::{First, Home};
-use crate::log::Change;
-use crate::registry::Registered;
-use crate::state::State;
-use crate::store::Store;
-use crate::transfer;
-use crate::view::View;
+use crate::server::registry::Registered;
+use crate::storage::Store;
+use crate::storage::checkpoint::{Checkpoint, Checkpoints};
+use crate::storage::data_dir::{First, Home};
+use crate::storage::transfer;
 use crate::wire::Request;
 
 /// How often waiting fetches and groups are looked at.

@@ -8,7 +8,7 @@ use quorumkv_protocol::{ClusterId, ErrorCode, Version};
 use quorumkv_server::listener::Listener;
 use tokio_util::sync::CancellationToken;
 
-use crate::log::Change;
+use crate::core::log::Change;
 
 /// Serves the port for other brokers.
 #[derive(Clone, Debug)]

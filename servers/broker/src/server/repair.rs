@@ -10,10 +10,10 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::client::ask;
-use crate::log::PartitionId;
-use crate::registry::Registered;
-use crate::store::{Store, Suspect};
+use crate::core::log::PartitionId;
+use crate::server::client::ask;
+use crate::server::registry::Registered;
+use crate::storage::{Store, Suspect};
 use crate::wire::records::{FetchPartition, FetchRequest, FetchTopic};
 use crate::wire::{Request, Response};
 

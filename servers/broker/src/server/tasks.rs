@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::core::Broker;
-use crate::log::Change;
-use crate::store::Store;
-use crate::transfer;
+use crate::core::log::Change;
+use crate::storage::Store;
+use crate::storage::transfer;
 use crate::wire::Request;
 use crate::wire::meta::{MetadataRequest, MetadataRequestTopic};
 

@@ -1,6 +1,6 @@
 //! The headers of batches of records, which a producer sends, a broker stores, and a consumer gets.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
 /// The bytes before the records.
@@ -271,6 +271,48 @@ pub(crate) fn sealed(mut batch: Vec<u8>) -> Bytes {
     let checksum = crc32c::crc32c(&batch[CHECKED_FROM..]);
     batch[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
     batch.into()
+}
+
+/// One record as a batch.
+#[must_use]
+pub fn single(key: &[u8], value: &[u8], time_ms: i64) -> Bytes {
+    let mut record = BytesMut::new();
+    record.put_u8(0);
+    record.put_slice(&[0, 0]);
+    for part in [key, value] {
+        put_varint(&mut record, i64::try_from(part.len()).unwrap_or(i64::MAX));
+        record.put_slice(part);
+    }
+    put_varint(&mut record, 0);
+    let mut body = BytesMut::new();
+    body.put_i16(0);
+    body.put_i32(0);
+    body.put_i64(time_ms);
+    body.put_i64(time_ms);
+    body.put_i64(-1);
+    body.put_i16(-1);
+    body.put_i32(-1);
+    body.put_i32(1);
+    put_varint(&mut body, i64::try_from(record.len()).unwrap_or(i64::MAX));
+    body.put_slice(&record);
+    let mut all = BytesMut::with_capacity(HEADER_BYTES + record.len());
+    all.put_i64(0);
+    all.put_i32(i32::try_from(body.len() + 9).unwrap_or(i32::MAX));
+    all.put_i32(-1);
+    all.put_i8(2);
+    all.put_u32(crc32c::crc32c(&body));
+    all.put_slice(&body);
+    all.freeze()
+}
+
+/// Writes a zigzag varint.
+pub(crate) fn put_varint(out: &mut impl BufMut, value: i64) {
+    let mut left = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while left >= 0x80 {
+        out.put_u8(u8::try_from(left & 0x7f).expect("7 bits") | 0x80);
+        left >>= 7;
+    }
+    out.put_u8(u8::try_from(left).expect("7 bits"));
 }
 
 fn set_attributes(batch: &mut [u8], mask: i16, bits: i16) {

@@ -60,6 +60,9 @@ use self::topics::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
 };
 
+/// The client id in the requests of brokers and their tools.
+pub(crate) const CLIENT_ID: &str = "brokerd";
+
 /// Why a frame is not answered. The connection is closed then, as Kafka does.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Unanswerable {
@@ -366,6 +369,11 @@ impl Response {
         input.end()?;
         Ok((correlation, response))
     }
+}
+
+/// A host and a port as one address.
+pub(crate) fn address(host: &str, port: impl std::fmt::Display) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn frame(mut parts: Vec<Bytes>) -> Vec<Bytes> {

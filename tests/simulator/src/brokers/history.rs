@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorumkv_broker::log::{Change, Part, PartitionId};
+use quorumkv_broker::core::log::{Change, Part, PartitionId};
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;

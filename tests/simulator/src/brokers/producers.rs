@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorumkv_broker::client::single;
 use quorumkv_broker::wire::batch;
+use quorumkv_broker::wire::batch::single;
 use quorumkv_broker::wire::records::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use quorumkv_broker::wire::topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use quorumkv_broker::wire::{ErrorCode, Request, Response};

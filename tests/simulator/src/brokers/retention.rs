@@ -2,8 +2,8 @@
 //! for a segment, and ages by the rule of the real store.
 
 use quorumkv_broker::core::Input;
-use quorumkv_broker::log::PartitionId;
-use quorumkv_broker::store::retention::age_origin_ms;
+use quorumkv_broker::core::log::PartitionId;
+use quorumkv_broker::storage::retention::age_origin_ms;
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::NodeId;
 

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorumkv_broker::core::log::Change;
+use quorumkv_broker::core::state::{Group, State};
 use quorumkv_broker::core::{Answer, Asked, Broker, Core, Fetching, Input, Now, RequestId, Settings};
-use quorumkv_broker::log::Change;
-use quorumkv_broker::state::{Group, State};
 use quorumkv_broker::wire::{Request, Response};
 use quorumkv_protocol::entry::Body;
 use quorumkv_protocol::membership::Configuration;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use quorumkv_broker::core::Input;
-use quorumkv_broker::log::Change;
+use quorumkv_broker::core::log::Change;
 use quorumkv_broker::wire::{Request, Response};
 use quorumkv_keeper::ensemble::Wanted;
 use quorumkv_protocol::membership::{Change as MemberChange, ChangeRequest, Configuration, Member};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::group::{Group, State};
 use crate::core::Core;
 use crate::core::meta::authorized;
-use crate::state;
+use crate::core::state;
 use crate::wire::ErrorCode;
 use crate::wire::groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ListGroupsRequest,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::core::Core;
-use crate::log::Change;
-use crate::state::{EXPIRY, Group};
+use crate::core::log::Change;
+use crate::core::state::{EXPIRY, Group};
 
 /// How often the leader looks for expired groups, as Kafka does, unless the retention is shorter.
 const CHECK_INTERVAL_MS: u64 = 600_000;

@@ -20,8 +20,8 @@ use quorumkv_mutants::mutant;
 use self::expiry::Expiry;
 use self::group::{Group, Joining, Member, failed_sync};
 use super::{Answer, Asked, Core, RequestId};
-use crate::log::{Change, Committed};
-use crate::state::{self, is_reserved};
+use crate::core::log::{Change, Committed};
+use crate::core::state::{self, is_reserved};
 use crate::wire::admin::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };

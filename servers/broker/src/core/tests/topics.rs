@@ -125,7 +125,7 @@ fn a_follower_forwards_a_change_once_if_it_knows_the_leader() {
     assert!(
         matches!(bench.answer(id), Some(Answer::Forward(it)) if it.leader.id == 2 && it.request == request)
     );
-    let (client, host) = (Arc::from(crate::client::CLIENT_ID), IpAddr::V4(Ipv4Addr::LOCALHOST));
+    let (client, host) = (Arc::from(crate::wire::CLIENT_ID), IpAddr::V4(Ipv4Addr::LOCALHOST));
     let forwarded = Asked { id, version: 7, client, host, entropy: 0, request };
     bench.core.handle(bench.now, Input::Asked(Box::new(forwarded)));
     bench.flush();

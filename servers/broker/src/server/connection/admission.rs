@@ -1,8 +1,8 @@
 //! Validates the records of a produce request before the owner gets it: decompression would hold that up.
 
-use crate::records::{self, Refusal};
-use crate::settings::{Admission, MAX_BATCH_BYTES};
-use crate::store::Store;
+use crate::core::settings::{Admission, MAX_BATCH_BYTES};
+use crate::storage::Store;
+use crate::storage::records::{self, Refusal};
 use crate::wire::batch::Batch;
 use crate::wire::records::{ProduceRequest, TopicProduceData};
 use crate::wire::{ErrorCode, Response};
@@ -33,7 +33,7 @@ pub(super) fn is_cheap(store: &Store, request: &ProduceRequest) -> bool {
 /// The request with its batches as they are to be stored. A refused batch is taken out, so that the core
 /// refuses its partition and serves the others.
 pub(super) fn validate(store: &Store, mut request: ProduceRequest) -> (ProduceRequest, Refusals) {
-    let (mut refusals, mut growth, now_ms) = (Vec::new(), 0, crate::store::now_ms());
+    let (mut refusals, mut growth, now_ms) = (Vec::new(), 0, crate::storage::now_ms());
     for (topic_at, topic) in request.topic_data.iter_mut().enumerate() {
         let admission = admission(store, topic);
         for (at, partition) in topic.partition_data.iter_mut().enumerate() {

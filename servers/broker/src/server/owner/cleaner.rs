@@ -9,8 +9,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::log::PartitionId;
-use crate::store::{Store, now_ms};
+use crate::core::log::PartitionId;
+use crate::storage::{Store, now_ms};
 
 /// The pause between two rounds over all partitions.
 const INTERVAL: Duration = Duration::from_secs(5);

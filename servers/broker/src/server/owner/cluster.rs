@@ -9,11 +9,11 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Change;
 use quorumkv_replica::{self as replica, Task};
 
-use super::super::tasks::{self, Done};
 use super::{LEADER_SILENCE, Owner, now};
-use crate::checkpoint::Checkpoint;
 use crate::core::{Broker, Input, broker_number as number};
-use crate::transfer;
+use crate::server::tasks::{self, Done};
+use crate::storage::checkpoint::Checkpoint;
+use crate::storage::transfer;
 
 impl Owner {
     /// The leader has every registered broker become a member. One that has lost its disk gets the place of
@@ -82,7 +82,8 @@ impl Owner {
             || self.member.now().since(self.member.replica.status().leader_heard) <= LEADER_SILENCE;
         let leader = self.member.leader().map(|leader| number(leader.node));
         let leader = leader.filter(|id| registered.is_empty() || registered.contains_key(id) || is_heard());
-        let brokers: Vec<Broker> = registered.values().map(crate::registry::Registered::broker).collect();
+        let brokers: Vec<Broker> =
+            registered.values().map(crate::server::registry::Registered::broker).collect();
         drop(registered);
         let told = (brokers, leader);
         if self.told != told {

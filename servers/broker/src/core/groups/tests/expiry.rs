@@ -73,7 +73,7 @@ fn a_longer_retention_that_a_client_asks_for_is_honoured() {
 fn offsets_of_an_earlier_release_get_a_whole_retention_from_the_upgrade_on() {
     let mut bench = Bench::new();
     assert_eq!(bench.commit_offset("", -1), 0);
-    bench.core.state.groups.remove(crate::state::EXPIRY);
+    bench.core.state.groups.remove(crate::core::state::EXPIRY);
     assert!(bench.survives(2 * RETENTION_MS));
     bench.fail_over();
     assert!(bench.survives(RETENTION_MS - 1));

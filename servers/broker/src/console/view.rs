@@ -1,0 +1,96 @@
+//! A summary of the cluster as this broker sees it, for the page.
+
+use crate::core::log::PartitionId;
+use crate::core::{Broker, Core};
+
+/// The cluster, as one broker sees it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct View {
+    /// The number of this broker.
+    pub me: i32,
+    /// The cluster's name.
+    pub cluster: String,
+    /// All brokers, and whether each is there.
+    pub brokers: Vec<(Broker, bool)>,
+    /// The addresses of the others' pages.
+    pub other_pages: Vec<String>,
+    /// Which of them leads.
+    pub leader: Option<i32>,
+    /// Whether this broker leads or has lately heard the leader, and is not receiving a checkpoint.
+    pub is_ready: bool,
+    /// Whether its disk is nearly full or, if it leads, that of any voter.
+    pub is_disk_full: bool,
+    /// All topics, by name.
+    pub topics: Vec<Topic>,
+    /// All groups that have committed anything, by name.
+    pub groups: Vec<Group>,
+}
+
+/// A topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// Its partitions, with their first offsets and those that come next.
+    pub partitions: Vec<(PartitionId, i64, i64)>,
+}
+
+/// A consumer group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// For each topic: its name, and how many records of it the group has not read.
+    pub lag: Vec<(String, i64)>,
+}
+
+impl Topic {
+    /// How many records it has.
+    #[must_use]
+    pub fn records(&self) -> i64 {
+        self.partitions.iter().map(|(_, start, end)| end - start).sum()
+    }
+}
+
+impl View {
+    /// Makes the view from a core, and from the addresses of the other brokers' pages.
+    #[must_use]
+    pub fn of(core: &Core, other_pages: Vec<String>, is_ready: bool) -> Self {
+        let state = core.state();
+        let topics = state.names.iter().filter_map(|(name, id)| {
+            let partitions = (0..).zip(&state.topics.get(id)?.partitions);
+            let partitions = partitions.map(|(index, partition)| {
+                (PartitionId { topic: *id, index }, partition.start, partition.end)
+            });
+            Some(Topic { name: name.clone(), partitions: partitions.collect() })
+        });
+        let groups = state.client_groups().filter(|(_, group)| group.committed().next().is_some());
+        let groups = groups.map(|(name, group)| {
+            let mut lag: Vec<(String, i64)> = Vec::new();
+            for committed in group.committed() {
+                let id = &committed.partition;
+                let (Some(topic), Some(partition)) = (state.topics.get(&id.topic), state.partition(*id))
+                else {
+                    continue;
+                };
+                let left = (partition.end - committed.offset.max(partition.start)).max(0);
+                match lag.last_mut().filter(|(name, _)| *name == topic.name) {
+                    Some((_, all)) => *all += left,
+                    None => lag.push((topic.name.clone(), left)),
+                }
+            }
+            Group { name: name.clone(), lag }
+        });
+        Self {
+            me: core.me().id,
+            cluster: core.cluster().to_owned(),
+            brokers: core.brokers().iter().map(|broker| (broker.clone(), core.is_here(broker))).collect(),
+            other_pages,
+            leader: core.leader().map(|leader| leader.id),
+            is_ready,
+            is_disk_full: core.is_disk_full(),
+            topics: topics.collect(),
+            groups: groups.collect(),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! `brokerd dev`: a keeper and some brokers on this machine, each a process of its own.
+
+pub mod compose;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Parser;
+use quorumkv_server::dev::{Process, Workspace, free_port, stop_all, supervise};
+use quorumkv_server::logging;
+use quorumkv_server::signals::StopSignals;
+use thiserror::Error;
+use tokio::time::{sleep, timeout};
+
+use crate::server::client;
+
+/// Runs a keeper and several brokers on this machine, to try things out. Ctrl-C ends them.
+#[derive(Parser, Clone, Debug)]
+#[command(
+    name = "brokerd dev",
+    max_term_width = 110,
+    after_help = "Example:\n  brokerd dev                       three brokers, whose data is deleted at the end\n  brokerd dev --data-dir queue      the same with data that stays"
+)]
+pub struct Dev {
+    /// How many brokers: 1 to 9
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub brokers: u8,
+    /// Where the data stays [default: it is deleted at the end]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Port of the first broker; the others have those after it. Ports that are taken are replaced
+    #[arg(long, default_value_t = 9_092)]
+    pub port: u16,
+}
+
+/// How long the cluster may take to start.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the processes have for a graceful shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often a starting cluster is probed.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why there is no cluster.
+#[derive(Debug, Error)]
+pub enum DevError {
+    /// A program is missing.
+    #[error("there is no {0}: `cargo build --release` makes it")]
+    Missing(PathBuf),
+    /// The system refuses a directory, a port or a process.
+    #[error("cannot run the cluster: {0}")]
+    Io(#[from] io::Error),
+    /// The brokers do not start.
+    #[error("the brokers did not start within {START_TIMEOUT:?}; their logs are in {0}")]
+    Late(PathBuf),
+}
+
+impl Dev {
+    /// Runs until a signal comes.
+    ///
+    /// # Errors
+    /// [`DevError`].
+    pub async fn run(self) -> Result<(), DevError> {
+        let mut signals = StopSignals::new()?;
+        let brokerd = std::env::current_exe()?;
+        let keeperd = brokerd.with_file_name("keeperd");
+        if !keeperd.exists() {
+            return Err(DevError::Missing(keeperd));
+        }
+        let workspace = Workspace::create("brokerd", self.data_dir.as_deref())?;
+        let home = workspace.path();
+        let server = |program, binary: &Path, name: &str, port: u16| {
+            Process::new(program, binary, home.join(format!("{name}.log")))
+                .flag("--port", port.to_string())
+                .flag("--data-dir", home.join(name))
+        };
+        let keeper = free_port(0)?;
+        let mut processes = vec![server("keeperd", &keeperd, "keeper", keeper)];
+        let (mut addresses, mut pages) = (Vec::new(), Vec::new());
+        for id in 1..=u16::from(self.brokers) {
+            let (port, page) = (free_port(self.port.saturating_add(id - 1))?, free_port(8_079 + id)?);
+            let broker = server("brokerd", &brokerd, &format!("broker{id}"), port)
+                .flag("--id", id.to_string())
+                .flag("--cluster-size", self.brokers.to_string())
+                .flag("--zookeeper", format!("127.0.0.1:{keeper}"))
+                .flag("--peer-port", free_port(0)?.to_string())
+                .flag("--page-port", page.to_string())
+                .flag("--group-delay", "0s");
+            processes.push(broker);
+            addresses.push(format!("localhost:{port}"));
+            pages.push(format!("http://localhost:{page}/"));
+        }
+        let announce = async {
+            timeout(START_TIMEOUT, has_leader(&addresses[0]))
+                .await
+                .map_err(|_| DevError::Late(home.to_owned()))?;
+            logging::print(&instructions(&brokerd, home, &addresses, &pages));
+            std::future::pending().await
+        };
+        let ended = tokio::select! {
+            Err(error) = supervise(&mut processes) => Err(error.into()),
+            late = announce => late,
+            _ = signals.next() => Ok(()),
+        };
+        // The brokers deregister first.
+        stop_all(&mut processes[1..], STOP_TIMEOUT).await;
+        stop_all(&mut processes, STOP_TIMEOUT).await;
+        ended
+    }
+}
+
+async fn has_leader(broker: &str) {
+    while !matches!(client::brokers(broker, "greetings").await, Ok((_, Some(_)))) {
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+fn instructions(brokerd: &Path, home: &Path, addresses: &[String], pages: &[String]) -> String {
+    let (count, all, first) = (addresses.len(), addresses.join(","), &addresses[0]);
+    let (brokerd, home, pages) = (brokerd.display(), home.display(), pages.join(" "));
+    format!(
+        "{count} brokers run. In another terminal:
+
+  echo hello | kcat -b {all} -P -t greetings
+  kcat -b {all} -C -t greetings
+  {brokerd} demo --broker {first}
+
+Each broker has a page: {pages}
+Their logs are in {home}. Ctrl-C ends them.
+"
+    )
+}

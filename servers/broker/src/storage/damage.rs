@@ -1,0 +1,187 @@
+//! Finds the damage in a segment that could not be read, and replaces it with another broker's copy.
+//!
+//! All brokers store the same bytes for a batch, so a copy fits exactly where the damaged batch is. That ends
+//! with compaction, which each broker does by itself: then the partition is copied from its start.
+
+use std::hash::{DefaultHasher, Hasher};
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::rewrite::{Rewrite, next_batch};
+use super::segment::{Kept, Position, Segment};
+use super::{Store, file_name};
+use crate::core::log::PartitionId;
+use crate::wire::batch::{Batch, HEADER_BYTES, is_compacted};
+
+/// The files whose verification is continued from piece to piece; more than there are brokers that catch up.
+const MAX_CURSORS: usize = 32;
+
+/// A copy that ends so close to `delete.retention.ms` counts as having taken longer.
+const RETENTION_MARGIN: Duration = Duration::from_secs(60);
+
+/// A segment of which a read has failed, and how far it is known to be sound.
+#[derive(Debug)]
+pub struct Suspect {
+    /// Its partition.
+    pub partition: PartitionId,
+    segment: Arc<Segment>,
+    sound_until: Position,
+}
+
+/// A copy of another broker's records that is to replace the oldest segments.
+///
+/// If it takes longer than `delete.retention.ms`, the source may remove a tombstone after the record that it hides
+/// was copied. The records are then fetched a second time, and have to be the same.
+#[derive(Debug)]
+pub struct Replacement {
+    rewrite: Rewrite,
+    start: i64,
+    next: i64,
+    begun: Instant,
+    /// Of the headers of this pass, which include the checksums.
+    digest: DefaultHasher,
+    /// The digest of the first pass, during the second.
+    expected: Option<u64>,
+}
+
+impl Replacement {
+    /// The offset to fetch; `None` when the copy is complete.
+    #[must_use]
+    pub fn next_offset(&self) -> Option<i64> {
+        (self.next < self.rewrite.end).then_some(self.next)
+    }
+
+    /// Writes the batches that were fetched. Blocks.
+    ///
+    /// # Errors
+    /// There are none, they are damaged, or they cannot be written.
+    pub fn push(&mut self, mut copy: Bytes) -> io::Result<()> {
+        let before = self.next;
+        while let Some((batch, stored)) = next_batch(&mut copy).filter(|_| self.next < self.rewrite.end) {
+            Batch::verify(&stored).map_err(io::Error::other)?;
+            if self.expected.is_none() {
+                self.rewrite.push(&stored, |_| true)?;
+            }
+            self.digest.write(&stored[..HEADER_BYTES]);
+            self.next = self.next.max(batch.end());
+        }
+        if self.next == before {
+            return Err(io::Error::other(format!("it has no record at offset {before}")));
+        }
+        let retention = Duration::from_millis(self.rewrite.settings.tombstone_ms.unsigned_abs());
+        let is_slow = self.begun.elapsed() + RETENTION_MARGIN >= retention;
+        if self.next_offset().is_none() && self.expected.is_none() && is_slow {
+            (self.expected, self.next) = (Some(std::mem::take(&mut self.digest).finish()), self.start);
+        }
+        Ok(())
+    }
+
+    /// Puts the complete copy in place. Blocks.
+    ///
+    /// # Errors
+    /// It cannot be written, or the segments were replaced meanwhile, here or at the source.
+    pub fn install(self) -> io::Result<()> {
+        if self.expected.is_some_and(|expected| expected != self.digest.finish()) {
+            return Err(io::Error::other("it compacted the partition during the copy"));
+        }
+        self.rewrite.install(self.start, None)
+    }
+}
+
+impl Store {
+    /// The segments of which a read has failed since the last call.
+    #[must_use]
+    pub fn take_suspects(&self) -> Vec<Suspect> {
+        let failed = std::mem::take(&mut *self.failed.lock().unwrap_or_else(PoisonError::into_inner));
+        let suspects = failed.into_iter().flat_map(|partition| {
+            let segments = self.partition(partition).map(|found| found.segments()).unwrap_or_default();
+            let suspects = segments.into_iter().filter(|segment| segment.take_suspicion());
+            suspects.map(move |segment| Suspect { partition, sound_until: segment.start(), segment })
+        });
+        suspects.collect()
+    }
+
+    /// Verifies these bytes of a checkpoint's file before they are sent to another broker. Blocks.
+    ///
+    /// # Errors
+    /// The file is damaged, there or earlier. [`Store::take_suspects`] names it, unless it was replaced.
+    pub(crate) fn verify(&self, id: PartitionId, kept: Kept, bytes: Range<u64>) -> io::Result<()> {
+        let file = Segment::view(self.root.join(file_name(id, &kept)), kept);
+        let cursors = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = cursors().iter().find(|(path, _)| path == file.path()).map(|(_, position)| *position);
+        let from = known.filter(|_| bytes.start > 0).unwrap_or_else(|| file.start());
+        let position = file.verify(from, bytes.end).map_err(|(_, error)| {
+            let segments = self.partition(id).map(|partition| partition.segments()).unwrap_or_default();
+            segments.iter().filter(|it| it.path() == file.path()).for_each(|it| it.suspect());
+            self.suspect(id);
+            io::Error::new(io::ErrorKind::InvalidData, error)
+        })?;
+        let mut cursors = cursors();
+        cursors.retain(|(path, _)| path != file.path());
+        cursors.push_front((file.path().to_owned(), position));
+        cursors.truncate(MAX_CURSORS);
+        Ok(())
+    }
+
+    /// Notes that a read of a partition has failed.
+    pub(super) fn suspect(&self, id: PartitionId) {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+    }
+}
+
+impl Suspect {
+    /// Its file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        self.segment.path()
+    }
+
+    /// The offset of the next batch that cannot be read, and the reason. Blocks.
+    pub fn next_damage(&mut self) -> Option<(i64, io::Error)> {
+        let (position, error) = self.segment.verify(self.sound_until, u64::MAX).err()?;
+        self.sound_until = position;
+        Some((position.offset, error))
+    }
+
+    /// Whether the damage cannot be overwritten with this copy: either broker has compacted the batch, or it
+    /// is before the start of the partition, where no broker serves it.
+    #[must_use]
+    pub fn needs_replacement(&self, store: &Store, copy: &[u8]) -> bool {
+        let offset = self.sound_until.offset;
+        let is_deleted = store.partition(self.partition).is_some_and(|partition| offset < partition.start());
+        self.segment.rewritten.is_some()
+            || (is_deleted && store.may_rewrite())
+            || Batch::read(copy).is_ok_and(|batch| batch.base != offset || is_compacted(copy))
+    }
+
+    /// Begins to replace the partition up to the end of this segment.
+    ///
+    /// # Errors
+    /// The segment is gone.
+    pub fn replacement(&self, store: &Arc<Store>) -> io::Result<Replacement> {
+        let rewrite = Rewrite::begin(store, self.partition, &self.segment)?;
+        let (start, digest) = (rewrite.next, DefaultHasher::new());
+        Ok(Replacement { rewrite, start, next: start, begun: Instant::now(), digest, expected: None })
+    }
+
+    /// Has a failed repair retried without another read: until it succeeds, this broker cannot send the file to
+    /// one that catches up.
+    pub fn retry(&self, store: &Store) {
+        self.segment.suspect();
+        store.suspect(self.partition);
+    }
+
+    /// Replaces the batches from the offset of [`Suspect::next_damage`] on. Blocks.
+    ///
+    /// # Errors
+    /// The copy does not begin with that batch undamaged, or it cannot be written.
+    pub fn repair(&mut self, copy: &[u8]) -> io::Result<()> {
+        self.sound_until = self.segment.overwrite(self.sound_until, copy)?;
+        Ok(())
+    }
+}

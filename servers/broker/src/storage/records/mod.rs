@@ -1,0 +1,147 @@
+//! Decodes the records inside a batch: to validate what a producer sends, for compaction, for a search by
+//! time, and for the page. Fetching opens no batch.
+
+mod compression;
+mod filter;
+mod preview;
+#[cfg(test)]
+pub(crate) mod tests;
+mod validation;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use self::compression::{MAX_UNPACKED, unpack};
+pub(crate) use self::filter::retain;
+pub use self::preview::{Excerpt, Preview, previews};
+pub use self::validation::{Refusal, validated};
+use crate::wire::batch::{BadBatch, Batch, HEADER_BYTES, put_varint};
+
+/// A record, which borrows from its decompressed batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Record<'a> {
+    /// Its offset. It follows from its position, unless compaction has left gaps in the batch.
+    pub offset: i64,
+    /// Its time, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// Its value; `None` for a tombstone.
+    pub value: Option<&'a [u8]>,
+    /// How many headers it has.
+    pub header_count: usize,
+    /// The encoded headers. They may be millions, so they are decoded on demand.
+    headers: &'a [u8],
+    /// The offset delta that the producer wrote, and the encoded fields before and after it.
+    delta: i64,
+    before_delta: &'a [u8],
+    after_delta: &'a [u8],
+}
+
+/// Why a batch cannot be read.
+#[derive(Debug, Error)]
+pub enum Unreadable {
+    /// It is no batch.
+    #[error(transparent)]
+    Batch(#[from] BadBatch),
+    /// It cannot be decompressed.
+    #[error("the records cannot be decompressed: {0}")]
+    Packed(String),
+    /// It decompresses to more than the limit.
+    #[error("the records decompress to more than {MAX_UNPACKED} bytes")]
+    TooLong,
+    /// It has other records than it says.
+    #[error("the records are malformed")]
+    Malformed,
+}
+
+impl<'a> Record<'a> {
+    /// The names and values of its headers.
+    pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
+        let mut rest = self.headers;
+        std::iter::from_fn(move || header(&mut rest).ok())
+    }
+
+    /// Appends its encoding with another offset delta.
+    fn encode(&self, delta: i64, out: &mut Vec<u8>) {
+        let mut encoded = Vec::new();
+        put_varint(&mut encoded, delta);
+        let parts = [self.before_delta, &encoded, self.after_delta];
+        let length: usize = parts.iter().map(|part| part.len()).sum();
+        put_varint(out, i64::try_from(length).unwrap_or(i64::MAX));
+        parts.iter().for_each(|part| out.extend_from_slice(part));
+    }
+
+    fn decode(bytes: &mut &'a [u8], batch: &Batch, index: i32) -> Result<Self, Unreadable> {
+        let whole = field(bytes)?.ok_or(Unreadable::Malformed)?;
+        // The first byte holds attributes, none of which is in use.
+        let mut rest = whole.get(1..).ok_or(Unreadable::Malformed)?;
+        let time = varint(&mut rest)?;
+        let before_delta = &whole[..whole.len() - rest.len()];
+        let delta = varint(&mut rest)?;
+        let after_delta = rest;
+        let (key, value) = (field(&mut rest)?, field(&mut rest)?);
+        let header_count = usize::try_from(varint(&mut rest)?).map_err(|_| Unreadable::Malformed)?;
+        let headers = rest;
+        for _ in 0..header_count {
+            header(&mut rest)?;
+        }
+        let has_gaps = batch.count() <= batch.last_delta;
+        let within = if has_gaps { delta } else { i64::from(index) };
+        let fits = rest.is_empty() && (0..=i64::from(batch.last_delta)).contains(&within);
+        let offset = batch.base.checked_add(within).filter(|_| fits);
+        let offset = offset.ok_or(Unreadable::Malformed)?;
+        let time_ms =
+            if batch.has_append_time() { batch.newest_ms } else { batch.first_ms.wrapping_add(time) };
+        Ok(Self { offset, time_ms, key, value, header_count, headers, delta, before_delta, after_delta })
+    }
+}
+
+/// Has `each` look at the records of a batch, until it returns false. They may be millions, so they are not
+/// kept.
+///
+/// # Errors
+/// [`Unreadable`].
+pub fn read(batch: &Bytes, each: impl FnMut(Record<'_>) -> bool) -> Result<(), Unreadable> {
+    read_as(&Batch::read(batch)?, batch, each)
+}
+
+fn read_as(
+    header: &Batch,
+    batch: &Bytes,
+    mut each: impl FnMut(Record<'_>) -> bool,
+) -> Result<(), Unreadable> {
+    let unpacked = unpack(header.compression(), batch.slice(HEADER_BYTES..header.bytes.min(batch.len())))?;
+    let mut rest = &unpacked[..];
+    for index in 0..header.count() {
+        if !each(Record::decode(&mut rest, header, index)?) {
+            return Ok(());
+        }
+    }
+    if rest.is_empty() { Ok(()) } else { Err(Unreadable::Malformed) }
+}
+
+fn header<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), Unreadable> {
+    Ok((field(bytes)?.ok_or(Unreadable::Malformed)?, field(bytes)?))
+}
+
+/// Bytes after their length; a negative length stands for null.
+fn field<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Unreadable> {
+    let Ok(length) = usize::try_from(varint(bytes)?) else { return Ok(None) };
+    bytes.split_off(..length).map(Some).ok_or(Unreadable::Malformed)
+}
+
+fn varint(bytes: &mut &[u8]) -> Result<i64, Unreadable> {
+    let (mut value, mut shift) = (0_u64, 0);
+    while shift < 64
+        && let [byte, rest @ ..] = *bytes
+    {
+        *bytes = rest;
+        value |= u64::from(byte & 0x7f) << shift;
+        if *byte < 0x80 {
+            return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
+        }
+        shift += 7;
+    }
+    Err(Unreadable::Malformed)
+}
