@@ -128,7 +128,7 @@ impl Cluster {
 
     /// How often a broker has been promoted to voter.
     pub fn times_voting(&self, at: usize) -> usize {
-        self.log(at).matches("this broker has everything, and votes").count()
+        self.log(at).matches("promoted to voter").count()
     }
 
     /// The broker that logged leadership of the highest epoch, if it is running.

@@ -1,4 +1,4 @@
-//! The settings of brokerd: flags, `BROKERD_…` variables and a TOML file, checked once at the start.
+//! The settings of brokerd: flags, `BROKERD_…` variables and a TOML file, validated once at startup.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,58 +13,56 @@ use thiserror::Error;
 
 use crate::server;
 
-/// A queue that any client of Kafka can use.
+/// A Kafka-compatible message broker.
 ///
-/// Every flag has a variable (BROKERD_PORT for --port) and a key in the file of --config (port = 9092). Flags
-/// win over variables, and variables over the file.
+/// Every flag has a variable (BROKERD_PORT for --port) and a key in the --config file (port = 9092). Flags
+/// override variables, and variables override the file.
 #[derive(Parser, Deserialize, Clone, Debug, Default)]
 #[command(after_help = EXAMPLE)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Flags {
-    /// Where clients reach this broker, if they cannot use the address that it listens on: HOST or HOST:PORT
+    /// Address advertised to clients, if it differs from the listen address: HOST or HOST:PORT
     #[arg(long, alias = "advertise", value_name = "HOST:PORT")]
     #[serde(alias = "advertise")]
     pub advertised: Option<String>,
-    /// Directory for the data of this broker; created at its first start
+    /// Data directory; created at the first start
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// TCP port for the page with brokers, topics and groups, and for /metrics, /health/live and
-    /// /health/ready; 0 for any free port, which is printed [default: none]
+    /// TCP port of the web console, which also serves /metrics, /health/live and /health/ready; 0 for any
+    /// free port, which is printed [default: none]
     #[arg(long, value_name = "PORT")]
     pub page_port: Option<u16>,
-    /// ZooKeeper or keeperd, where the brokers of a cluster find each other: HOST:PORT,…/PATH [default: this
-    /// broker is alone]
+    /// ZooKeeper or keeperd, for broker discovery: HOST:PORT,…/PATH [default: standalone]
     #[arg(long, value_name = "HOST:PORT")]
     pub zookeeper: Option<String>,
-    /// How many brokers begin a new cluster together: 3, 5, 7 or 9 survive the loss of some [default: 3]
+    /// Number of brokers that bootstrap a new cluster; 3, 5, 7 or 9 tolerate failures [default: 3]
     #[arg(long, value_name = "N")]
     pub cluster_size: Option<usize>,
     /// TCP port for the other brokers; 0 for any free port [default: 9093]
     #[arg(long, value_name = "PORT")]
     pub peer_port: Option<u16>,
-    /// Where other brokers reach this one, if that is not where clients do [default: as --advertised]
+    /// Host advertised to the other brokers [default: as --advertised]
     #[arg(long, value_name = "HOST")]
     pub peer_host: Option<String>,
-    /// Where this broker stands, such as a zone: consumers with the same client.rack read from it [default:
-    /// none]
+    /// Rack or zone of this broker; consumers with the same client.rack fetch from it [default: none]
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Number of this broker, 1 to 254, which clients show [default: 1]
+    /// Broker id, 1 to 254 [default: 1]
     #[arg(long, value_name = "N")]
     pub id: Option<u8>,
-    /// Make topics when clients first name them [default: true]
+    /// Create topics on first use [default: true]
     #[arg(long)]
     pub auto_create_topics: Option<bool>,
-    /// Partitions of a topic if nobody says how many [default: 1]
+    /// Default number of partitions of a new topic [default: 1]
     #[arg(long, value_name = "N")]
     pub partitions: Option<i32>,
-    /// How long a new consumer group waits for more members before it divides its partitions [default: 3s]
+    /// How long a new consumer group waits for more members before its first rebalance [default: 3s]
     #[arg(long, value_name = "TIME")]
     pub group_delay: Option<Time>,
     /// How long a consumer group without members keeps its offsets; at least 1s [default: 7days]
     #[arg(long, value_name = "TIME")]
     pub offsets_retention: Option<Time>,
-    /// Shortest session timeout that a member of a consumer group may ask for; at most 30min [default: 6s]
+    /// Minimum session timeout that a consumer may request; at most 30min [default: 6s]
     #[arg(long, value_name = "TIME")]
     pub min_session_timeout: Option<Time>,
     /// The flags of all servers.
@@ -80,27 +78,27 @@ impl ServerFlags for Flags {
 }
 
 const EXAMPLE: &str = "Examples:\n  \
-    brokerd dev                                   three brokers to try things out\n  \
-    brokerd demo                                  a match, whose goals they get\n  \
+    brokerd dev                                   three local brokers, for development\n  \
+    brokerd demo                                  produce the goals of a simulated match\n  \
     brokerd compose --brokers 5                   a compose file for a cluster\n  \
     brokerd brokers --broker HOST:PORT            list the brokers; --remove N removes one\n  \
-    brokerd --data-dir /var/lib/brokerd           a broker for this machine\n  \
+    brokerd --data-dir /var/lib/brokerd           a standalone broker\n  \
     echo hello | kcat -b localhost:9092 -P -t greetings\n  \
     kcat -b localhost:9092 -C -t greetings -e\n  \
-    brokerd --id 1 --zookeeper localhost:2181 --data-dir /var/lib/brokerd   one of three";
+    brokerd --id 1 --zookeeper localhost:2181 --data-dir /var/lib/brokerd   one broker of a cluster";
 
 /// The name of the program, and its defaults.
 pub const PROFILE: Profile = Profile {
     name: "brokerd",
     port: 9092,
     max_connections: 50_000,
-    insecure_reason: "brokerd lets everybody in without encryption",
+    insecure_reason: "brokerd has neither authentication nor encryption",
 };
 
-/// The checked settings.
+/// The validated settings.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Those of the server.
+    /// The broker's own settings.
     pub server: server::Config,
     /// The settings of all servers.
     pub common: Common,
@@ -112,25 +110,25 @@ impl AsRef<Common> for Config {
     }
 }
 
-/// Why settings are refused.
+/// An invalid setting.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// A setting that all servers of this project have.
+    /// A setting common to all servers is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// `--data-dir` is missing.
     #[error("--data-dir DIR is required")]
     NoDataDir,
-    /// `--zookeeper` is no list of servers.
+    /// `--zookeeper` is not a valid connect string.
     #[error("--zookeeper: {0}")]
     ZooKeeper(#[from] ConnectStringError),
-    /// `--advertised` is no address.
+    /// `--advertised` is not a valid address.
     #[error("--advertised {0:?} is neither HOST nor HOST:PORT")]
     Advertised(String),
 }
 
 impl Config {
-    /// Settings from flags and variables, and from the file of `--config` where those say nothing.
+    /// Builds the settings from flags and variables, falling back to the `--config` file.
     ///
     /// # Errors
     /// A setting is invalid. The message says in one line what to change.
@@ -150,7 +148,7 @@ impl Config {
         let partitions = flags.partitions.unwrap_or(1);
         in_range("partitions", "1 to 1000", (1..=1_000).contains(&partitions))?;
         let cluster = |text: String| {
-            // Unlike in other servers, the znodes may stand at the top.
+            // Unlike in the other servers, the chroot may be empty.
             let (servers, root) = text.split_at(text.find('/').unwrap_or(text.len()));
             let root = root.trim_end_matches('/').to_owned();
             let (peer_host, peer_port) = (flags.peer_host, flags.peer_port.unwrap_or(9_093));
@@ -185,7 +183,7 @@ impl Config {
 
 fn advertised(text: String) -> Result<(String, Option<u16>), ConfigError> {
     let (host, port) = match text.rsplit_once(':') {
-        // An IPv6 address has colons of its own, and a port after it only in brackets.
+        // An IPv6 address contains colons, so it has a port only if it is in brackets.
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
         _ => (text.as_str(), None),
     };

@@ -1,4 +1,4 @@
-//! Arbitrary bytes where clients, other brokers and the disk can put them.
+//! Fuzz targets for the bytes from clients, peers and the disk.
 
 use std::fmt::Debug;
 use std::fs;
@@ -10,13 +10,13 @@ use quorumkv_protocol::membership::Configuration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::core::log::{Change, Committed, Part, PartitionId};
+use crate::core::log::{Change, CommittedOffset, PartitionBatch, PartitionId};
 use crate::core::state::State;
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::records;
-use crate::storage::{Kept, Store, file_name};
+use crate::storage::{SegmentMeta, Store, file_name};
 use crate::wire::batch::single;
-use crate::wire::batch::{Batch, HEADER_BYTES, placed, refilled};
+use crate::wire::batch::{Batch, HEADER_BYTES, with_base_offset, with_records};
 use crate::wire::codec::Uuid;
 use crate::wire::{Key, Request};
 
@@ -25,10 +25,10 @@ static ALLOCATOR: Counting = Counting;
 
 const ID: PartitionId = PartitionId { topic: Uuid(1), index: 0 };
 
-/// The offset at which the broker has placed a batch.
+/// The base offset of the stored batch.
 const BASE: i64 = 1 << 40;
 
-/// Decoding takes memory in proportion to the frame, and a decoded request survives being sent again.
+/// Decoding takes memory proportional to the frame, and a decoded request round-trips.
 #[test]
 fn request() {
     fuzz!(requests(), |case: &mut Case| {
@@ -48,7 +48,7 @@ fn records_of_a_batch() {
         if case.bytes.len() < HEADER_BYTES {
             return;
         }
-        let batch = placed(&Bytes::copy_from_slice(&case.bytes), BASE, 1);
+        let batch = with_base_offset(&Bytes::copy_from_slice(&case.bytes), BASE, 1);
         let _ = records::validated(&batch, &crate::core::settings::Admission::default(), 0);
         let _ = records::retain(&batch, 0, |record| record.offset % 2 == 0);
         let _ = records::read(&batch, |record| {
@@ -62,16 +62,16 @@ fn records_of_a_batch() {
 /// Every search in a damaged file of batches ends, and a read returns whole batches that reach the offset.
 #[test]
 fn file_of_batches() {
-    let batches: Vec<Bytes> = (0..3).map(|at| placed(&single(b"k", b"v", at), at, 1)).collect();
+    let batches: Vec<Bytes> = (0..3).map(|at| with_base_offset(&single(b"k", b"v", at), at, 1)).collect();
     let root = tempfile::tempdir().expect("a directory");
-    let mut state = State::first(Configuration::UNKNOWN);
+    let mut state = State::new(Configuration::UNKNOWN);
     state.apply(&topic());
     fuzz!(vec![batches.concat()], |case: &mut Case| {
-        let kept = Kept { base: 0, bytes: case.bytes.len() as u64, newest_ms: 2, rewritten: None };
-        let path = root.path().join(file_name(ID, &kept));
+        let meta = SegmentMeta { base: 0, bytes: case.bytes.len() as u64, newest_ms: 2, rewritten: None };
+        let path = root.path().join(file_name(ID, &meta));
         fs::create_dir_all(path.parent().expect("a folder")).expect("it is made");
         fs::write(path, &case.bytes).expect("it is written");
-        let store = Store::open(root.path(), &state, vec![(ID, vec![kept])]).expect("it opens");
+        let store = Store::open(root.path(), &state, vec![(ID, vec![meta])]).expect("it opens");
         let wanted = i64::from(case.flavour % 4);
         let found = store.read(ID, wanted, 200).unwrap_or_default();
         let mut at = 0;
@@ -88,20 +88,20 @@ fn file_of_batches() {
     });
 }
 
-/// A decoded entry of the log survives being written again.
+/// A decoded log entry round-trips.
 #[test]
 fn change() {
     fuzz!(changes().iter().map(encoded).collect(), |case: &mut Case| round_trip::<Change>(&case.bytes));
 }
 
-/// A decoded checkpoint survives being written again.
+/// A decoded checkpoint round-trips.
 #[test]
 fn checkpoint() {
-    let mut state = State::first(Configuration::UNKNOWN);
+    let mut state = State::new(Configuration::UNKNOWN);
     for change in &changes() {
         state.apply(change);
     }
-    let files = vec![(ID, vec![Kept { base: 0, bytes: 70, newest_ms: 1, rewritten: None }])];
+    let files = vec![(ID, vec![SegmentMeta { base: 0, bytes: 70, newest_ms: 1, rewritten: None }])];
     fuzz!(vec![encoded(&Checkpoint { state, files })], |case: &mut Case| round_trip::<Checkpoint>(
         &case.bytes
     ));
@@ -133,11 +133,14 @@ fn requests() -> Vec<Vec<u8>> {
     frames
 }
 
-/// One batch in each compression, in the order of Kafka's numbers for them.
+/// One batch in each compression, in the order of Kafka's codec ids.
 fn compressed_batches() -> Vec<Vec<u8>> {
     let batch = single(b"key", b"a value, a value, a value", 5);
     let packed = records::tests::compressed(&batch[HEADER_BYTES..]);
-    (0..).zip(packed).map(|(compression, packed)| refilled(&batch, compression, &packed).to_vec()).collect()
+    (0..)
+        .zip(packed)
+        .map(|(compression, packed)| with_records(&batch, compression, &packed).to_vec())
+        .collect()
 }
 
 fn topic() -> Change {
@@ -146,10 +149,10 @@ fn topic() -> Change {
 }
 
 fn changes() -> Vec<Change> {
-    let committed = Committed { partition: ID, offset: 1, leader_epoch: 1, metadata: "m".to_owned() };
+    let committed = CommittedOffset { partition: ID, offset: 1, leader_epoch: 1, metadata: "m".to_owned() };
     vec![
         topic(),
-        Change::Append(vec![Part { partition: ID, batch: single(b"k", b"v", 1) }]),
+        Change::Append(vec![PartitionBatch { partition: ID, batch: single(b"k", b"v", 1) }]),
         Change::Commit { group: "g".to_owned(), offsets: vec![committed], at_ms: 2 },
         Change::Trim(vec![(ID, 1)]),
     ]

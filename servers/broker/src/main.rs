@@ -1,4 +1,4 @@
-//! `brokerd`, the queue.
+//! `brokerd`, a Kafka-compatible message broker.
 
 use std::process::ExitCode;
 

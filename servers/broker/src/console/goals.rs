@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::records::Preview;
 
-/// Where they are.
+/// The topic of the goals.
 pub(crate) const TOPIC: &str = "goals";
 
 /// A goal.
@@ -12,17 +12,17 @@ pub(crate) const TOPIC: &str = "goals";
 pub(crate) struct Goal {
     /// The minute of the match.
     pub(crate) minute: u32,
-    /// Counts the goals.
+    /// The sequence number of the goal.
     pub(crate) id: u64,
     /// The scorer.
     pub(crate) player: String,
-    /// For whom.
+    /// The scorer's club.
     pub(crate) club: String,
     /// The score after it.
     pub(crate) score: String,
 }
 
-/// The goals among these records, by their minutes. A goal that was sent twice is one.
+/// The goals among these records, sorted by minute and deduplicated.
 pub(super) fn sorted<'a>(records: impl Iterator<Item = &'a Preview>) -> Vec<Goal> {
     let values = records.filter_map(|record| record.value.as_ref());
     let mut goals: Vec<Goal> = values.filter_map(|value| serde_json::from_slice(&value.start).ok()).collect();

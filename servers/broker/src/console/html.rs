@@ -1,4 +1,4 @@
-//! The pages themselves. Everything that clients have sent is shown as text.
+//! Renders the pages. All data from clients is escaped.
 
 use maud::{DOCTYPE, Markup, html};
 
@@ -6,10 +6,10 @@ use super::goals::Goal;
 use crate::console::view::{Topic, View};
 use crate::storage::records::{Excerpt, Preview};
 
-/// Characters of a key or a value that are shown.
+/// Maximum number of characters shown of a key or a value.
 const MAX_SHOWN_CHARS: usize = 400;
 
-/// The year 10000 in milliseconds since 1970, from which on RFC 3339 has no notation.
+/// The year 10000 in Unix milliseconds, which RFC 3339 cannot represent.
 const END_OF_DATES_MS: i64 = 253_402_300_800_000;
 
 fn page(view: &View, title: &str, here: &str, content: &Markup) -> Markup {
@@ -36,7 +36,7 @@ fn page(view: &View, title: &str, here: &str, content: &Markup) -> Markup {
                             a href=(href) aria-current=[(href == here).then_some("page")] { (name) }
                         }
                     }
-                    span.me { "broker " (view.me) span.live title="Shows what changes as it happens" aria-hidden="true" {} }
+                    span.me { "broker " (view.me) span.live title="Live updates" aria-hidden="true" {} }
                 }
                 main #content { (content) }
             }
@@ -44,7 +44,7 @@ fn page(view: &View, title: &str, here: &str, content: &Markup) -> Markup {
     }
 }
 
-/// The page of something that is not there.
+/// The 404 page.
 pub(super) fn missing(what: &str) -> Markup {
     page(
         &View::default(),
@@ -64,11 +64,11 @@ pub(super) fn overview(view: &View) -> Markup {
             section {
                 h2 { "Brokers" }
                 ul.cards {
-                    @for (broker, is_here) in &view.brokers {
-                        li.leads[Some(broker.id) == view.leader].away[!is_here] {
+                    @for (broker, is_registered) in &view.brokers {
+                        li.leads[Some(broker.id) == view.leader].away[!is_registered] {
                             strong { "Broker " (broker.id) }
-                            @if Some(broker.id) == view.leader { span.badge { "leads" } }
-                        @if !is_here { span.badge { "away" } }
+                            @if Some(broker.id) == view.leader { span.badge { "leader" } }
+                        @if !is_registered { span.badge { "offline" } }
                             code { (broker.host) ":" (broker.port) }
                             @if let Some(rack) = &broker.rack { small { (rack) } }
                         }
@@ -79,7 +79,7 @@ pub(super) fn overview(view: &View) -> Markup {
             section {
                 h2 { "Topics" }
                 @if view.topics.is_empty() {
-                    p.empty { "No topics yet. " code { "echo hello | kcat -b " (address(view)) " -P -t greetings" } " makes one." }
+                    p.empty { "No topics yet. " code { "echo hello | kcat -b " (address(view)) " -P -t greetings" } " creates one." }
                 } @else {
                     div.scroll { table {
                         thead { tr { th scope="col" { "Topic" } th.number scope="col" { "Partitions" } th.number scope="col" { "Records" } } }
@@ -97,7 +97,7 @@ pub(super) fn overview(view: &View) -> Markup {
                     p.empty { "No group has committed anything yet." }
                 } @else {
                     div.scroll { table {
-                        thead { tr { th scope="col" { "Group" } th scope="col" { "Topic" } th.number scope="col" { "Not read yet" } } }
+                        thead { tr { th scope="col" { "Group" } th scope="col" { "Topic" } th.number scope="col" { "Lag" } } }
                         tbody { @for group in &view.groups { @for (topic, lag) in &group.lag { tr {
                             th scope="row" { (group.name) }
                             td { (topic) }
@@ -152,7 +152,7 @@ pub(super) fn goals(view: &View, goals: &[Goal]) -> Markup {
             @if goals.is_empty() {
                 p.empty { "No goals yet. " code { "brokerd demo --broker " (address(view)) } " plays a match." }
             } @else {
-                p { (goals.len()) " goals, by their minutes. Every broker shows the same list." }
+                p { (goals.len()) " goals, by minute. Every broker shows the same list." }
                 div.scroll { table.goals {
                     thead { tr {
                         th.number scope="col" { "Minute" } th scope="col" { "Player" } th scope="col" { "Club" }
@@ -173,7 +173,7 @@ fn address(view: &View) -> String {
     me.map_or_else(|| "localhost:9092".to_owned(), |me| format!("{}:{}", me.host, me.port))
 }
 
-/// Text as it is, and other bytes as numbers.
+/// Shows UTF-8 as text, and other bytes in hexadecimal.
 fn shown(Excerpt { start, length }: &Excerpt) -> String {
     let text = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     if text.len() == *length && text.chars().count() <= MAX_SHOWN_CHARS {
@@ -189,7 +189,7 @@ fn shown(Excerpt { start, length }: &Excerpt) -> String {
     }
 }
 
-/// A number that is easy to read.
+/// Formats a number with thousands separators.
 fn grouped(number: i64) -> String {
     let digits = number.to_string();
     let groups: Vec<&str> =
@@ -197,7 +197,7 @@ fn grouped(number: i64) -> String {
     groups.join("\u{202f}")
 }
 
-/// A time as people write it, in UTC.
+/// Formats a timestamp as RFC 3339, in UTC.
 fn moment(time_ms: i64) -> String {
     if time_ms >= END_OF_DATES_MS {
         return format!("{time_ms} ms after 1970");

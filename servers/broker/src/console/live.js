@@ -1,9 +1,9 @@
-// Loads the content again whenever the broker says that something has changed. If the broker is gone, the page goes on with another one.
+// Reloads the content on every change event. If the broker is down, the page fails over to another one.
 
-// How long a broker may be away before another one is asked, and how long that one may take.
+// The delay before a failover, and the timeout of each probe.
 const ANSWER_TIMEOUT_MS = 2000;
 
-// A broker says at least every 3 seconds that it is there.
+// A broker sends a keepalive at least every 3 seconds.
 const SILENCE_MS = 8000;
 
 const others = () => document.body.dataset.others.split(" ").filter(Boolean);
@@ -12,8 +12,8 @@ const light = () => document.querySelector(".live");
 const events = new EventSource("/events");
 let busy = false;
 let again = false;
-let away;
-let silent;
+let failoverTimer;
+let silenceTimer;
 
 async function refresh() {
     if (busy) {
@@ -29,12 +29,12 @@ async function refresh() {
         content.replaceChildren(...next.querySelector("main").childNodes);
         document.title = next.title;
         document.body.dataset.others = next.body.dataset.others;
-        // The browser lets a page ask only those brokers that were known when it was loaded.
+        // The content security policy permits only the brokers that were known when the page was loaded.
         if (others().some((other) => !allowed.has(other))) location.reload();
-        // Who moves by keyboard stays where they are.
+        // Preserves the keyboard focus.
         if (focused) content.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus();
     } catch {
-        // The broker is away.
+        // The broker is down.
     }
     busy = false;
     if (again) {
@@ -44,31 +44,31 @@ async function refresh() {
 }
 
 // Opens the page of the first broker that answers.
-async function moveOn() {
+async function failOver() {
     for (const other of others()) {
         try {
             const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
             await fetch(`${other}/live.js`, { mode: "no-cors", cache: "no-store", signal });
             // This page's own broker may have come back meanwhile.
-            if (away) location.replace(other + location.pathname);
+            if (failoverTimer) location.replace(other + location.pathname);
             return;
         } catch {
-            // So is this one.
+            // This broker is down too.
         }
     }
-    if (away) away = setTimeout(moveOn, ANSWER_TIMEOUT_MS);
+    if (failoverTimer) failoverTimer = setTimeout(failOver, ANSWER_TIMEOUT_MS);
 }
 
 function lost() {
     light()?.classList.remove("on");
-    away ??= setTimeout(moveOn, ANSWER_TIMEOUT_MS);
+    failoverTimer ??= setTimeout(failOver, ANSWER_TIMEOUT_MS);
 }
 
 function heard() {
-    clearTimeout(away);
-    clearTimeout(silent);
-    away = undefined;
-    silent = setTimeout(lost, SILENCE_MS);
+    clearTimeout(failoverTimer);
+    clearTimeout(silenceTimer);
+    failoverTimer = undefined;
+    silenceTimer = setTimeout(lost, SILENCE_MS);
     light()?.classList.add("on");
 }
 

@@ -1,4 +1,4 @@
-//! The broker's readiness and metrics, on the admin port and on the port of the page.
+//! Readiness and metrics, served on the admin port and on the console port.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const PREFIX: &str = "brokerd";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Names {
     Shown,
-    /// For the port of the page. Its check of the host name protects the names, and metrics are exempt from that.
+    /// For the console port. Its Host check protects the names, and metrics are exempt from that check.
     Hidden,
 }
 
@@ -37,7 +37,7 @@ impl Monitored for Admin {
         if self.view.borrow().is_ready {
             return Readiness::Ready;
         }
-        Readiness::NotReady("this broker hears no leader, or is receiving a checkpoint".to_owned())
+        Readiness::NotReady("this broker has no leader, or is receiving a checkpoint".to_owned())
     }
 
     async fn metrics(&self) -> Option<impl Borrow<Registry>> {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gauges_sum_up_the_view() {
+    fn the_gauges_summarize_the_view() {
         let partition = |index, start, end| (PartitionId { topic: Uuid(1), index }, start, end);
         let group = |lags: &[i64]| Group {
             name: "g".to_owned(),

@@ -1,7 +1,7 @@
-//! The page that every broker serves from its own data: brokers, topics with their newest records, groups,
-//! and the goals of the demo.
+//! The web console, which every broker serves from its own data: brokers, topics with their newest records,
+//! groups, and the goals of the demo.
 //!
-//! It is complete without a script. With one, what changes is shown at once.
+//! It works without JavaScript. With it, pages update live.
 
 mod goals;
 mod html;
@@ -34,40 +34,39 @@ use self::view::{Topic, View};
 use crate::storage::Store;
 use crate::storage::records::Preview;
 
-/// Records of a topic that are shown.
+/// Number of records shown of a topic.
 const TAIL: usize = 50;
 
-/// The most records that are read for the list of goals.
+/// Maximum number of records read for the list of goals.
 const MAX_GOALS: usize = 5_000;
 
-/// Pages that read records at the same time. Each may decompress a batch; others wait.
+/// Limits concurrent reads of records, since each may decompress a batch.
 static READERS: Semaphore = Semaphore::const_new(2);
 
-/// The shortest pause between two signs that something has changed.
+/// Minimum interval between change events.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How often a page hears of its broker if nothing changes.
+/// Interval of keepalive events.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Nothing is loaded from elsewhere, and no text of a record can be a script. The other brokers' pages
-/// follow: a page whose broker is gone asks which of them are there.
+/// The content security policy: no external resources and no inline scripts. The other brokers' consoles are
+/// appended, since a page probes them when its broker is down.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; connect-src 'self'";
 
-/// The sources of the page.
+/// The data sources of the console.
 #[derive(Clone, Debug)]
-pub struct Page {
+pub struct Console {
     /// The broker's current view of the cluster.
     pub view: watch::Receiver<Arc<View>>,
-    /// Its records.
+    /// The broker's records.
     pub store: Arc<Store>,
-    /// The names under which the page can be opened, besides addresses: others could be those of a page
-    /// elsewhere that wants to read it.
+    /// The accepted `Host` names besides IP addresses. Any other could be a DNS rebinding attack.
     pub names: Arc<[String]>,
 }
 
-impl Page {
-    /// Serves the page, health and metrics until the broker stops.
+impl Console {
+    /// Serves the console, health and metrics until the broker stops.
     pub async fn serve(self, listener: Listener, stopping: CancellationToken) {
         let admin = metrics::routes(self.view.clone(), metrics::Names::Hidden);
         let router = Router::new()
@@ -88,20 +87,20 @@ impl Page {
         Arc::clone(&self.view.borrow())
     }
 
-    /// The newest records of a topic, newest first: for each its partition and itself.
-    async fn tail(&self, topic: &Topic, most: usize) -> Vec<(i32, Preview)> {
+    /// The newest records of a topic with their partitions, newest first.
+    async fn tail(&self, topic: &Topic, limit: usize) -> Vec<(i32, Preview)> {
         let (store, partitions) = (Arc::clone(&self.store), topic.partitions.clone());
         let permit = READERS.acquire().await;
         let read = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            tail::newest(&store, &partitions, most)
+            tail::newest(&store, &partitions, limit)
         });
         read.await.unwrap_or_default()
     }
 }
 
-/// Sets the headers, and refuses names that are not this broker's.
-async fn guard(State(page): State<Page>, request: Request, next: Next) -> Response {
+/// Checks the `Host` header, and sets the security headers.
+async fn guard(State(page): State<Console>, request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -112,10 +111,10 @@ async fn guard(State(page): State<Page>, request: Request, next: Next) -> Respon
         || name.eq_ignore_ascii_case("localhost")
         || page.names.iter().any(|known| known.eq_ignore_ascii_case(name));
     if !is_known {
-        let why = format!(
-            "This broker is not called {name:?}. Open the page by its address, or start the broker with --advertised."
+        let message = format!(
+            "Unknown host {name:?}. Open the console by the broker's address, or start the broker with --advertised."
         );
-        return (StatusCode::MISDIRECTED_REQUEST, why).into_response();
+        return (StatusCode::MISDIRECTED_REQUEST, message).into_response();
     }
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
@@ -131,11 +130,11 @@ fn text(kind: &'static str, text: &'static str) -> impl IntoResponse {
     ([(CONTENT_TYPE, kind), (CACHE_CONTROL, "no-cache")], text)
 }
 
-async fn overview(State(page): State<Page>) -> Markup {
+async fn overview(State(page): State<Console>) -> Markup {
     html::overview(&page.view())
 }
 
-async fn topic(State(page): State<Page>, Path(name): Path<String>) -> Response {
+async fn topic(State(page): State<Console>, Path(name): Path<String>) -> Response {
     let view = page.view();
     let Some(topic) = view.topics.iter().find(|topic| topic.name == name) else {
         return (StatusCode::NOT_FOUND, html::missing("There is no such topic.")).into_response();
@@ -144,7 +143,7 @@ async fn topic(State(page): State<Page>, Path(name): Path<String>) -> Response {
     html::topic(&view, topic, &records).into_response()
 }
 
-async fn all_goals(State(page): State<Page>) -> Markup {
+async fn all_goals(State(page): State<Console>) -> Markup {
     let view = page.view();
     let records = match view.topics.iter().find(|topic| topic.name == goals::TOPIC) {
         Some(topic) => page.tail(topic, MAX_GOALS).await,
@@ -153,14 +152,14 @@ async fn all_goals(State(page): State<Page>) -> Markup {
     html::goals(&view, &goals::sorted(records.iter().map(|(_, record)| record)))
 }
 
-/// Sends an event whenever something has changed. The browser then loads its page again.
-async fn events(State(page): State<Page>) -> impl IntoResponse {
+/// Sends an event on every change, upon which the browser reloads the content.
+async fn events(State(page): State<Console>) -> impl IntoResponse {
     let changes = unfold(page.view, async |mut view| {
         tokio::time::sleep(PAUSE).await;
         view.changed().await.ok()?;
         Some((Ok::<_, Infallible>(Event::default().data("changed")), view))
     });
-    // A page that hears nothing takes the broker for dead.
+    // Without events, a page assumes that its broker is down.
     let alive = KeepAlive::new().interval(KEEPALIVE_INTERVAL).event(Event::default().event("alive").data(""));
     Sse::new(changes).keep_alive(alive)
 }

@@ -6,12 +6,11 @@ use crate::core::log::PartitionId;
 use crate::storage::Store;
 use crate::storage::records::Preview;
 
-/// At most so many of the last records of these partitions, newest first, each with the index of its
-/// partition. Blocks.
+/// The last `limit` records of these partitions, newest first, each with its partition index. Blocks.
 pub(super) fn newest(
     store: &Store,
     partitions: &[(PartitionId, i64, i64)],
-    most: usize,
+    limit: usize,
 ) -> Vec<(i32, Preview)> {
     let with_time = |&(id, start, end): &(PartitionId, i64, i64)| {
         Some((store.partition(id)?.newest_ms()?, id, start, end))
@@ -20,14 +19,14 @@ pub(super) fn newest(
     partitions.sort_unstable_by_key(|partition| Reverse(*partition));
     let mut found: Vec<(i32, Preview)> = Vec::new();
     for (newest_ms, id, start, end) in partitions {
-        let oldest = found.last().filter(|_| found.len() == most);
+        let oldest = found.last().filter(|_| found.len() == limit);
         if oldest.is_some_and(|(index, record)| (record.time_ms, *index) > (newest_ms, id.index)) {
             break;
         }
-        let first = start.max(end.saturating_sub_unsigned(most as u64));
+        let first = start.max(end.saturating_sub_unsigned(limit as u64));
         found.extend(store.records(id, first..end).into_iter().map(|record| (id.index, record)));
         found.sort_by_key(|(index, record)| Reverse((record.time_ms, *index, record.offset)));
-        found.truncate(most);
+        found.truncate(limit);
     }
     found
 }
@@ -38,16 +37,16 @@ mod tests {
     use quorumkv_protocol::membership::Configuration;
 
     use super::*;
-    use crate::core::log::{Change, Part};
+    use crate::core::log::{Change, PartitionBatch};
     use crate::core::state::State;
-    use crate::wire::batch::placed;
     use crate::wire::batch::single;
+    use crate::wire::batch::with_base_offset;
     use crate::wire::codec::Uuid;
 
     #[test]
     fn the_newest_records_of_many_partitions_take_little_memory() {
         let root = tempfile::tempdir().expect("a directory");
-        let mut state = State::first(Configuration::UNKNOWN);
+        let mut state = State::new(Configuration::UNKNOWN);
         let store = Store::open(root.path(), &state, Vec::new()).expect("it opens");
         let topic =
             Change::CreateTopic { name: "t".to_owned(), id: Uuid(1), partitions: 40, settings: Vec::new() };
@@ -56,8 +55,10 @@ mod tests {
         let ids = (0..40).map(|index| PartitionId { topic: Uuid(1), index });
         for (partition, offset) in ids.clone().flat_map(|id| (0..5).map(move |offset| (id, offset))) {
             let time_ms = offset * 100 + i64::from(partition.index);
-            let batch = placed(&single(b"", &vec![b'x'; 50_000], time_ms), offset, 1);
-            store.apply(&Change::Append(vec![Part { partition, batch }]), &state).expect("it is written");
+            let batch = with_base_offset(&single(b"", &vec![b'x'; 50_000], time_ms), offset, 1);
+            store
+                .apply(&Change::Append(vec![PartitionBatch { partition, batch }]), &state)
+                .expect("it is written");
         }
         let partitions: Vec<_> = ids.map(|id| (id, 0, 5)).collect();
         let (found, taken) = peak_of(|| newest(&store, &partitions, 45));

@@ -1,4 +1,4 @@
-//! A summary of the cluster as this broker sees it, for the page.
+//! A summary of the cluster as this broker sees it, for the console and the metrics.
 
 use crate::core::log::PartitionId;
 use crate::core::{Broker, Core};
@@ -6,17 +6,15 @@ use crate::core::{Broker, Core};
 /// The cluster, as one broker sees it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct View {
-    /// The number of this broker.
+    /// This broker's id.
     pub me: i32,
-    /// The cluster's name.
-    pub cluster: String,
-    /// All brokers, and whether each is there.
+    /// All brokers, and whether each is registered.
     pub brokers: Vec<(Broker, bool)>,
-    /// The addresses of the others' pages.
+    /// The URLs of the other brokers' consoles.
     pub other_pages: Vec<String>,
-    /// Which of them leads.
+    /// The leader's id.
     pub leader: Option<i32>,
-    /// Whether this broker leads or has lately heard the leader, and is not receiving a checkpoint.
+    /// Whether this broker leads or has recently heard from the leader, and is not receiving a checkpoint.
     pub is_ready: bool,
     /// Whether its disk is nearly full or, if it leads, that of any voter.
     pub is_disk_full: bool,
@@ -31,7 +29,7 @@ pub struct View {
 pub struct Topic {
     /// Its name.
     pub name: String,
-    /// Its partitions, with their first offsets and those that come next.
+    /// Its partitions, with their start and end offsets.
     pub partitions: Vec<(PartitionId, i64, i64)>,
 }
 
@@ -40,12 +38,12 @@ pub struct Topic {
 pub struct Group {
     /// Its name.
     pub name: String,
-    /// For each topic: its name, and how many records of it the group has not read.
+    /// The name of each topic, and the group's lag in records.
     pub lag: Vec<(String, i64)>,
 }
 
 impl Topic {
-    /// How many records it has.
+    /// The number of retained records.
     #[must_use]
     pub fn records(&self) -> i64 {
         self.partitions.iter().map(|(_, start, end)| end - start).sum()
@@ -53,7 +51,7 @@ impl Topic {
 }
 
 impl View {
-    /// Makes the view from a core, and from the addresses of the other brokers' pages.
+    /// Builds the view from a core and the URLs of the other consoles.
     #[must_use]
     pub fn of(core: &Core, other_pages: Vec<String>, is_ready: bool) -> Self {
         let state = core.state();
@@ -83,8 +81,12 @@ impl View {
         });
         Self {
             me: core.me().id,
-            cluster: core.cluster().to_owned(),
-            brokers: core.brokers().iter().map(|broker| (broker.clone(), core.is_here(broker))).collect(),
+
+            brokers: core
+                .brokers()
+                .iter()
+                .map(|broker| (broker.clone(), core.is_registered(broker)))
+                .collect(),
             other_pages,
             leader: core.leader().map(|leader| leader.id),
             is_ready,

@@ -1,4 +1,4 @@
-//! Requests about ACLs, which are answered as by a Kafka without an authorizer.
+//! ACL requests, handled as by a Kafka broker without an authorizer.
 
 use crate::wire::ErrorCode;
 use crate::wire::access::{

@@ -1,10 +1,10 @@
-//! Topics are made, enlarged and removed.
+//! Creation, expansion and deletion of topics, and deletion of records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::configs::{described, initial};
-use super::meta::{is_internal, is_name};
-use super::{Answer, Asked, Core, Refused, RequestId};
+use super::meta::{is_internal, is_valid_name};
+use super::{Answer, ApiError, ClientRequest, Core, RequestId};
 use crate::core::log::{Change, PartitionId};
 use crate::core::settings;
 use crate::wire::codec::Uuid;
@@ -18,40 +18,40 @@ use crate::wire::topics::{
 };
 use crate::wire::{ErrorCode, Response};
 
-/// The most partitions of a topic, and of all together.
+/// Maximum number of partitions per topic, and in the cluster.
 const MAX_PARTITIONS: i32 = 1_000;
 const MAX_ALL_PARTITIONS: usize = 10_000;
 
-/// The first version that removes topics by their identities too.
+/// The first version that can delete topics by id.
 const BY_ID: i16 = 6;
 
 /// How many names of deleted topics are remembered.
 const MAX_DELETED: usize = 1_000;
 
-pub(super) fn refused<T>(code: ErrorCode, why: impl Into<String>) -> Result<T, Refused> {
-    Err((code, why.into()))
+pub(super) fn refused<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ApiError> {
+    Err((code, message.into()))
 }
 
 impl Core {
     pub(super) fn create_topics(&mut self, id: RequestId, request: &CreateTopicsRequest) {
-        let twice = duplicates(request.topics.iter().map(|topic| &topic.name));
-        let (mut topics, mut room) = (Vec::new(), self.partitions_left());
-        // Even a request that only validates gets all settings of each topic in its answer.
+        let repeated = duplicates(request.topics.iter().map(|topic| &topic.name));
+        let (mut topics, mut capacity) = (Vec::new(), self.partitions_left());
+        // Even a validate-only request returns all settings of each topic.
         let is_too_long = request.topics.len() > MAX_ALL_PARTITIONS;
         for topic in &request.topics {
             let checked = if is_too_long {
-                refused(ErrorCode::InvalidPartitions, "the request names too many topics")
-            } else if twice.contains(&topic.name) {
-                refused(ErrorCode::InvalidRequest, "the topic is named twice")
+                refused(ErrorCode::InvalidPartitions, "the request has too many topics")
+            } else if repeated.contains(&topic.name) {
+                refused(ErrorCode::InvalidRequest, "duplicate topic in the request")
             } else {
-                self.check_topic(topic, &mut room)
+                self.check_topic(topic, &mut capacity)
             };
             let mut result = CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
             match checked {
                 Ok((partitions, settings)) => {
                     let topic_id = self.new_topic_id(&topic.name);
                     (result.topic_id, result.num_partitions) = (topic_id, partitions);
-                    result.replication_factor = self.copies();
+                    result.replication_factor = self.replication_factor();
                     let shown =
                         described(&settings).map(|(name, value, config_source)| CreatableTopicConfigs {
                             name: name.to_owned(),
@@ -61,7 +61,7 @@ impl Core {
                         });
                     result.configs = Some(shown.collect());
                     if !request.validate_only {
-                        self.names_ahead.insert(topic.name.clone(), partitions);
+                        self.pending_topics.insert(topic.name.clone(), partitions);
                         self.propose(Change::CreateTopic {
                             name: topic.name.clone(),
                             id: topic_id,
@@ -70,7 +70,9 @@ impl Core {
                         });
                     }
                 }
-                Err((code, why)) => (result.error_code, result.error_message) = (code.number(), Some(why)),
+                Err((code, message)) => {
+                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                }
             }
             topics.push(result);
         }
@@ -78,30 +80,30 @@ impl Core {
         self.answer_after(id, Answer::Message(Response::CreateTopics(response)));
     }
 
-    /// An identity that no other topic of this cluster has had: its place in the log is in it.
+    /// A topic id that is unique in this cluster: it includes the epoch and the proposal number.
     fn new_topic_id(&self, name: &str) -> Uuid {
         let place =
             (u128::from(self.epoch.map_or(0, |epoch| epoch.counter())) << 32) + u128::from(self.proposed);
         Uuid((u128::from(crc32c::crc32c(name.as_bytes())) << 96) | (place + 1))
     }
 
-    pub(super) fn copies(&self) -> i16 {
+    pub(super) fn replication_factor(&self) -> i16 {
         i16::try_from(self.state.members.voters.len()).unwrap_or(i16::MAX)
     }
 
-    /// How many partitions a new topic has, and its settings.
+    /// Validates a new topic, and returns its partition count and settings.
     fn check_topic(
         &self,
         topic: &CreatableTopic,
-        room: &mut usize,
-    ) -> Result<(i32, BTreeMap<String, String>), Refused> {
+        capacity: &mut usize,
+    ) -> Result<(i32, BTreeMap<String, String>), ApiError> {
         let CreatableTopic { name, num_partitions, replication_factor, assignments, configs } = topic;
-        if self.state.names.contains_key(name) || self.names_ahead.contains_key(name) {
-            return refused(ErrorCode::TopicAlreadyExists, format!("there is a topic {name} already"));
+        if self.state.names.contains_key(name) || self.pending_topics.contains_key(name) {
+            return refused(ErrorCode::TopicAlreadyExists, format!("topic {name} already exists"));
         }
-        if !is_name(name) {
-            let why = "a name has 1 to 249 letters, digits, dots, underscores and hyphens";
-            return refused(ErrorCode::InvalidTopic, why);
+        if !is_valid_name(name) {
+            let message = "a name has 1 to 249 letters, digits, dots, underscores and hyphens";
+            return refused(ErrorCode::InvalidTopic, message);
         }
         if is_internal(name) {
             return refused(
@@ -110,8 +112,8 @@ impl Core {
             );
         }
         if self.collides(name) {
-            let why = "another topic has the same name but for dots and underscores";
-            return refused(ErrorCode::InvalidTopic, why);
+            let message = "the name collides with another topic that differs only in dots and underscores";
+            return refused(ErrorCode::InvalidTopic, message);
         }
         let partitions = if assignments.is_empty() {
             if *num_partitions == -1 { self.settings.partitions } else { *num_partitions }
@@ -119,54 +121,57 @@ impl Core {
             let indexes: BTreeSet<i32> = assignments.iter().map(|it| it.partition_index).collect();
             let count = i32::try_from(assignments.len()).unwrap_or(i32::MAX);
             if !indexes.into_iter().eq(0..count) {
-                let why = "the assigned partitions are not numbered consecutively from 0";
-                return refused(ErrorCode::InvalidReplicaAssignment, why);
+                let message = "the assigned partitions are not numbered consecutively from 0";
+                return refused(ErrorCode::InvalidReplicaAssignment, message);
             }
             check_replicas(assignments.iter().map(|it| it.broker_ids.as_slice()))?;
             count
         } else {
-            let why = "with an assignment, the number of partitions and the replication factor must be -1";
-            return refused(ErrorCode::InvalidRequest, why);
+            let message =
+                "with an assignment, the number of partitions and the replication factor must be -1";
+            return refused(ErrorCode::InvalidRequest, message);
         };
-        // Every broker has everything.
-        let most = self.copies();
-        if *replication_factor != -1 && !(1..=most).contains(replication_factor) {
-            let why =
-                format!("the cluster has {most} brokers, so it cannot keep {replication_factor} copies");
-            return refused(ErrorCode::InvalidReplicationFactor, why);
+        // Every partition is replicated on all brokers.
+        let replicas = self.replication_factor();
+        if *replication_factor != -1 && !(1..=replicas).contains(replication_factor) {
+            let message = format!(
+                "the replication factor must be 1 to {replicas}, the number of brokers, not {replication_factor}"
+            );
+            return refused(ErrorCode::InvalidReplicationFactor, message);
         }
         let settings = initial(configs)?;
-        reserve(partitions, 0, room)?;
+        reserve(partitions, 0, capacity)?;
         Ok((partitions, settings))
     }
 
-    /// How many more partitions the cluster can have after everything that was proposed.
+    /// How many more partitions the cluster can have, counting pending proposals.
     pub(super) fn partitions_left(&self) -> usize {
-        let made: usize = self.state.topics.keys().map(|id| self.partitions_ahead(*id)).sum();
-        let being_made = self.names_ahead.values().map(|count| usize::try_from(*count).unwrap_or_default());
+        let made: usize = self.state.topics.keys().map(|id| self.projected_partitions(*id)).sum();
+        let being_made =
+            self.pending_topics.values().map(|count| usize::try_from(*count).unwrap_or_default());
         MAX_ALL_PARTITIONS.saturating_sub(made + being_made.sum::<usize>())
     }
 
-    /// How many partitions a topic has after everything that was proposed.
-    fn partitions_ahead(&self, id: Uuid) -> usize {
+    /// The partition count of a topic, counting pending proposals.
+    fn projected_partitions(&self, id: Uuid) -> usize {
         let applied = || self.state.topics.get(&id).map_or(0, |topic| topic.partitions.len());
-        self.counts_ahead.get(&id).copied().unwrap_or_else(applied)
+        self.projected_counts.get(&id).copied().unwrap_or_else(applied)
     }
 
-    pub(super) fn delete_topics(&mut self, asked: &Asked, request: DeleteTopicsRequest) {
-        let wanted = if asked.version >= BY_ID {
+    pub(super) fn delete_topics(&mut self, incoming: &ClientRequest, request: DeleteTopicsRequest) {
+        let wanted = if incoming.version >= BY_ID {
             request.topics
         } else {
             let named = |name| DeleteTopicState { name: Some(name), ..Default::default() };
             request.topic_names.into_iter().map(named).collect()
         };
         let found: Vec<_> = wanted.iter().map(|topic| self.topic_to_delete(topic)).collect();
-        let twice = duplicates(found.iter().flatten().map(|(id, _)| *id));
+        let repeated = duplicates(found.iter().flatten().map(|(id, _)| *id));
         let mut responses = Vec::new();
         for (DeleteTopicState { name, topic_id }, found) in wanted.into_iter().zip(found) {
             let found = found.and_then(|(id, name)| {
-                if twice.contains(&id) {
-                    refused(ErrorCode::InvalidRequest, "the topic is named twice")
+                if repeated.contains(&id) {
+                    refused(ErrorCode::InvalidRequest, "duplicate topic in the request")
                 } else {
                     Ok((id, name))
                 }
@@ -178,66 +183,72 @@ impl Core {
                     self.deleted.push_front(name.clone());
                     DeletableTopicResult { name: Some(name), topic_id: id, ..Default::default() }
                 }
-                Err((code, why)) => DeletableTopicResult {
+                Err((code, message)) => DeletableTopicResult {
                     name,
                     topic_id,
                     error_code: code.number(),
-                    error_message: Some(why),
+                    error_message: Some(message),
                 },
             });
         }
         let response = DeleteTopicsResponse { responses, ..Default::default() };
-        self.answer_after(asked.id, Answer::Message(Response::DeleteTopics(response)));
+        self.answer_after(incoming.id, Answer::Message(Response::DeleteTopics(response)));
     }
 
-    fn topic_to_delete(&self, wanted: &DeleteTopicState) -> Result<(Uuid, String), Refused> {
+    fn topic_to_delete(&self, wanted: &DeleteTopicState) -> Result<(Uuid, String), ApiError> {
         let (id, unknown) = match (&wanted.name, wanted.topic_id != Uuid::default()) {
             (Some(name), false) => (self.state.names.get(name).copied(), ErrorCode::UnknownTopicOrPartition),
             (None, true) => (Some(wanted.topic_id), ErrorCode::UnknownTopicId),
-            _ => return refused(ErrorCode::InvalidRequest, "give either the name or the id of the topic"),
+            _ => return refused(ErrorCode::InvalidRequest, "specify either the name or the id of the topic"),
         };
         let found = id.and_then(|id| Some((id, self.state.topics.get(&id)?.name.clone())));
         found.map_or_else(|| refused(unknown, "there is no such topic"), Ok)
     }
 
-    /// The id of a topic that can be enlarged like this.
-    fn check_partitions(&self, topic: &CreatePartitionsTopic, room: &mut usize) -> Result<Uuid, Refused> {
+    /// Validates the expansion of a topic, and returns its id.
+    fn check_partitions(
+        &self,
+        topic: &CreatePartitionsTopic,
+        capacity: &mut usize,
+    ) -> Result<Uuid, ApiError> {
         let Some((id, _)) = self.state.named(&topic.name) else {
             return refused(ErrorCode::UnknownTopicOrPartition, "there is no such topic");
         };
-        let present = self.partitions_ahead(id);
+        let present = self.projected_partitions(id);
         let more = usize::try_from(topic.count).unwrap_or_default().saturating_sub(present);
         if more == 0 {
-            let why = format!("the topic has {present} partitions, and can only get more");
-            return refused(ErrorCode::InvalidPartitions, why);
+            let message = format!("the topic has {present} partitions, and the count can only increase");
+            return refused(ErrorCode::InvalidPartitions, message);
         }
         if let Some(assignments) = topic.assignments.as_ref().filter(|it| !it.is_empty()) {
             if assignments.len() != more {
-                let why = format!("{more} partitions are added, and {} are assigned", assignments.len());
-                return refused(ErrorCode::InvalidReplicaAssignment, why);
+                let message = format!("{more} partitions are added, and {} are assigned", assignments.len());
+                return refused(ErrorCode::InvalidReplicaAssignment, message);
             }
             check_replicas(assignments.iter().map(|it| it.broker_ids.as_slice()))?;
         }
-        reserve(topic.count, present, room).map(|()| id)
+        reserve(topic.count, present, capacity).map(|()| id)
     }
 
     pub(super) fn create_partitions(&mut self, id: RequestId, request: &CreatePartitionsRequest) {
-        let twice = duplicates(request.topics.iter().map(|topic| &topic.name));
-        let (mut results, mut room) = (Vec::new(), self.partitions_left());
+        let repeated = duplicates(request.topics.iter().map(|topic| &topic.name));
+        let (mut results, mut capacity) = (Vec::new(), self.partitions_left());
         for topic in &request.topics {
-            let checked = if twice.contains(&topic.name) {
-                refused(ErrorCode::InvalidRequest, "the topic is named twice")
+            let checked = if repeated.contains(&topic.name) {
+                refused(ErrorCode::InvalidRequest, "duplicate topic in the request")
             } else {
-                self.check_partitions(topic, &mut room)
+                self.check_partitions(topic, &mut capacity)
             };
             let mut result = CreatePartitionsTopicResult { name: topic.name.clone(), ..Default::default() };
             match checked {
                 Ok(id) if !request.validate_only => {
-                    self.counts_ahead.insert(id, usize::try_from(topic.count).unwrap_or_default());
+                    self.projected_counts.insert(id, usize::try_from(topic.count).unwrap_or_default());
                     self.propose(Change::AddPartitions { id, partitions: topic.count });
                 }
                 Ok(_) => {}
-                Err((code, why)) => (result.error_code, result.error_message) = (code.number(), Some(why)),
+                Err((code, message)) => {
+                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                }
             }
             results.push(result);
         }
@@ -249,8 +260,10 @@ impl Core {
         let mut trims = Vec::new();
         let topics = request.topics.iter().map(|topic| {
             let named = self.state.names.get(&topic.name).copied();
-            let may_delete =
-                self.state.named(&topic.name).is_some_and(|(_, it)| settings::removes_old(&it.settings));
+            let may_delete = self
+                .state
+                .named(&topic.name)
+                .is_some_and(|(_, it)| settings::has_delete_policy(&it.settings));
             let partitions = topic.partitions.iter().map(|wanted| {
                 let partition_index = wanted.partition_index;
                 let id = named.map(|topic| PartitionId { topic, index: partition_index });
@@ -287,21 +300,21 @@ fn duplicates<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     items.filter(|item| !seen.insert(*item)).collect()
 }
 
-/// Takes from `room` what a topic with `present` partitions needs to have so many.
-fn reserve(partitions: i32, present: usize, room: &mut usize) -> Result<(), Refused> {
+/// Subtracts from `capacity` what a topic needs to grow from `present` to `partitions`.
+fn reserve(partitions: i32, present: usize, capacity: &mut usize) -> Result<(), ApiError> {
     let more = usize::try_from(partitions).unwrap_or_default().saturating_sub(present);
-    if !(1..=MAX_PARTITIONS).contains(&partitions) || more > *room {
-        let why = format!(
-            "a topic has 1 to {MAX_PARTITIONS} partitions, and all have {MAX_ALL_PARTITIONS} at most"
+    if !(1..=MAX_PARTITIONS).contains(&partitions) || more > *capacity {
+        let message = format!(
+            "a topic has 1 to {MAX_PARTITIONS} partitions, and the cluster at most {MAX_ALL_PARTITIONS}"
         );
-        return refused(ErrorCode::InvalidPartitions, why);
+        return refused(ErrorCode::InvalidPartitions, message);
     }
-    *room -= more;
+    *capacity -= more;
     Ok(())
 }
 
 /// Checks the form of a manual assignment. The brokers in it do not matter: every partition is on all of them.
-fn check_replicas<'a>(mut assignments: impl Iterator<Item = &'a [i32]>) -> Result<(), Refused> {
+fn check_replicas<'a>(mut assignments: impl Iterator<Item = &'a [i32]>) -> Result<(), ApiError> {
     let mut factor = None;
     let is_valid = |replicas: &[i32]| {
         !replicas.is_empty()

@@ -1,5 +1,5 @@
-//! The brokers of the cluster: which of them are in sync, and the removal of one. Also the administrative
-//! requests about replicas, which have little to do where every broker has everything.
+//! Cluster membership: the in-sync set and broker removal. Also the administrative requests about replicas,
+//! which are trivial because every broker stores all partitions.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use quorumkv_protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::admin::refused;
-use super::{Answer, Core, Refused, RequestId};
+use super::{Answer, ApiError, Core, RequestId};
 use crate::core::log::PartitionId;
 use crate::core::state::{Group, LAGGING, REMOVED};
 use crate::wire::admin::{
@@ -19,30 +19,30 @@ use crate::wire::admin::{
 };
 use crate::wire::{ErrorCode, Response};
 
-/// How long the removal of a broker is tried, in milliseconds.
+/// Timeout of a broker removal, in milliseconds.
 const REMOVAL_TIMEOUT_MS: u64 = 20_000;
 
 /// How many removed members are remembered.
 const MAX_REMOVED: usize = 1_000;
 
-/// Kafka's name for the log of its controllers. Here it stands for the one replicated log.
+/// Kafka's name for its controller log. Here it denotes the replicated log.
 pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Kafka's types of resources with settings: topics, brokers, and those of which there are none here (loggers,
-/// client metrics and groups).
+/// Kafka's config resource types: topics, brokers, and those that do not exist here (loggers, client metrics
+/// and groups).
 const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 const OTHER_RESOURCES: [i8; 3] = [8, 16, 32];
 
-/// The brokers that lag, as a leader tells its followers.
+/// The lagging brokers, as the leader publishes them to its followers.
 #[derive(Default, Serialize, Deserialize)]
 struct LaggingNote {
-    /// The counter of the leader's epoch. The note is void after it, since a successor may write none.
+    /// The leader's epoch counter. The note expires with the epoch, since a successor may not write one.
     epoch: u64,
     brokers: Vec<i32>,
 }
 
-/// A request to remove a broker, which is answered when that is committed.
+/// A pending removal request. It completes when the membership change is committed.
 #[derive(Debug)]
 pub(super) struct Removal {
     request: RequestId,
@@ -50,14 +50,14 @@ pub(super) struct Removal {
     until: u64,
 }
 
-/// The number of the broker with this identity.
+/// The broker id that a node id contains.
 #[must_use]
 pub fn broker_number(node: NodeId) -> i32 {
     i32::try_from(Identity::server_of(node)).unwrap_or_default()
 }
 
 impl Core {
-    /// The members that an operator wants removed. The server asks the replica for that until they are gone.
+    /// The members with a pending removal. The server proposes the change until it is committed.
     pub fn removals(&self) -> impl Iterator<Item = NodeId> {
         let nodes = self.state.members.members().map(|member| member.node);
         nodes.filter(|node| self.removals.iter().any(|removal| removal.broker == broker_number(*node)))
@@ -73,7 +73,7 @@ impl Core {
         serde_json::from_str(self.state.groups.get(REMOVED).map_or("", Group::note)).unwrap_or_default()
     }
 
-    /// Logs the pending removals, ahead of the change of the members.
+    /// Logs the pending removals ahead of the membership change.
     fn note_removals(&mut self) {
         let mut nodes = self.noted_removals();
         let new: Vec<u64> = self.removals().map(NodeId::get).filter(|node| !nodes.contains(node)).collect();
@@ -84,7 +84,7 @@ impl Core {
         }
     }
 
-    /// The brokers that lag, as the core was last told.
+    /// The lagging brokers, as last reported to the core.
     #[must_use]
     pub fn lagging(&self) -> &[i32] {
         &self.lagging
@@ -111,7 +111,7 @@ impl Core {
         if note.epoch == self.state.applied.epoch.counter() { note.brokers } else { Vec::new() }
     }
 
-    /// The brokers that lag by the word of any leader.
+    /// The lagging brokers in the latest note, from any epoch.
     pub(super) fn last_noted_lagging(&self) -> Vec<i32> {
         self.lagging_note().brokers
     }
@@ -126,13 +126,13 @@ impl Core {
     }
 
     pub(super) fn unregister_broker(&mut self, request: RequestId, broker: i32) {
-        let runs = self.brokers.iter().any(|known| known.id == broker && self.is_here(known));
+        let runs = self.brokers.iter().any(|known| known.id == broker && self.is_registered(known));
         let checked = if !self.leads() {
-            refused(ErrorCode::NotController, "another broker leads")
+            refused(ErrorCode::NotController, "this broker is not the leader")
         } else if runs {
-            let why =
+            let message =
                 format!("broker {broker} is registered: stop it, and wait until it is listed as offline");
-            refused(ErrorCode::InvalidRequest, why)
+            refused(ErrorCode::InvalidRequest, message)
         } else if !self.is_member(broker) {
             refused(ErrorCode::BrokerIdNotRegistered, format!("the cluster has no broker {broker}"))
         } else {
@@ -143,16 +143,17 @@ impl Core {
         self.answer_removal(request, checked);
     }
 
-    /// Answers the removals that are committed, or that this broker cannot complete.
-    pub(super) fn end_removals(&mut self) {
+    /// Completes the removals that are committed or have failed.
+    pub(super) fn complete_removals(&mut self) {
         for removal in std::mem::take(&mut self.removals) {
             let outcome = if !self.is_member(removal.broker) {
                 Ok(())
             } else if !self.leads() {
-                refused(ErrorCode::NotController, "another broker leads now")
+                refused(ErrorCode::NotController, "this broker is no longer the leader")
             } else if self.now.monotonic_ms >= removal.until {
-                let why = "the removal was not committed in time: a majority of the other brokers has to run";
-                refused(ErrorCode::RequestTimedOut, why)
+                let message =
+                    "the removal was not committed in time: a majority of the other brokers must be running";
+                refused(ErrorCode::RequestTimedOut, message)
             } else {
                 self.removals.push(removal);
                 continue;
@@ -161,10 +162,10 @@ impl Core {
         }
     }
 
-    fn answer_removal(&mut self, request: RequestId, outcome: Result<(), Refused>) {
+    fn answer_removal(&mut self, request: RequestId, outcome: Result<(), ApiError>) {
         let mut response = UnregisterBrokerResponse::default();
-        if let Err((code, why)) = outcome {
-            (response.error_code, response.error_message) = (code.number(), Some(why));
+        if let Err((code, message)) = outcome {
+            (response.error_code, response.error_message) = (code.number(), Some(message));
         }
         self.answer(request, Response::UnregisterBroker(response));
     }

@@ -1,11 +1,11 @@
-//! The settings of topics and brokers are described and changed.
+//! Describes and alters the settings of topics and brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumkv_mutants::mutant;
 
 use super::admin::refused;
-use super::{Answer, Broker, Core, Refused, RequestId};
+use super::{Answer, ApiError, Broker, Core, RequestId};
 use crate::core::log::Change;
 use crate::core::settings::{self, Kind, SETTINGS, Setting};
 use crate::wire::address;
@@ -17,11 +17,11 @@ use crate::wire::topics::{
 };
 use crate::wire::{ErrorCode, Response};
 
-/// Kinds of resources that have settings.
-const OF_TOPIC: i8 = 2;
-const OF_BROKER: i8 = 4;
+/// Config resource types.
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 
-/// Where a value comes from, in Kafka's numbers.
+/// Config sources, in Kafka's numbering.
 const FROM_TOPIC: i8 = 1;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
@@ -32,7 +32,7 @@ const UNSET: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Kafka's settings of brokers that are the defaults of those of topics.
+/// Kafka's broker settings that provide the defaults of topic settings.
 const BROKER_DEFAULTS: &[(&str, &str)] = &[
     ("log.cleanup.policy", "cleanup.policy"),
     ("log.message.timestamp.type", "message.timestamp.type"),
@@ -43,7 +43,7 @@ const BROKER_DEFAULTS: &[(&str, &str)] = &[
     ("message.max.bytes", "max.message.bytes"),
 ];
 
-/// The types of values, in Kafka's numbers.
+/// Config types, in Kafka's numbering.
 const BOOLEAN: i8 = 1;
 const STRING: i8 = 2;
 const INT: i8 = 3;
@@ -55,7 +55,7 @@ type Values = BTreeMap<String, String>;
 
 impl Core {
     pub(super) fn describe_configs(&self, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
-        // A resource that is named again and again must not multiply the answer.
+        // A repeated resource must not amplify the response.
         let mut seen = BTreeSet::new();
         let resources =
             request.resources.iter().filter(|it| seen.insert((it.resource_type, &it.resource_name)));
@@ -67,7 +67,9 @@ impl Core {
             };
             match self.describe_resource(resource, request.include_synonyms) {
                 Ok(configs) => result.configs = configs,
-                Err((code, why)) => (result.error_code, result.error_message) = (code.number(), Some(why)),
+                Err((code, message)) => {
+                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                }
             }
             result
         });
@@ -78,18 +80,20 @@ impl Core {
         &self,
         resource: &DescribeConfigsResource,
         has_synonyms: bool,
-    ) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
+    ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
         let DescribeConfigsResource { resource_type, resource_name: name, configuration_keys } = resource;
         let broker = || self.brokers.iter().find(|it| it.id.to_string() == *name);
         let (values, own_source) = match (*resource_type, self.state.named(name)) {
-            (OF_TOPIC, Some((_, topic))) => (&topic.settings, FROM_TOPIC),
-            (OF_TOPIC, None) => return refused(ErrorCode::UnknownTopicOrPartition, "there is no such topic"),
-            (OF_BROKER, _) if name.is_empty() || broker().is_some() => {
+            (TOPIC_RESOURCE, Some((_, topic))) => (&topic.settings, FROM_TOPIC),
+            (TOPIC_RESOURCE, None) => {
+                return refused(ErrorCode::UnknownTopicOrPartition, "there is no such topic");
+            }
+            (BROKER_RESOURCE, _) if name.is_empty() || broker().is_some() => {
                 (&self.broker_settings(broker().unwrap_or(self.me())), FROM_BROKER)
             }
             _ => return refused(ErrorCode::InvalidRequest, "there is no such broker or kind of resource"),
         };
-        // Kafka takes an empty list of keys for all keys.
+        // In Kafka, an empty list of keys means all keys.
         let keys = configuration_keys.as_deref().unwrap_or_default();
         let shown =
             described(values).filter(|(name, ..)| keys.is_empty() || keys.iter().any(|key| key == name));
@@ -104,12 +108,12 @@ impl Core {
             DescribeConfigsResourceResult {
                 name: name.to_owned(),
                 value: Some(value.to_owned()),
-                read_only: *resource_type == OF_BROKER,
+                read_only: *resource_type == BROKER_RESOURCE,
                 is_default: source == FROM_DEFAULT,
                 config_source,
                 config_type: config_type(name, value),
                 synonyms: Vec::from_iter(synonym),
-                documentation: Setting::named(name).map(|it| it.what.to_owned()),
+                documentation: Setting::named(name).map(|it| it.documentation.to_owned()),
                 ..Default::default()
             }
         });
@@ -124,7 +128,7 @@ impl Core {
             ("advertised.listeners", format!("PLAINTEXT://{}", address(&broker.host, broker.port))),
             ("auto.create.topics.enable", self.settings.auto_create.to_string()),
             ("broker.id", broker.id.to_string()),
-            ("default.replication.factor", self.copies().to_string()),
+            ("default.replication.factor", self.replication_factor().to_string()),
             ("delete.topic.enable", "true".to_owned()),
             ("group.initial.rebalance.delay.ms", self.settings.group_delay_ms.to_string()),
             ("group.min.session.timeout.ms", self.settings.min_session_ms.to_string()),
@@ -162,35 +166,38 @@ impl Core {
         &mut self,
         (resource_type, name): (i8, &str),
         validate_only: bool,
-        change: impl FnOnce(Values) -> Result<Values, Refused>,
+        change: impl FnOnce(Values) -> Result<Values, ApiError>,
     ) -> AlterConfigsResourceResponse {
         let mut response = AlterConfigsResourceResponse {
             resource_type,
             resource_name: name.to_owned(),
             ..Default::default()
         };
-        match self.settings_ahead(resource_type, name).and_then(|(id, values)| Ok((id, change(values)?))) {
+        match self.projected_settings(resource_type, name).and_then(|(id, values)| Ok((id, change(values)?)))
+        {
             Ok(_) if validate_only => {}
             Ok((id, values)) => {
-                self.settings_ahead.insert(id, values.clone());
+                self.projected_settings.insert(id, values.clone());
                 self.propose(Change::Configure { id, settings: values.into_iter().collect() });
             }
-            Err((code, why)) => (response.error_code, response.error_message) = (code.number(), Some(why)),
+            Err((code, message)) => {
+                (response.error_code, response.error_message) = (code.number(), Some(message))
+            }
         }
         response
     }
 
-    /// The settings of a topic after everything that was proposed. An entry replaces all of them, so one that
-    /// began with the applied settings would undo the changes that are under way.
-    fn settings_ahead(&self, resource_type: i8, name: &str) -> Result<(Uuid, Values), Refused> {
-        if resource_type != OF_TOPIC {
-            let why =
+    /// The settings of a topic, including pending proposals. An entry replaces all settings, so one based on
+    /// the applied settings would undo the changes in flight.
+    fn projected_settings(&self, resource_type: i8, name: &str) -> Result<(Uuid, Values), ApiError> {
+        if resource_type != TOPIC_RESOURCE {
+            let message =
                 "only topics can be changed while a broker runs: see brokerd --help for its own settings";
-            return refused(ErrorCode::InvalidRequest, why);
+            return refused(ErrorCode::InvalidRequest, message);
         }
         match self.state.named(name) {
             Some((id, topic)) => {
-                let ahead = mutant!(SettingsOverwritten => None, else self.settings_ahead.get(&id));
+                let ahead = mutant!(SettingsOverwritten => None, else self.projected_settings.get(&id));
                 Ok((id, ahead.unwrap_or(&topic.settings).clone()))
             }
             None => refused(ErrorCode::UnknownTopicOrPartition, "there is no such topic"),
@@ -198,12 +205,12 @@ impl Core {
     }
 }
 
-/// The type of a setting. That of one outside the table follows from its value.
+/// The type of a setting. For one outside the table it is inferred from the value.
 fn config_type(name: &str, value: &str) -> i8 {
     let of_topic =
         BROKER_DEFAULTS.iter().find(|(of_broker, _)| *of_broker == name).map_or(name, |(_, of)| of);
     match Setting::named(of_topic).map(|setting| setting.kind) {
-        Some(Kind::Number(_, most)) if i32::try_from(most).is_err() => LONG,
+        Some(Kind::Number(_, max)) if i32::try_from(max).is_err() => LONG,
         Some(Kind::Number(..) | Kind::GzipLevel) => INT,
         Some(Kind::Choice(_) | Kind::Release) => STRING,
         Some(Kind::List(_) | Kind::Replicas) => LIST,
@@ -215,8 +222,8 @@ fn config_type(name: &str, value: &str) -> i8 {
     }
 }
 
-/// The settings of a topic that has only these.
-pub(super) fn initial(configs: &[CreatableTopicConfig]) -> Result<Values, Refused> {
+/// Validates a complete set of topic settings.
+pub(super) fn initial(configs: &[CreatableTopicConfig]) -> Result<Values, ApiError> {
     let mut values = Values::new();
     for CreatableTopicConfig { name, value } in configs {
         if let Some(value) = value {
@@ -226,17 +233,17 @@ pub(super) fn initial(configs: &[CreatableTopicConfig]) -> Result<Values, Refuse
     consistent(values)
 }
 
-/// All settings of a topic: name, value, and where that comes from.
+/// All settings of a topic: name, value and source.
 pub(super) fn described(settings: &Values) -> impl Iterator<Item = (&str, &str, i8)> {
     let known = SETTINGS.iter().map(|setting| match settings.get(setting.name) {
         Some(value) => (setting.name, value.as_str(), FROM_TOPIC),
-        None => (setting.name, setting.usual, FROM_DEFAULT),
+        None => (setting.name, setting.default, FROM_DEFAULT),
     });
     let others = settings.iter().filter(|(name, _)| Setting::named(name).is_none());
     known.chain(others.map(|(name, value)| (name.as_str(), value.as_str(), FROM_TOPIC)))
 }
 
-fn alter(values: &mut Values, config: &AlterableConfig) -> Result<(), Refused> {
+fn alter(values: &mut Values, config: &AlterableConfig) -> Result<(), ApiError> {
     let AlterableConfig { name, config_operation, value } = config;
     let value = match (*config_operation, value) {
         (UNSET, _) => {
@@ -251,14 +258,14 @@ fn alter(values: &mut Values, config: &AlterableConfig) -> Result<(), Refused> {
             kept.chain(added).collect::<Vec<_>>().join(",")
         }
         _ => {
-            let why = format!("{name} can be set to a value or deleted; only lists can be appended to");
-            return refused(ErrorCode::InvalidConfig, why);
+            let message = format!("{name} can be set to a value or deleted; only lists can be appended to");
+            return refused(ErrorCode::InvalidConfig, message);
         }
     };
     set(values, name, value)
 }
 
-fn set(values: &mut Values, name: &str, value: String) -> Result<(), Refused> {
+fn set(values: &mut Values, name: &str, value: String) -> Result<(), ApiError> {
     if let Some(problem) = settings::problem(name, &value) {
         return refused(ErrorCode::InvalidConfig, problem);
     }
@@ -266,6 +273,6 @@ fn set(values: &mut Values, name: &str, value: String) -> Result<(), Refused> {
     Ok(())
 }
 
-fn consistent(values: Values) -> Result<Values, Refused> {
+fn consistent(values: Values) -> Result<Values, ApiError> {
     settings::conflict(&values).map_or(Ok(values), |problem| refused(ErrorCode::InvalidConfig, problem))
 }

@@ -1,10 +1,10 @@
-//! Answers fetches: at once if there are records, else as soon as some arrive.
+//! Fetch requests: completed at once if records are available, and otherwise delayed until some arrive.
 
 use std::collections::BTreeMap;
 
 use quorumkv_mutants::mutant;
 
-use super::{Answer, Asked, Broker, Core, Fetching, Read, RequestId};
+use super::{Answer, Broker, ClientRequest, Core, FetchPlan, Read, RequestId};
 use crate::core::log::PartitionId;
 use crate::wire::codec::Uuid;
 use crate::wire::records::{
@@ -12,23 +12,23 @@ use crate::wire::records::{
 };
 use crate::wire::{ErrorCode, Request, Response};
 
-/// The most bytes of records in one answer.
+/// Maximum record bytes in one response.
 const MAX_BYTES: usize = 50 << 20;
 
-/// The longest that a fetch waits, in milliseconds. One whose client is gone takes memory until then.
+/// Maximum wait of a fetch, in milliseconds. A fetch whose client has disconnected holds memory until then.
 const MAX_WAIT_MS: u64 = 300_000;
 
-/// How often partitions forget the fetches that have ended, in milliseconds.
+/// How often completed fetches are purged from the watch lists, in milliseconds.
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
-/// The first version that names topics by their identities.
+/// The first version that identifies topics by id.
 const BY_ID: i16 = 13;
 
-/// Fetches that wait for records.
+/// The delayed fetches, and a watch list for each partition.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    waiting: BTreeMap<RequestId, (u64, Box<Asked>)>,
-    of: BTreeMap<PartitionId, Vec<RequestId>>,
+    waiting: BTreeMap<RequestId, (u64, Box<ClientRequest>)>,
+    watchers: BTreeMap<PartitionId, Vec<RequestId>>,
     next_sweep: u64,
 }
 
@@ -41,17 +41,17 @@ pub(super) const fn wanted(request: &Request) -> Option<&FetchRequest> {
 }
 
 impl Core {
-    pub(super) fn fetch(&mut self, asked: Asked) {
-        let Some(request) = wanted(&asked.request) else { return };
+    pub(super) fn fetch(&mut self, incoming: ClientRequest) {
+        let Some(request) = wanted(&incoming.request) else { return };
         let waits_ms = u64::try_from(request.max_wait_ms).unwrap_or_default().min(MAX_WAIT_MS);
         let until = self.now.monotonic_ms + waits_ms;
-        let Some(fetching) = self.plan(&asked, until) else { return self.wait(until, asked) };
-        self.answers.push((asked.id, fetching));
+        let Some(plan) = self.plan(&incoming, until) else { return self.wait(until, incoming) };
+        self.answers.push((incoming.id, plan));
     }
 
-    /// The answer, if there is anything to tell or the client waits no longer.
-    fn plan(&self, asked: &Asked, until: u64) -> Option<Answer> {
-        let request = wanted(&asked.request)?;
+    /// Plans the response; `None` if the fetch has to wait for records.
+    fn plan(&self, incoming: &ClientRequest, until: u64) -> Option<Answer> {
+        let request = wanted(&incoming.request)?;
         // The epochs 0 and -1 ask for a full fetch, whatever the id is. No session is ever opened.
         if request.session_id != 0 && !matches!(request.session_epoch, -1 | 0) {
             let error_code = ErrorCode::FetchSessionIdNotFound.number();
@@ -61,14 +61,14 @@ impl Core {
             })));
         }
         let (mut reads, mut has_error) = (Vec::new(), false);
-        let nearer = self.nearer(&request.rack_id);
+        let preferred_replica = self.preferred_replica(&request.rack_id);
         let topics = request.topics.iter().enumerate().map(|(topic_at, topic)| {
-            let id = self.topic_id(asked.version, topic.topic_id, &topic.topic);
+            let id = self.topic_id(incoming.version, topic.topic_id, &topic.topic);
             let partitions = topic.partitions.iter().enumerate().map(|(partition_at, wanted)| {
-                let (mut data, mut read) = self.look(id, wanted, asked.version);
+                let (mut data, mut read) = self.plan_partition(id, wanted, incoming.version);
                 has_error |= ![0, ErrorCode::OffsetNotAvailable.number()].contains(&data.error_code);
-                if let Some(nearer) = nearer.filter(|_| data.error_code == 0) {
-                    (data.preferred_read_replica, read, has_error) = (nearer, None, true);
+                if let Some(preferred_replica) = preferred_replica.filter(|_| data.error_code == 0) {
+                    (data.preferred_read_replica, read, has_error) = (preferred_replica, None, true);
                 }
                 reads.extend(read.map(|read| Read { at: (topic_at, partition_at), ..read }));
                 data
@@ -82,18 +82,19 @@ impl Core {
         if waits && reads.is_empty() {
             return None;
         }
-        let least = usize::try_from(request.min_bytes.min(request.max_bytes)).unwrap_or_default();
-        let unfilled = (waits && least > 1).then(|| {
+        let min_bytes = usize::try_from(request.min_bytes.min(request.max_bytes)).unwrap_or_default();
+        let delayed = (waits && min_bytes > 1).then(|| {
             let left = i32::try_from(until - self.now.monotonic_ms).unwrap_or(i32::MAX);
             let request = Request::Fetch(FetchRequest { max_wait_ms: left, ..request.clone() });
-            (least, Box::new(Asked { request, ..asked.clone() }))
+            (min_bytes, Box::new(ClientRequest { request, ..incoming.clone() }))
         });
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or_default().min(MAX_BYTES);
-        Some(Answer::Fetch(Box::new(Fetching { response, reads, max_bytes, unfilled })))
+        Some(Answer::Fetch(Box::new(FetchPlan { response, reads, max_bytes, delayed })))
     }
 
-    /// The in-sync broker in the consumer's rack, if that is another one. The leader sends consumers there.
-    fn nearer(&self, rack: &str) -> Option<i32> {
+    /// The preferred read replica: an in-sync broker in the consumer's rack, if this leader is in another
+    /// rack.
+    fn preferred_replica(&self, rack: &str) -> Option<i32> {
         let is_there = |broker: &Broker| broker.rack.as_deref() == Some(rack);
         if !self.leads() || rack.is_empty() || is_there(self.me()) {
             return None;
@@ -111,7 +112,7 @@ impl Core {
     }
 
     /// Describes a partition, and chooses the bytes to read from it.
-    fn look(
+    fn plan_partition(
         &self,
         topic: Option<Uuid>,
         wanted: &FetchPartition,
@@ -138,10 +139,10 @@ impl Core {
         data.log_start_offset = partition.start;
         let offset = wanted.fetch_offset;
         if !(partition.start..=partition.end).contains(&offset) {
-            // A broker that lags must not send consumers back to where they began.
-            let lacks_it = mutant!(
-                LaggardSendsBack => false, else offset > partition.end && !self.is_certain());
-            let code = if lacks_it { ErrorCode::OffsetNotAvailable } else { ErrorCode::OffsetOutOfRange };
+            // A lagging broker must not make consumers reset their offsets.
+            let is_behind = mutant!(
+                LaggardSendsBack => false, else offset > partition.end && !self.is_confirmed());
+            let code = if is_behind { ErrorCode::OffsetNotAvailable } else { ErrorCode::OffsetOutOfRange };
             data.error_code = code.number();
             return (data, None);
         }
@@ -150,69 +151,69 @@ impl Core {
         (data, read)
     }
 
-    fn wait(&mut self, until: u64, asked: Asked) {
-        let Some(request) = wanted(&asked.request) else { return };
+    fn wait(&mut self, until: u64, incoming: ClientRequest) {
+        let Some(request) = wanted(&incoming.request) else { return };
         for topic in &request.topics {
-            let Some(id) = self.topic_id(asked.version, topic.topic_id, &topic.topic) else { continue };
+            let Some(id) = self.topic_id(incoming.version, topic.topic_id, &topic.topic) else { continue };
             for wanted in &topic.partitions {
                 let partition = PartitionId { topic: id, index: wanted.partition };
-                self.fetches.of.entry(partition).or_default().push(asked.id);
+                self.fetches.watchers.entry(partition).or_default().push(incoming.id);
             }
         }
-        self.fetches.waiting.insert(asked.id, (until, Box::new(asked)));
+        self.fetches.waiting.insert(incoming.id, (until, Box::new(incoming)));
     }
 
-    /// A fetch goes on when there are more records than it has found.
-    pub(super) fn wait_for_more(&mut self, asked: Asked) {
-        let Some(request) = wanted(&asked.request) else { return };
+    /// Delays a fetch that found fewer than `min_bytes` until the next append.
+    pub(super) fn wait_for_more(&mut self, incoming: ClientRequest) {
+        let Some(request) = wanted(&incoming.request) else { return };
         let until = self.now.monotonic_ms + u64::try_from(request.max_wait_ms).unwrap_or_default();
-        self.wait(until, asked);
+        self.wait(until, incoming);
     }
 
-    /// A partition has more records.
-    pub(super) fn appended(&mut self, partition: PartitionId) {
-        for id in self.fetches.of.remove(&partition).unwrap_or_default() {
-            self.end_fetch(id);
+    /// Wakes the fetches that watch a partition.
+    pub(super) fn wake_fetches(&mut self, partition: PartitionId) {
+        for id in self.fetches.watchers.remove(&partition).unwrap_or_default() {
+            self.retry_fetch(id);
         }
     }
 
-    /// A topic is gone: its fetches learn that.
-    pub(super) fn topic_gone(&mut self, topic: Uuid) {
+    /// Wakes the fetches that watch a deleted topic.
+    pub(super) fn on_topic_deleted(&mut self, topic: Uuid) {
         let partitions: Vec<PartitionId> =
-            self.fetches.of.keys().copied().filter(|partition| partition.topic == topic).collect();
-        partitions.into_iter().for_each(|partition| self.appended(partition));
+            self.fetches.watchers.keys().copied().filter(|partition| partition.topic == topic).collect();
+        partitions.into_iter().for_each(|partition| self.wake_fetches(partition));
     }
 
-    /// The state was replaced, so the records that fetches wait for may be there.
-    pub(super) fn end_all_fetches(&mut self) {
-        self.fetches.of.clear();
+    /// Wakes all fetches: the state was replaced, so their records may have arrived.
+    pub(super) fn retry_all_fetches(&mut self) {
+        self.fetches.watchers.clear();
         let all: Vec<RequestId> = self.fetches.waiting.keys().copied().collect();
-        all.into_iter().for_each(|id| self.end_fetch(id));
+        all.into_iter().for_each(|id| self.retry_fetch(id));
     }
 
-    fn end_fetch(&mut self, id: RequestId) {
-        let Some((until, asked)) = self.fetches.waiting.remove(&id) else { return };
-        match self.plan(&asked, until) {
+    fn retry_fetch(&mut self, id: RequestId) {
+        let Some((until, incoming)) = self.fetches.waiting.remove(&id) else { return };
+        match self.plan(&incoming, until) {
             Some(answer) => self.answers.push((id, answer)),
-            None => self.wait(until, *asked),
+            None => self.wait(until, *incoming),
         }
     }
 
-    /// Answers those that have waited as long as they want.
-    pub(super) fn end_long_fetches(&mut self) {
+    /// Completes the fetches whose wait has expired.
+    pub(super) fn expire_fetches(&mut self) {
         let now = self.now.monotonic_ms;
-        let over = self.fetches.waiting.iter().filter(|(_, (until, _))| *until <= now).map(|(&id, _)| id);
-        let over: Vec<RequestId> = over.collect();
-        for id in over {
-            self.end_fetch(id);
+        let expired = self.fetches.waiting.iter().filter(|(_, (until, _))| *until <= now).map(|(&id, _)| id);
+        let expired: Vec<RequestId> = expired.collect();
+        for id in expired {
+            self.retry_fetch(id);
         }
         if now < self.fetches.next_sweep {
             return;
         }
-        // Partitions to which nobody writes would remember who has waited for them.
-        let Fetches { waiting, of, next_sweep } = &mut self.fetches;
+        // The watch lists of idle partitions would otherwise grow without bound.
+        let Fetches { waiting, watchers, next_sweep } = &mut self.fetches;
         *next_sweep = now + SWEEP_INTERVAL_MS;
-        of.retain(|_, ids| {
+        watchers.retain(|_, ids| {
             ids.retain(|id| waiting.contains_key(id));
             !ids.is_empty()
         });
@@ -221,8 +222,8 @@ impl Core {
 
 #[cfg(test)]
 impl Fetches {
-    /// How many fetches the partitions remember.
-    pub(super) fn remembered(&self) -> usize {
-        self.of.values().map(Vec::len).sum()
+    /// The total length of the watch lists.
+    pub(super) fn watched(&self) -> usize {
+        self.watchers.values().map(Vec::len).sum()
     }
 }

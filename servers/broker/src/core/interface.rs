@@ -12,16 +12,16 @@ use crate::wire::admin::DescribeLogDirsTopic;
 use crate::wire::records::{FetchResponse, ListOffsetsResponse};
 use crate::wire::{Request, Response};
 
-/// Names a request between the core and its shell. Each is answered once.
+/// Identifies a request between the core and the server. Each gets exactly one answer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
 /// The time of both clocks, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
-    /// Since some moment. It never goes back.
+    /// Monotonic time since an arbitrary origin.
     pub monotonic_ms: u64,
-    /// Since 1970.
+    /// Unix time.
     pub wall_ms: i64,
 }
 
@@ -32,30 +32,30 @@ pub struct Settings {
     pub me: Broker,
     /// The name of the cluster.
     pub cluster: String,
-    /// Whether topics come into being when they are first named.
+    /// Whether topics are created on first use.
     pub auto_create: bool,
-    /// How many partitions a topic has if nobody says.
+    /// The default partition count.
     pub partitions: i32,
-    /// How long a new group waits for more members before it divides its partitions, in milliseconds.
+    /// The initial rebalance delay of a new group, in milliseconds.
     pub group_delay_ms: u64,
     /// How long a group without members keeps its offsets, in milliseconds.
     pub offsets_retention_ms: u64,
-    /// The shortest session timeout that a member of a group may ask for, in milliseconds.
+    /// Minimum session timeout of a group member, in milliseconds.
     pub min_session_ms: u64,
 }
 
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Asked {
-    /// Names it.
+pub struct ClientRequest {
+    /// Identifies the answer.
     pub id: RequestId,
-    /// Its version.
+    /// The API version.
     pub version: i16,
-    /// The client's name for itself.
+    /// The client id.
     pub client: Arc<str>,
-    /// Where it is.
+    /// The client's address.
     pub host: IpAddr,
-    /// Random bits, which are used for nothing else.
+    /// Fresh random bits, for ids that the request creates.
     pub entropy: u128,
     /// The request.
     pub request: Request,
@@ -64,111 +64,110 @@ pub struct Asked {
 /// An event to handle.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A client wants something.
-    Asked(Box<Asked>),
-    /// A fetch has found fewer bytes than its client wants to wait for.
-    Unfilled(Box<Asked>),
+    /// A client request.
+    Request(Box<ClientRequest>),
+    /// A fetch that found fewer than its `min_bytes`, and has to wait.
+    DelayedFetch(Box<ClientRequest>),
     /// These entries are committed, in order, and their records are stored.
     Committed(Vec<Arc<Entry<Change>>>),
-    /// These brokers are registered now, and the one with this number leads.
+    /// The registered brokers, and the leader's id.
     Brokers(Vec<Broker>, Option<i32>),
-    /// This broker leads from now on.
+    /// This broker became the leader.
     Elected(Epoch),
-    /// It leads no more.
-    StoodDown,
-    /// By the settings of their topics, these partitions may begin at these offsets.
+    /// This broker stepped down.
+    SteppedDown,
+    /// Retention permits these partitions to start at these offsets.
     Expired(Vec<(PartitionId, i64)>),
-    /// This broker has everything that was committed when [`Effects::settle`] had this number (true), or
-    /// cannot find out.
-    Settled(u64, bool),
-    /// The disk is nearly full (true), or has room again.
+    /// The ReadIndex round of [`Effects::read_index`] with this number succeeded (true) or failed.
+    ReadIndexResult(u64, bool),
+    /// Whether the disk is nearly full.
     DiskFull(bool),
-    /// These brokers lag, as far as a follower knows: itself, or none.
+    /// The lagging brokers as a follower knows them: itself, or none.
     Lagging(Vec<i32>),
-    /// How far the followers of this leader are.
+    /// The replication progress of this leader's followers.
     Progress(Vec<PeerProgress>),
     /// Time has passed.
     Tick,
 }
 
-/// The work that the core asks of its server.
+/// The work that the server performs for the core.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Log these, in order.
+    /// Changes to propose, in order.
     pub log: Vec<Change>,
-    /// Answer these requests.
+    /// Answers to deliver.
     pub answers: Vec<(RequestId, Answer)>,
-    /// Clients have named these topics, which do not exist: ask the leader to make them.
+    /// Unknown topics that clients have requested, which the leader is to create.
     pub missing: Vec<String>,
-    /// Find out when this broker has everything that is committed by now, and say so with this number.
-    pub settle: Option<u64>,
+    /// Start a ReadIndex round, and report its result under this number.
+    pub read_index: Option<u64>,
 }
 
-/// The answer to a request.
+/// How the server completes a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Send this.
+    /// Send this response.
     Message(Response),
-    /// Read these records, and send them with this.
-    Fetch(Box<Fetching>),
-    /// Find out which offsets these times have, and send them with this.
+    /// Read the records, and send them in the response.
+    Fetch(Box<FetchPlan>),
+    /// Resolve these timestamps to offsets, and send them in the response.
     Offsets(ListOffsetsResponse, Vec<Lookup>),
     /// Add the sizes of these partitions, which are in the order of the topics, and send them.
     LogDirs(Vec<DescribeLogDirsTopic>, Vec<PartitionId>),
-    /// Send the request to the leader, and its answer to the client.
-    Forward(Box<Forwarding>),
-    /// The client wants no answer.
+    /// Forward the request to the leader, and relay its response.
+    Forward(Box<ForwardedRequest>),
+    /// The client expects no response (`acks=0`).
     Nothing,
-    /// Close the connection. The reason is for the log.
+    /// Close the connection, and log the reason.
     Close(String),
 }
 
 /// An administrative request that a follower has received.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Forwarding {
-    /// Where it goes.
+pub struct ForwardedRequest {
+    /// The destination.
     pub leader: Broker,
     /// The request.
     pub request: Request,
-    /// The answer if the leader gives none.
+    /// The response if the leader does not respond.
     pub fallback: Response,
 }
 
-/// The answer to a fetch, but for the records.
+/// A fetch response without its records, and the reads that supply them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fetching {
-    /// The answer.
+pub struct FetchPlan {
+    /// The response.
     pub response: FetchResponse,
-    /// The reads that fill the answer, in order.
+    /// The reads that fill the response, in order.
     pub reads: Vec<Read>,
-    /// The most bytes for all partitions together. The first batch comes whatever its length is.
+    /// Maximum bytes of all partitions together. The first batch is returned even if it is larger.
     pub max_bytes: usize,
-    /// If fewer bytes are available, the request is to come back as [`Input::Unfilled`].
-    pub unfilled: Option<(usize, Box<Asked>)>,
+    /// If fewer bytes than this are available, the request returns as [`Input::DelayedFetch`].
+    pub delayed: Option<(usize, Box<ClientRequest>)>,
 }
 
 /// Records to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Read {
-    /// Where they go in the answer: the topic, and its partition.
+    /// The topic and partition positions in the response.
     pub at: (usize, usize),
-    /// From where.
+    /// The partition to read.
     pub partition: PartitionId,
-    /// The first record.
+    /// The first offset.
     pub offset: i64,
-    /// The most bytes.
+    /// Maximum number of bytes.
     pub max_bytes: usize,
 }
 
-/// A time to look for.
+/// A lookup of an offset by timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lookup {
-    /// Where the offset goes in the answer: the topic, and its partition.
+    /// The topic and partition positions in the response.
     pub at: (usize, usize),
-    /// In which partition.
+    /// The partition to search.
     pub partition: PartitionId,
-    /// The time in milliseconds since 1970; `None` for the newest record.
+    /// The time in Unix milliseconds; `None` for the newest record.
     pub time_ms: Option<i64>,
-    /// The first offset that counts.
+    /// The log start offset. Earlier records are ignored.
     pub start: i64,
 }

@@ -1,4 +1,4 @@
-//! The entries of the brokers' log. The leader has decided everything about an entry, so applying it cannot
+//! The entries of the replicated log. The leader validates each before proposing it, so applying it cannot
 //! fail.
 
 use bytes::Bytes;
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::codec::Uuid;
 
-/// Where clients reach a broker.
+/// A broker's advertised address.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Broker {
-    /// Its number.
+    /// The broker id.
     pub id: i32,
-    /// Its name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The client port.
     pub port: u16,
-    /// The place where it stands, if an operator has named it. Consumers at the same place read from it.
+    /// The rack, if configured. Consumers in the same rack fetch from this broker.
     pub rack: Option<String>,
 }
 
@@ -26,85 +26,85 @@ pub struct Broker {
 pub struct PartitionId {
     /// The topic.
     pub topic: Uuid,
-    /// Counts the partitions from 0 on.
+    /// The zero-based partition index.
     pub index: i32,
 }
 
-/// A change of what the brokers hold. Variants are stable: their order is the disk's and the wire's format.
+/// A change of the replicated state. The order of the variants is part of the disk and wire formats.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// Batches are appended, each to another partition.
-    Append(Vec<Part>),
-    /// There is a new topic.
+    /// Appends batches, each to a different partition.
+    Append(Vec<PartitionBatch>),
+    /// Creates a topic.
     CreateTopic {
-        /// Its name.
+        /// The topic name.
         name: String,
-        /// Its identity: another topic of the same name has another one.
+        /// The topic id. A recreated topic gets a new one.
         id: Uuid,
-        /// How many partitions it has.
+        /// The partition count.
         partitions: i32,
-        /// Its settings, as far as they are not the usual ones.
+        /// The settings that override the defaults.
         settings: Vec<(String, String)>,
     },
-    /// A topic is gone, with all that it had.
+    /// Deletes a topic with its records and committed offsets.
     DeleteTopic {
-        /// Which.
+        /// The topic id.
         id: Uuid,
     },
-    /// A topic has this many partitions from now on.
+    /// Raises the partition count of a topic.
     AddPartitions {
-        /// Which.
+        /// The topic id.
         id: Uuid,
-        /// More than before.
+        /// The new count.
         partitions: i32,
     },
-    /// A topic has these settings from now on, and otherwise the usual ones.
+    /// Replaces the settings of a topic.
     Configure {
-        /// Which.
+        /// The topic id.
         id: Uuid,
-        /// All that are not the usual ones.
+        /// All settings that override the defaults.
         settings: Vec<(String, String)>,
     },
-    /// The oldest records are not needed any more.
+    /// Advances the log start offsets of partitions.
     Trim(Vec<(PartitionId, i64)>),
-    /// A group has read up to these offsets.
+    /// Commits the offsets of a group.
     Commit {
-        /// Its name.
+        /// The group id.
         group: String,
-        /// Where it goes on.
-        offsets: Vec<Committed>,
-        /// When, in milliseconds since 1970.
+        /// The offsets.
+        offsets: Vec<CommittedOffset>,
+        /// The start of the group's retention, in Unix milliseconds.
         at_ms: i64,
     },
-    /// Clients reach these brokers at other places from now on.
+    /// Updates the advertised addresses of brokers.
     Brokers(Vec<Broker>),
-    /// A group and what it has committed are forgotten.
+    /// Deletes a group and its offsets.
     DeleteGroup {
-        /// Its name.
+        /// The group id.
         group: String,
     },
 }
 
-/// A batch for a partition, with its offset in it.
+/// A batch with its assigned base offset.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Part {
-    /// Which.
+pub struct PartitionBatch {
+    /// The partition.
     pub partition: PartitionId,
     /// The batch.
     #[serde(deserialize_with = "quorumkv_protocol::part")]
     pub batch: Bytes,
 }
 
-/// Where a group goes on in a partition.
+/// A group's committed offset in one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The partition.
     pub partition: PartitionId,
-    /// The next offset that it reads.
+    /// The next offset to consume.
     pub offset: i64,
-    /// The leader's epoch that the consumer knew; −1 if it knew none.
+    /// The leader epoch known to the consumer, or −1.
     pub leader_epoch: i32,
-    /// The text that the consumer has committed with it.
+    /// The consumer's metadata.
     pub metadata: String,
 }
 
@@ -117,7 +117,7 @@ impl Parts for Change {
 }
 
 impl Payload for Change {
-    /// A change that does not fit the state changes nothing.
+    /// A change that does not match the state is a no-op.
     fn is_sound(&self) -> bool {
         match self {
             Self::Append(parts) => !parts.is_empty(),

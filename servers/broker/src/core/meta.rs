@@ -1,10 +1,9 @@
-//! Answers to the requests that clients send first: the versions that this broker speaks,
-//! the brokers, and the leader of each topic.
+//! The requests with which clients bootstrap: API versions, metadata and coordinator discovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::METADATA_TOPIC;
-use super::{Asked, Core};
+use super::{ClientRequest, Core};
 use crate::core::log::Change;
 use crate::core::state::Topic;
 use crate::wire::codec::Uuid;
@@ -17,12 +16,12 @@ use crate::wire::{ErrorCode, Key, Request, Response};
 
 use super::produce::NO_TRANSACTIONS;
 
-/// The longest name of a topic.
+/// Maximum length of a topic name.
 const MAX_NAME: usize = 249;
 
-/// The kinds of coordinators.
-const OF_GROUPS: i8 = 0;
-const OF_TRANSACTIONS: i8 = 1;
+/// Coordinator key types.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 
 /// The types of endpoints that `DescribeCluster` asks for.
 const BROKER_ENDPOINT: i8 = 1;
@@ -31,7 +30,7 @@ const CONTROLLER_ENDPOINT: i8 = 2;
 /// The first version of `Metadata` in which a topic may have no name.
 const NULL_NAMES: i16 = 12;
 
-/// Everybody may do everything. These are the bits of Kafka's operations on a topic and on the cluster.
+/// The bit sets of Kafka's ACL operations on a topic and on the cluster. All are authorized.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 
@@ -40,22 +39,22 @@ pub(super) const fn authorized(is_wanted: bool, operations: i32) -> i32 {
     if is_wanted { operations } else { i32::MIN }
 }
 
-/// The requests and versions that this broker understands.
+/// The supported APIs and versions.
 pub(super) fn api_versions(error: ErrorCode) -> ApiVersionsResponse {
-    // A client that asks in a later version than ours can read only the versions of this one request.
+    // A client that used an unsupported version gets only the versions of `ApiVersions` itself.
     let offered = Key::ALL.iter().filter(|key| error == ErrorCode::None || **key == Key::ApiVersions);
     let api_keys = offered.map(|key| key.offer()).collect();
     ApiVersionsResponse { error_code: error.number(), api_keys, ..Default::default() }
 }
 
-/// Whether a topic can have this name.
-pub(super) fn is_name(name: &str) -> bool {
+/// Whether this is a valid topic name.
+pub(super) fn is_valid_name(name: &str) -> bool {
     let is_permitted = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     (1..=MAX_NAME).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_permitted)
 }
 
-/// Whether Kafka keeps a topic with this name for itself. Subscriptions by pattern leave those out.
-/// None is created here: a tool that reads it would find it empty, and report no error.
+/// Whether this is one of Kafka's internal topics, which pattern subscriptions exclude. They are never
+/// created here: a tool that reads one would find it empty, and report no error.
 pub(super) fn is_internal(name: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state", METADATA_TOPIC].contains(&name)
 }
@@ -63,18 +62,18 @@ pub(super) fn is_internal(name: &str) -> bool {
 impl Core {
     /// Whether another topic's name differs only in dots and underscores, which metrics do not tell apart.
     pub(super) fn collides(&self, name: &str) -> bool {
-        collides_in(&self.state.names, name) || collides_in(&self.names_ahead, name)
+        collides_in(&self.state.names, name) || collides_in(&self.pending_topics, name)
     }
 
-    pub(super) fn metadata(&mut self, asked: Asked) {
-        let Request::Metadata(request) = &asked.request else { return };
+    pub(super) fn metadata(&mut self, incoming: ClientRequest) {
+        let Request::Metadata(request) = &incoming.request else { return };
         let MetadataRequest { topics, allow_auto_topic_creation, .. } = request;
-        // In version 0 no topics are all topics.
-        let named = topics.as_ref().filter(|topics| asked.version > 0 || !topics.is_empty());
+        // In version 0, an empty list means all topics.
+        let named = topics.as_ref().filter(|topics| incoming.version > 0 || !topics.is_empty());
         let may_create = self.settings.auto_create && *allow_auto_topic_creation;
         let is_missing = |topic: &&MetadataRequestTopic| {
             let name = topic.name.as_deref().unwrap_or_default();
-            is_name(name)
+            is_valid_name(name)
                 && !is_internal(name)
                 && !self.state.names.contains_key(name)
                 && !self.collides(name)
@@ -82,27 +81,28 @@ impl Core {
         let wanted = named.filter(|_| may_create).into_iter().flatten().filter(is_missing);
         let mut missing: BTreeSet<&str> = wanted.filter_map(|topic| topic.name.as_deref()).collect();
         if !missing.is_empty() {
-            let room = self.partitions_left() / usize::try_from(self.settings.partitions).unwrap_or(1).max(1);
-            let mut new = 0..room;
-            missing.retain(|name| self.names_ahead.contains_key(*name) || new.next().is_some());
+            let capacity =
+                self.partitions_left() / usize::try_from(self.settings.partitions).unwrap_or(1).max(1);
+            let mut new = 0..capacity;
+            missing.retain(|name| self.pending_topics.contains_key(*name) || new.next().is_some());
         }
         if self.leads() {
             let mut is_awaited = false;
             for (number, &name) in missing.iter().enumerate() {
                 // Kafka never waits for the topic. A client that checks its deletion relies on that.
                 is_awaited |= !self.deleted.iter().any(|deleted| deleted == name);
-                if !self.names_ahead.contains_key(name) && !self.collides(name) {
-                    self.names_ahead.insert(name.to_owned(), self.settings.partitions);
-                    let id = Uuid(asked.entropy.wrapping_add(number as u128));
+                if !self.pending_topics.contains_key(name) && !self.collides(name) {
+                    self.pending_topics.insert(name.to_owned(), self.settings.partitions);
+                    let id = Uuid(incoming.entropy.wrapping_add(number as u128));
                     let (partitions, settings) = (self.settings.partitions, Vec::new());
                     self.propose(Change::CreateTopic { name: name.to_owned(), id, partitions, settings });
                 }
             }
             if is_awaited {
-                return self.ask_again(asked);
+                return self.retry_after(incoming);
             }
         } else {
-            // The client asks again, and finds them.
+            // The client retries, and finds them then.
             self.missing.extend(missing.iter().map(|&name| name.to_owned()));
         }
         let replicas = self.replicas();
@@ -111,7 +111,7 @@ impl Core {
                 self.state.topics.iter().map(|(&id, topic)| describe_topic(id, topic, &replicas)).collect()
             }
             Some(topics) => {
-                // Each is described once, however often it is named.
+                // A repeated topic is described only once.
                 let mut seen = BTreeSet::new();
                 let wanted = topics.iter().map(identify).filter(|wanted| seen.insert(*wanted));
                 let found = wanted.map(|(name, id)| {
@@ -119,7 +119,7 @@ impl Core {
                     if name.is_some_and(|name| missing.contains(name)) {
                         topic.error_code = ErrorCode::LeaderNotAvailable.number();
                     }
-                    if asked.version < NULL_NAMES {
+                    if incoming.version < NULL_NAMES {
                         topic.name.get_or_insert_default();
                     }
                     topic
@@ -146,7 +146,7 @@ impl Core {
             ),
             ..Default::default()
         };
-        self.answer(asked.id, Response::Metadata(response));
+        self.answer(incoming.id, Response::Metadata(response));
     }
 
     fn find_topic(
@@ -161,7 +161,7 @@ impl Core {
         }
         let code = match name {
             None => ErrorCode::UnknownTopicId,
-            Some(name) if !is_name(name) || self.collides(name) => ErrorCode::InvalidTopic,
+            Some(name) if !is_valid_name(name) || self.collides(name) => ErrorCode::InvalidTopic,
             Some(_) => ErrorCode::UnknownTopicOrPartition,
         };
         let name = name.map(str::to_owned);
@@ -223,10 +223,10 @@ impl Core {
 
     pub(super) fn find_coordinator(&self, request: &FindCoordinatorRequest) -> FindCoordinatorResponse {
         let leader = self.brokers.iter().find(|broker| Some(broker.id) == self.leader);
-        let (code, message) = if request.key_type == OF_GROUPS {
+        let (code, message) = if request.key_type == GROUP_KEY {
             let code = if leader.is_some() { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
             (code, None)
-        } else if request.key_type == OF_TRANSACTIONS {
+        } else if request.key_type == TRANSACTION_KEY {
             (ErrorCode::TransactionalIdAuthorizationFailed, Some(NO_TRANSACTIONS.to_owned()))
         } else {
             (ErrorCode::InvalidRequest, None)
@@ -255,7 +255,8 @@ impl Core {
     }
 }
 
-/// Follows only the spellings with which some name begins, so that the cost does not grow with the topics.
+/// Follows only spellings that are a prefix of some name, so the cost does not grow with the number of
+/// topics.
 fn collides_in<T>(names: &BTreeMap<String, T>, name: &str) -> bool {
     let begins_a_name = |prefix: &String| {
         names.range::<String, _>(prefix..).next().is_some_and(|(known, _)| known.starts_with(prefix))
@@ -269,7 +270,7 @@ fn collides_in<T>(names: &BTreeMap<String, T>, name: &str) -> bool {
     spellings.iter().any(|spelling| spelling != name && names.contains_key(spelling))
 }
 
-/// A topic is asked for by its name, or by its identity. Java's client sends an empty name with an identity.
+/// A topic is requested by name or by id. The Java client sends an empty name with an id.
 fn identify(topic: &MetadataRequestTopic) -> (Option<&str>, Uuid) {
     match topic.name.as_deref().filter(|name| !name.is_empty() || topic.topic_id == Uuid::default()) {
         Some(name) => (Some(name), Uuid::default()),

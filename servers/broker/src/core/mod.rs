@@ -1,8 +1,8 @@
-//! The broker: requests and committed changes go in, and what is to be logged and answered comes out. It has
-//! no socket, file, clock or source of chance.
+//! The broker's state machine: requests and committed entries go in, proposals and answers come out. It has
+//! no socket, file, clock or random source.
 //!
-//! An answer that depends on a change is ready when the change is proposed, and is held until that is
-//! applied: by then a majority has it on disk.
+//! A response that depends on a change is built when the change is proposed, and held until it is applied. By
+//! then a majority has it on disk.
 
 mod acls;
 mod admin;
@@ -37,26 +37,27 @@ pub use self::cluster::broker_number;
 use self::fetch::Fetches;
 use self::groups::Groups;
 pub use self::interface::{
-    Answer, Asked, Effects, Fetching, Forwarding, Input, Lookup, Now, Read, RequestId, Settings,
+    Answer, ClientRequest, Effects, FetchPlan, ForwardedRequest, Input, Lookup, Now, Read, RequestId,
+    Settings,
 };
 pub use self::log::Broker;
 use self::log::{Change, PartitionId};
 use self::quotas::Quotas;
-use self::read_index::Doubts;
+use self::read_index::ReadIndexQueue;
 use self::replication::Replication;
 use self::state::{Partition, State};
 use crate::wire::codec::Uuid;
 use crate::wire::{ErrorCode, Response};
 
-/// Why a part of a request is refused: the code for programs, and the message for people.
-type Refused = (ErrorCode, String);
+/// The error code and message for one part of a request.
+type ApiError = (ErrorCode, String);
 
-/// An answer that waits for a change.
+/// A response that waits for a change.
 #[derive(Debug)]
-enum Held {
+enum PendingAnswer {
     Answer(RequestId, Answer),
-    /// The request can be answered once the change is applied.
-    Again(Box<Asked>),
+    /// The request is handled again once the change is applied.
+    Retry(Box<ClientRequest>),
 }
 
 /// The core of a broker.
@@ -67,30 +68,30 @@ pub struct Core {
     now: Now,
     /// The epoch in which this broker leads.
     epoch: Option<Epoch>,
-    doubts: Doubts,
+    read_index: ReadIndexQueue,
     /// Changes that this leader has proposed, and how many of them are applied.
     proposed: u64,
     applied: u64,
-    /// Answers with the number of the last change that they wait for.
-    held: VecDeque<(u64, Held)>,
-    /// Partitions as they are after everything that was proposed.
-    ahead: BTreeMap<PartitionId, Partition>,
-    /// Topics that are being made, with the numbers of their partitions.
-    names_ahead: BTreeMap<String, i32>,
-    /// The settings and the partition counts of topics that this leader has changed, after everything that
-    /// was proposed.
-    settings_ahead: BTreeMap<Uuid, BTreeMap<String, String>>,
-    counts_ahead: BTreeMap<Uuid, usize>,
-    /// The names of the topics that this leader has deleted last.
+    /// Each with the number of the last proposal that it waits for.
+    pending: VecDeque<(u64, PendingAnswer)>,
+    /// The partitions as they will be once all proposals are applied.
+    projected: BTreeMap<PartitionId, Partition>,
+    /// Topics whose creation is proposed, with their partition counts.
+    pending_topics: BTreeMap<String, i32>,
+    /// The settings and partition counts that this leader has changed, as they will be once all proposals are
+    /// applied.
+    projected_settings: BTreeMap<Uuid, BTreeMap<String, String>>,
+    projected_counts: BTreeMap<Uuid, usize>,
+    /// The topics most recently deleted by this leader.
     deleted: VecDeque<String>,
     fetches: Fetches,
     groups: Groups,
     quotas: Quotas,
-    /// All brokers that are known, those that are registered now, and which of them leads.
+    /// All known brokers, the currently registered ones, and the leader's id.
     brokers: Vec<Broker>,
     registered: Vec<Broker>,
     leader: Option<i32>,
-    /// The brokers that lag, as far as this one knows.
+    /// The brokers known to lag.
     lagging: Vec<i32>,
     replication: Replication,
     removals: Vec<Removal>,
@@ -101,7 +102,7 @@ pub struct Core {
 }
 
 impl Core {
-    /// A broker with this state.
+    /// Creates a follower with this state.
     #[must_use]
     pub fn new(state: State, settings: Settings, now: Now) -> Self {
         let brokers = vec![settings.me.clone()];
@@ -110,14 +111,14 @@ impl Core {
             settings,
             now,
             epoch: None,
-            doubts: Doubts::default(),
+            read_index: ReadIndexQueue::default(),
             proposed: 0,
             applied: 0,
-            held: VecDeque::new(),
-            ahead: BTreeMap::new(),
-            names_ahead: BTreeMap::new(),
-            settings_ahead: BTreeMap::new(),
-            counts_ahead: BTreeMap::new(),
+            pending: VecDeque::new(),
+            projected: BTreeMap::new(),
+            pending_topics: BTreeMap::new(),
+            projected_settings: BTreeMap::new(),
+            projected_counts: BTreeMap::new(),
             deleted: VecDeque::new(),
             quotas: Quotas::default(),
             fetches: Fetches::default(),
@@ -147,31 +148,25 @@ impl Core {
         &self.settings.me
     }
 
-    /// The name of the cluster.
+    /// Whether a broker is registered. If the registry lists none, all count as registered.
     #[must_use]
-    pub fn cluster(&self) -> &str {
-        &self.settings.cluster
-    }
-
-    /// Whether a broker is registered, as far as anybody is.
-    #[must_use]
-    pub fn is_here(&self, broker: &Broker) -> bool {
+    pub fn is_registered(&self, broker: &Broker) -> bool {
         let is_it = |known: &Broker| known.id == broker.id;
         self.registered.is_empty() || self.registered.iter().any(is_it) || is_it(&self.settings.me)
     }
 
     /// The brokers that clients can reach: those that are registered, and the leader.
     fn reachable(&self) -> impl Iterator<Item = &Broker> {
-        self.brokers.iter().filter(|broker| self.is_here(broker) || Some(broker.id) == self.leader)
+        self.brokers.iter().filter(|broker| self.is_registered(broker) || Some(broker.id) == self.leader)
     }
 
-    /// All brokers that are known.
+    /// All known brokers.
     #[must_use]
     pub fn brokers(&self) -> &[Broker] {
         &self.brokers
     }
 
-    /// The broker that leads, as far as this one knows.
+    /// The leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&Broker> {
         self.brokers.iter().find(|broker| Some(broker.id) == self.leader)
@@ -189,12 +184,12 @@ impl Core {
         self.disk_full
     }
 
-    /// Takes in something that has happened.
+    /// Handles one input.
     pub fn handle(&mut self, now: Now, input: Input) {
         self.now = now;
         match input {
-            Input::Asked(asked) => self.asked(*asked),
-            Input::Unfilled(asked) => self.wait_for_more(*asked),
+            Input::Request(incoming) => self.on_request(*incoming),
+            Input::DelayedFetch(incoming) => self.wait_for_more(*incoming),
             Input::Committed(entries) => {
                 for entry in entries {
                     self.state.applied = entry.id;
@@ -207,7 +202,7 @@ impl Core {
                         Body::Write(change) => {
                             self.state.apply(change);
                             self.applied += u64::from(self.epoch == Some(entry.id.epoch));
-                            self.changed(change);
+                            self.on_applied(change);
                         }
                     }
                 }
@@ -221,33 +216,33 @@ impl Core {
                 self.begin_replication();
                 mutant!(GroupsForgotten => (), else self.restore_groups());
                 self.quotas = Quotas::restore(&self.state);
-                self.know_brokers();
+                self.update_brokers();
             }
             Input::Brokers(registered, leader) => {
                 self.registered = registered;
                 self.leader = if self.leads() { Some(self.settings.me.id) } else { leader };
-                self.know_brokers();
+                self.update_brokers();
             }
-            Input::StoodDown => {
+            Input::SteppedDown => {
                 self.epoch = None;
                 self.leader = None;
-                // Proposals that no other broker has got are no longer awaited.
+                // Uncommitted proposals are no longer awaited.
                 (self.proposed, self.applied) = (0, 0);
-                self.leave_groups();
+                self.unload_groups();
                 self.end_replication();
-                mutant!(OffsetsOfLostRecords => (), else self.ahead.clear());
-                self.names_ahead.clear();
-                self.settings_ahead.clear();
-                self.counts_ahead.clear();
+                mutant!(OffsetsOfLostRecords => (), else self.projected.clear());
+                self.pending_topics.clear();
+                self.projected_settings.clear();
+                self.projected_counts.clear();
                 self.lagging.clear();
-                let reason = "another broker leads now";
-                for (_, held) in std::mem::take(&mut self.held) {
+                let reason = "this broker is no longer the leader";
+                for (_, pending) in std::mem::take(&mut self.pending) {
                     let closed = Answer::Close(reason.to_owned());
-                    self.answers.push(match held {
-                        Held::Answer(id, answer) => {
+                    self.answers.push(match pending {
+                        PendingAnswer::Answer(id, answer) => {
                             (id, mutant!(LostRecordsAcknowledged => answer, else { drop(answer); closed }))
                         }
-                        Held::Again(asked) => (asked.id, closed),
+                        PendingAnswer::Retry(incoming) => (incoming.id, closed),
                     });
                 }
                 self.end_quotas();
@@ -258,25 +253,25 @@ impl Core {
                 }
             }
             Input::DiskFull(is_full) => self.disk_full = is_full,
-            Input::Settled(number, is_certain) => self.is_settled(number, is_certain),
+            Input::ReadIndexResult(number, is_confirmed) => self.on_read_index(number, is_confirmed),
             Input::Lagging(brokers) => self.set_lagging(brokers),
             Input::Progress(followers) => self.on_progress(followers),
             Input::Tick => self.tick(),
         }
     }
 
-    /// The leader logs the addresses of brokers, for times when the registry is away.
-    fn know_brokers(&mut self) {
+    /// The leader logs the brokers' addresses, for use while the registry is unavailable.
+    fn update_brokers(&mut self) {
         let known = &self.state.brokers;
-        let news: Vec<Broker> =
+        let updated: Vec<Broker> =
             self.registered.iter().filter(|broker| known.get(&broker.id) != Some(broker)).cloned().collect();
         self.list_brokers();
-        if self.leads() && !news.is_empty() {
-            self.propose(Change::Brokers(news));
+        if self.leads() && !updated.is_empty() {
+            self.propose(Change::Brokers(updated));
         }
     }
 
-    /// The brokers that are registered count, and beside them the members that the log has an address of.
+    /// Lists the registered brokers, and the members whose address is in the log.
     fn list_brokers(&mut self) {
         let mut all = self.state.brokers.clone();
         all.retain(|id, _| self.is_member(*id));
@@ -293,15 +288,15 @@ impl Core {
             log: take(&mut self.log),
             answers: take(&mut self.answers),
             missing: take(&mut self.missing),
-            settle: self.doubts.ask(),
+            read_index: self.read_index.start_round(),
         }
     }
 
-    /// Another broker's state takes the place of this one's.
+    /// Replaces the state with that of an installed checkpoint.
     pub fn replace(&mut self, state: State) {
         self.state = state;
         self.list_brokers();
-        self.end_all_fetches();
+        self.retry_all_fetches();
     }
 
     fn answer(&mut self, id: RequestId, response: Response) {
@@ -313,46 +308,46 @@ impl Core {
         self.log.push(change);
     }
 
-    /// Answers when everything that was proposed so far is applied.
+    /// Answers once all current proposals are applied.
     fn answer_after(&mut self, id: RequestId, answer: Answer) {
         let after = mutant!(RecordsAcknowledgedEarly => 0, else self.proposed);
-        self.held.push_back((after, Held::Answer(id, answer)));
+        self.pending.push_back((after, PendingAnswer::Answer(id, answer)));
         self.release();
     }
 
-    /// Looks at a request again when everything that was proposed so far is applied.
-    fn ask_again(&mut self, asked: Asked) {
-        self.held.push_back((self.proposed, Held::Again(Box::new(asked))));
+    /// Handles a request again once all current proposals are applied.
+    fn retry_after(&mut self, incoming: ClientRequest) {
+        self.pending.push_back((self.proposed, PendingAnswer::Retry(Box::new(incoming))));
         self.release();
     }
 
     fn release(&mut self) {
-        while let Some((_, held)) = self.held.pop_front_if(|(after, _)| *after <= self.applied) {
-            match held {
-                Held::Answer(id, answer) => self.answers.push((id, answer)),
-                Held::Again(asked) => self.asked(*asked),
+        while let Some((_, pending)) = self.pending.pop_front_if(|(after, _)| *after <= self.applied) {
+            match pending {
+                PendingAnswer::Answer(id, answer) => self.answers.push((id, answer)),
+                PendingAnswer::Retry(incoming) => self.on_request(*incoming),
             }
         }
     }
 
-    /// A change is applied. Tells those who have waited for it.
-    fn changed(&mut self, change: &Change) {
+    /// Updates the projections and wakes the delayed fetches after a change is applied.
+    fn on_applied(&mut self, change: &Change) {
         match change {
             Change::Append(parts) => {
                 for part in parts {
-                    self.appended(part.partition);
+                    self.wake_fetches(part.partition);
                 }
             }
             Change::CreateTopic { name, .. } => {
-                self.names_ahead.remove(name);
+                self.pending_topics.remove(name);
             }
             Change::DeleteTopic { id } => {
-                self.ahead.retain(|partition, _| partition.topic != *id);
-                self.settings_ahead.remove(id);
-                self.counts_ahead.remove(id);
-                self.topic_gone(*id);
+                self.projected.retain(|partition, _| partition.topic != *id);
+                self.projected_settings.remove(id);
+                self.projected_counts.remove(id);
+                self.on_topic_deleted(*id);
             }
-            Change::Brokers(_) => self.know_brokers(),
+            Change::Brokers(_) => self.update_brokers(),
             Change::AddPartitions { .. }
             | Change::Configure { .. }
             | Change::Trim(_)
@@ -362,25 +357,25 @@ impl Core {
     }
 
     fn tick(&mut self) {
-        self.end_long_fetches();
+        self.expire_fetches();
         self.tick_groups();
         self.tick_quotas();
-        self.end_removals();
+        self.complete_removals();
     }
 
-    /// The identity of a partition that exists.
+    /// The id of a partition, if it exists.
     fn partition_id(&self, topic: &str, index: i32) -> Option<PartitionId> {
         let id = PartitionId { topic: *self.state.names.get(topic)?, index };
         self.state.partition(id).map(|_| id)
     }
 
-    /// A partition after everything that was proposed.
-    fn ahead(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        if !self.ahead.contains_key(&id) {
+    /// A partition as it will be once all proposals are applied.
+    fn projected(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        if !self.projected.contains_key(&id) {
             let partition = self.state.partition(id)?.clone();
-            self.ahead.insert(id, partition);
+            self.projected.insert(id, partition);
         }
-        self.ahead.get_mut(&id)
+        self.projected.get_mut(&id)
     }
 
     /// The epoch, as clients see it.

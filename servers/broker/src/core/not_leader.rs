@@ -1,7 +1,7 @@
-//! A follower's answers to requests that only the leader can serve. They make clients look the leader up and
-//! go there. Changes of topics and quotas are forwarded instead, since clients send those to any broker.
+//! A follower's error responses to leader-only requests, which make clients rediscover the leader. Topic and
+//! quota changes are forwarded instead, since clients send those to any broker.
 
-use super::{Answer, Asked, Core, Forwarding};
+use super::{Answer, ClientRequest, Core, ForwardedRequest};
 use crate::wire::CLIENT_ID;
 use crate::wire::access::{AlterClientQuotasResponse, QuotaAlterationResult};
 use crate::wire::admin::OffsetDeleteResponse;
@@ -22,10 +22,10 @@ use crate::wire::topics::{
 };
 use crate::wire::{ErrorCode, Key, Request, Response};
 
-/// The errors with which a follower answers requests about groups, topics and partitions.
-const OF_GROUP: i16 = ErrorCode::NotCoordinator.number();
-const OF_TOPIC: i16 = ErrorCode::NotController.number();
-const OF_PARTITION: i16 = ErrorCode::NotLeaderOrFollower.number();
+/// A follower's error codes for group, topic and partition requests.
+const NOT_COORDINATOR: i16 = ErrorCode::NotCoordinator.number();
+const NOT_CONTROLLER: i16 = ErrorCode::NotController.number();
+const NOT_LEADER: i16 = ErrorCode::NotLeaderOrFollower.number();
 
 /// The requests that Kafka's brokers forward to their controller.
 const FORWARDED: &[Key] = &[
@@ -38,32 +38,34 @@ const FORWARDED: &[Key] = &[
 ];
 
 impl Core {
-    /// Forwards a request to the leader, or else answers with the refusal.
-    pub(super) fn redirect(&mut self, asked: Asked, mut refusal: Response) {
-        // A request is forwarded once, so that brokers who disagree about the leader do not pass it around.
-        let is_forwarded = FORWARDED.contains(&asked.request.key()) && &*asked.client != CLIENT_ID;
+    /// Forwards a request to the leader if possible, and otherwise responds with `refusal`.
+    pub(super) fn redirect(&mut self, incoming: ClientRequest, mut refusal: Response) {
+        // A request is forwarded only once, so it cannot loop between brokers that disagree about the leader.
+        let is_forwarded = FORWARDED.contains(&incoming.request.key()) && &*incoming.client != CLIENT_ID;
         let leader = self.leader().filter(|leader| leader.id != self.me().id).cloned();
         if let (Response::ListGroups(response), None) = (&mut refusal, &leader) {
             // The client would conclude that there are no groups.
             response.error_code = ErrorCode::CoordinatorNotAvailable.number();
         }
         let answer = match leader.filter(|_| is_forwarded) {
-            Some(leader) => {
-                Answer::Forward(Box::new(Forwarding { leader, request: asked.request, fallback: refusal }))
-            }
+            Some(leader) => Answer::Forward(Box::new(ForwardedRequest {
+                leader,
+                request: incoming.request,
+                fallback: refusal,
+            })),
             None => Answer::Message(refusal),
         };
-        self.answers.push((asked.id, answer));
+        self.answers.push((incoming.id, answer));
     }
 }
 
-/// `None` if any broker can answer, or says by itself that it cannot.
+/// `None` if any broker can serve the request, or if its handler checks leadership itself.
 pub(super) fn answer(request: &Request) -> Option<Response> {
-    of_groups(request).or_else(|| of_topics(request)).or_else(|| of_partitions(request))
+    group_error(request).or_else(|| topic_error(request)).or_else(|| partition_error(request))
 }
 
-fn of_groups(request: &Request) -> Option<Response> {
-    let error_code = OF_GROUP;
+fn group_error(request: &Request) -> Option<Response> {
+    let error_code = NOT_COORDINATOR;
     Some(match request {
         Request::JoinGroup(request) => {
             let (member_id, protocol_name) = (request.member_id.clone(), Some(String::new()));
@@ -82,7 +84,7 @@ fn of_groups(request: &Request) -> Option<Response> {
         Request::OffsetDelete(_) => {
             Response::OffsetDelete(OffsetDeleteResponse { error_code, ..Default::default() })
         }
-        // Clients ask all brokers, and put the answers together.
+        // Clients query all brokers and merge the results.
         Request::ListGroups(_) => Response::ListGroups(ListGroupsResponse::default()),
         Request::OffsetCommit(request) => {
             let topics = request.topics.iter().map(|topic| {
@@ -102,8 +104,8 @@ fn of_groups(request: &Request) -> Option<Response> {
                 ..Default::default()
             });
             let groups = groups.collect();
-            // The oldest clients see only the errors of partitions, and would take an empty answer for one of
-            // a new group.
+            // The oldest clients see only partition errors, and would mistake an empty response for a new
+            // group.
             let topics = request.topics.iter().flatten().map(|topic| OffsetFetchResponseTopic {
                 name: topic.name.clone(),
                 partitions: topic
@@ -139,8 +141,8 @@ fn of_groups(request: &Request) -> Option<Response> {
     })
 }
 
-fn of_topics(request: &Request) -> Option<Response> {
-    let error_code = OF_TOPIC;
+fn topic_error(request: &Request) -> Option<Response> {
+    let error_code = NOT_CONTROLLER;
     Some(match request {
         Request::CreateTopics(request) => {
             let topics = request.topics.iter().map(|topic| CreatableTopicResult {
@@ -182,19 +184,19 @@ fn of_topics(request: &Request) -> Option<Response> {
                 ..Default::default()
             })
         }
-        Request::IncrementalAlterConfigs(request) => Response::IncrementalAlterConfigs(of_configs(
+        Request::IncrementalAlterConfigs(request) => Response::IncrementalAlterConfigs(config_error(
             request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
         )),
-        Request::AlterConfigs(request) => Response::AlterConfigs(of_configs(
+        Request::AlterConfigs(request) => Response::AlterConfigs(config_error(
             request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
         )),
         _ => return None,
     })
 }
 
-fn of_configs<'a>(resources: impl Iterator<Item = (i8, &'a String)>) -> AlterConfigsResponse {
+fn config_error<'a>(resources: impl Iterator<Item = (i8, &'a String)>) -> AlterConfigsResponse {
     let responses = resources.map(|(resource_type, name)| AlterConfigsResourceResponse {
-        error_code: OF_TOPIC,
+        error_code: NOT_CONTROLLER,
         resource_type,
         resource_name: name.clone(),
         ..Default::default()
@@ -202,8 +204,8 @@ fn of_configs<'a>(resources: impl Iterator<Item = (i8, &'a String)>) -> AlterCon
     AlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
 
-fn of_partitions(request: &Request) -> Option<Response> {
-    let error_code = OF_PARTITION;
+fn partition_error(request: &Request) -> Option<Response> {
+    let error_code = NOT_LEADER;
     Some(match request {
         Request::ListOffsets(request) => {
             let topics = request.topics.iter().map(|topic| {

@@ -1,9 +1,9 @@
-//! Offsets: the start and the end of each partition, and those that groups have committed.
+//! `ListOffsets` and `OffsetFetch`.
 
 use std::collections::BTreeSet;
 
 use super::{Answer, Core, Lookup, RequestId};
-use crate::core::log::{Committed, PartitionId};
+use crate::core::log::{CommittedOffset, PartitionId};
 use crate::core::state::Group;
 use crate::wire::groups::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -15,7 +15,7 @@ use crate::wire::records::{
 };
 use crate::wire::{ErrorCode, Response};
 
-/// Numbers that stand for places instead of times.
+/// Special timestamps that denote positions.
 const END: i64 = -1;
 const START: i64 = -2;
 const NEWEST: i64 = -3;
@@ -33,7 +33,7 @@ impl Core {
             let partitions = topic.partitions.iter().enumerate().map(|(partition_at, wanted)| {
                 let id = named.map(|topic| PartitionId { topic, index: wanted.partition_index });
                 let (mut response, mut time_ms) = self.find_offset(id, wanted);
-                // A search reads files, so one request gets one for each partition, as in Kafka.
+                // A search reads files, so a request gets only one per partition, as in Kafka.
                 if time_ms.is_some() && !searched.insert(id) {
                     (response.error_code, time_ms) = (ErrorCode::InvalidRequest.number(), None);
                 }
@@ -54,7 +54,7 @@ impl Core {
         self.answers.push((id, answer));
     }
 
-    /// An offset, or the time that has to be looked for in the records.
+    /// The offset, or else the timestamp to search for.
     fn find_offset(
         &self,
         id: Option<PartitionId>,
@@ -143,7 +143,7 @@ impl Core {
         &self,
         group: &str,
         wanted: Option<Vec<(String, Vec<i32>)>>,
-    ) -> Vec<(String, Vec<(i32, Committed)>)> {
+    ) -> Vec<(String, Vec<(i32, CommittedOffset)>)> {
         let nobody = Group::default();
         let group = self.state.groups.get(group).unwrap_or(&nobody);
         let wanted = wanted.unwrap_or_else(|| {
@@ -160,10 +160,11 @@ impl Core {
         let find = |name: &str, index: i32| {
             let topic = self.state.names.get(name).copied().unwrap_or_default();
             let partition = PartitionId { topic, index };
-            let none = || Committed { partition, offset: -1, leader_epoch: -1, metadata: String::new() };
+            let none =
+                || CommittedOffset { partition, offset: -1, leader_epoch: -1, metadata: String::new() };
             (index, group.offsets.get(&partition).cloned().unwrap_or_else(none))
         };
-        // A partition that is named again and again must not multiply its metadata in the answer.
+        // A repeated partition must not amplify the response.
         let mut seen = BTreeSet::new();
         let found = wanted.into_iter().map(|(name, partitions)| {
             let is_new = |index: &i32| self.partition_id(&name, *index).is_none_or(|id| seen.insert(id));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Core;
-use super::meta::{TOPIC_OPERATIONS, is_internal, is_name};
+use super::meta::{TOPIC_OPERATIONS, is_internal, is_valid_name};
 use crate::wire::ErrorCode;
 use crate::wire::partitions::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, Cursor,
@@ -14,7 +14,7 @@ use crate::wire::partitions::{
     ReassignableTopicResponse,
 };
 
-/// The most partitions on one page of `DescribeTopicPartitions`, as in Kafka.
+/// Maximum number of partitions per page of `DescribeTopicPartitions`, as in Kafka.
 const MAX_PAGE: usize = 2_000;
 
 impl Core {
@@ -30,7 +30,7 @@ impl Core {
                     OffsetForLeaderPartitionResult { partition: wanted.partition, ..Default::default() };
                 let id = self.partition_id(&topic.topic, wanted.partition);
                 match id.and_then(|id| self.state.partition(id)) {
-                    _ if !self.is_certain() => result.error_code = ErrorCode::NotLeaderOrFollower.number(),
+                    _ if !self.is_confirmed() => result.error_code = ErrorCode::NotLeaderOrFollower.number(),
                     None => result.error_code = ErrorCode::UnknownTopicOrPartition.number(),
                     Some(partition) if (0..=self.leader_epoch()).contains(&wanted.leader_epoch) => {
                         (result.leader_epoch, result.end_offset) = (wanted.leader_epoch, partition.end);
@@ -46,7 +46,7 @@ impl Core {
 
     /// Every broker knows the idempotent producers. It does not keep their timestamps.
     pub(super) fn describe_producers(&self, request: &DescribeProducersRequest) -> DescribeProducersResponse {
-        // A partition that is named again must not multiply its producers in the answer.
+        // A repeated partition must not amplify the response.
         let mut seen = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().filter_map(|&partition_index| {
@@ -90,7 +90,7 @@ impl Core {
         }
         let start = request.cursor.clone().unwrap_or_default();
         let names = if named.is_empty() { self.state.names.keys().collect() } else { named };
-        let mut room = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, MAX_PAGE);
+        let mut capacity = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, MAX_PAGE);
         let replicas = self.replicas();
         let template = DescribedPartition {
             error_code: replicas.error_code,
@@ -104,7 +104,7 @@ impl Core {
         };
         for name in names.into_iter().filter(|name| **name >= start.topic_name) {
             let cursor = |partition_index| Cursor { topic_name: name.clone(), partition_index };
-            if room == 0 {
+            if capacity == 0 {
                 response.next_cursor = Some(cursor(0));
                 break;
             }
@@ -115,8 +115,8 @@ impl Core {
             let first = if *name == start.topic_name { start.partition_index } else { 0 };
             let mut indexes = first..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             let described = |partition_index| DescribedPartition { partition_index, ..template.clone() };
-            let partitions: Vec<_> = indexes.by_ref().take(room).map(described).collect();
-            room -= partitions.len();
+            let partitions: Vec<_> = indexes.by_ref().take(capacity).map(described).collect();
+            capacity -= partitions.len();
             response.topics.push(DescribedTopic {
                 error_code: 0,
                 name: Some(name.clone()),
@@ -144,15 +144,16 @@ impl Core {
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
                 let partition_index = wanted.partition_index;
-                let (error, why) = match (self.partition_id(&topic.name, partition_index), &wanted.replicas) {
-                    (None, _) => (ErrorCode::UnknownTopicOrPartition, None),
-                    (Some(_), None) => (ErrorCode::NoReassignmentInProgress, None),
-                    (Some(_), Some(replicas)) if is_all(replicas) => (ErrorCode::None, None),
-                    (Some(_), Some(_)) => {
-                        (ErrorCode::InvalidReplicaAssignment, Some("every partition is on all brokers"))
-                    }
-                };
-                let (error_code, error_message) = (error.number(), why.map(str::to_owned));
+                let (error, message) =
+                    match (self.partition_id(&topic.name, partition_index), &wanted.replicas) {
+                        (None, _) => (ErrorCode::UnknownTopicOrPartition, None),
+                        (Some(_), None) => (ErrorCode::NoReassignmentInProgress, None),
+                        (Some(_), Some(replicas)) if is_all(replicas) => (ErrorCode::None, None),
+                        (Some(_), Some(_)) => {
+                            (ErrorCode::InvalidReplicaAssignment, Some("every partition is on all brokers"))
+                        }
+                    };
+                let (error_code, error_message) = (error.number(), message.map(str::to_owned));
                 ReassignablePartitionResponse { partition_index, error_code, error_message }
             });
             ReassignableTopicResponse { name: topic.name.clone(), partitions: partitions.collect() }
@@ -167,5 +168,5 @@ impl Core {
 
 /// The error for a topic or partition that does not exist.
 fn missing_topic(name: &str) -> ErrorCode {
-    if is_name(name) { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopic }
+    if is_valid_name(name) { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopic }
 }

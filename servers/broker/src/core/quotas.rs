@@ -1,7 +1,7 @@
 //! Quotas on the bytes that producers send, by client id.
 //!
-//! As in Kafka, a client that exceeds its rate is answered at once with a throttle time, and its next batches
-//! wait until that has passed. Quotas that this broker cannot enforce are refused.
+//! As in Kafka, a client that exceeds its rate gets an immediate response with a throttle time, and its next
+//! batches wait until that has passed. Quotas that this broker cannot enforce are refused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::admin::refused;
-use super::{Answer, Asked, Core, Refused, RequestId};
+use super::{Answer, ApiError, ClientRequest, Core, RequestId};
 use crate::core::state::{Group, QUOTAS, State};
 use crate::wire::access::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -29,17 +29,17 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
-/// The most quotas, and the longest client id in one. All of them have to fit into one entry.
+/// Maximum number of quotas, and maximum length of a client id. All quotas must fit into one entry.
 const MAX_QUOTAS: usize = 1_000;
 const MAX_CLIENT_ID: usize = 255;
 
-/// A client may send the bytes of so many microseconds at once. Kafka measures over a window of this length.
+/// The permitted burst, in microseconds at the client's rate. Kafka measures over a window of this length.
 const BURST_US: u64 = 10_000_000;
 
-/// The longest that a client has to wait for one request, in microseconds.
+/// Maximum throttle time of one request, in microseconds.
 const MAX_THROTTLE_US: u64 = 600_000_000;
 
-/// The memory of all requests that wait. Each counts with its records and a fixed overhead.
+/// Memory limit for all throttled requests. Each counts its records and a fixed overhead.
 const MAX_WAITING_BYTES: usize = 64 << 20;
 const REQUEST_OVERHEAD: usize = 1 << 10;
 const PARTITION_OVERHEAD: usize = 128;
@@ -47,7 +47,7 @@ const PARTITION_OVERHEAD: usize = 128;
 /// Rates in bytes per second, as JSON in a note. The names of the fields are stable.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct Rates {
-    /// For each client id that has none of its own.
+    /// For client ids without their own rate.
     default: Option<u32>,
     clients: BTreeMap<String, u32>,
 }
@@ -55,10 +55,10 @@ struct Rates {
 /// The leader's quotas, and their use.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    /// The rates after everything that was proposed.
+    /// The rates, including pending proposals.
     rates: Rates,
     usage: BTreeMap<Arc<str>, Usage>,
-    /// The throttle times for requests that are not answered yet, in milliseconds.
+    /// The throttle times for requests that are still pending, in milliseconds.
     throttled: BTreeMap<RequestId, i32>,
     waiting_bytes: usize,
 }
@@ -67,23 +67,23 @@ pub(super) struct Quotas {
 struct Usage {
     /// When the client would have sent its bytes at exactly its rate, in microseconds.
     due_us: u64,
-    /// Its requests that wait, in order.
+    /// Its throttled requests, in order.
     waiting: VecDeque<Throttled>,
 }
 
 /// A request that waits for its client's throttle time to pass.
 #[derive(Debug)]
 struct Throttled {
-    asked: Asked,
+    incoming: ClientRequest,
     bytes: usize,
-    /// When the client gives up, and sends the batches again. One that wants no answer never does.
+    /// When the client times out and retries. With `acks=0` it never does.
     deadline_ms: u64,
 }
 
 impl Throttled {
-    fn new(asked: Asked, now_ms: u64) -> Self {
+    fn new(incoming: ClientRequest, now_ms: u64) -> Self {
         let (mut bytes, mut deadline_ms) = (REQUEST_OVERHEAD, u64::MAX);
-        if let Request::Produce(request) = &asked.request {
+        if let Request::Produce(request) = &incoming.request {
             for topic in &request.topic_data {
                 bytes += topic.name.len() + (1 + topic.partition_data.len()) * PARTITION_OVERHEAD;
             }
@@ -92,7 +92,7 @@ impl Throttled {
                 deadline_ms = now_ms + u64::from(request.timeout_ms.unsigned_abs());
             }
         }
-        Self { asked, bytes, deadline_ms }
+        Self { incoming, bytes, deadline_ms }
     }
 }
 
@@ -106,7 +106,7 @@ impl Rates {
         serde_json::from_str(state.groups.get(QUOTAS).map_or("", Group::note)).unwrap_or_default()
     }
 
-    fn alter(&mut self, alteration: &QuotaAlteration) -> Result<(), Refused> {
+    fn alter(&mut self, alteration: &QuotaAlteration) -> Result<(), ApiError> {
         let name = match alteration.entity.as_slice() {
             [entity] if entity.entity_type == CLIENT_ID => entity.entity_name.as_ref(),
             _ => return refused(ErrorCode::InvalidRequest, "only a client-id can have a quota"),
@@ -125,9 +125,9 @@ impl Rates {
             (Some(name), Some(rate)) => {
                 let is_full = self.clients.len() >= MAX_QUOTAS && !self.clients.contains_key(name);
                 if is_full || name.len() > MAX_CLIENT_ID {
-                    let why =
+                    let message =
                         format!("{MAX_QUOTAS} client ids of up to {MAX_CLIENT_ID} bytes can have quotas");
-                    return refused(ErrorCode::InvalidRequest, why);
+                    return refused(ErrorCode::InvalidRequest, message);
                 }
                 self.clients.insert(name.clone(), rate);
             }
@@ -137,18 +137,18 @@ impl Rates {
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is checked")]
-fn whole_rate(value: Float) -> Result<u32, Refused> {
+fn whole_rate(value: Float) -> Result<u32, ApiError> {
     let value = value.get();
     if value >= 1.0 && value.fract() == 0.0 {
         // The cast saturates at a rate that no client reaches.
         Ok(value as u32)
     } else {
-        refused(ErrorCode::InvalidRequest, "producer_byte_rate is a positive whole number")
+        refused(ErrorCode::InvalidRequest, "producer_byte_rate must be a positive integer")
     }
 }
 
 impl Quotas {
-    /// Those of a new leader.
+    /// Loads the quotas after an election.
     pub(super) fn restore(state: &State) -> Self {
         Self { rates: Rates::of(state), ..Default::default() }
     }
@@ -162,7 +162,7 @@ impl Quotas {
         Some(next)
     }
 
-    /// Puts the throttle times into the answers.
+    /// Puts the throttle times into the responses.
     pub(super) fn annotate(&mut self, answers: &mut [(RequestId, Answer)]) {
         for (id, answer) in answers {
             if let (Some(throttle_ms), Answer::Message(Response::Produce(response))) =
@@ -176,43 +176,43 @@ impl Quotas {
 
 impl Core {
     /// Produces now, or when the client is within its quota again.
-    pub(super) fn produce_within_quota(&mut self, asked: Asked) {
+    pub(super) fn produce_within_quota(&mut self, incoming: ClientRequest) {
         let now_us = self.now.monotonic_ms * 1_000;
-        match self.quotas.usage.get_mut(&asked.client) {
+        match self.quotas.usage.get_mut(&incoming.client) {
             Some(usage) if usage.due_us > now_us + BURST_US || !usage.waiting.is_empty() => {
-                let throttled = Throttled::new(asked, self.now.monotonic_ms);
+                let throttled = Throttled::new(incoming, self.now.monotonic_ms);
                 if self.quotas.waiting_bytes + throttled.bytes > MAX_WAITING_BYTES {
-                    return self.time_out(throttled.asked);
+                    return self.time_out(throttled.incoming);
                 }
                 self.quotas.waiting_bytes += throttled.bytes;
                 usage.waiting.push_back(throttled);
             }
-            _ => self.charge_and_produce(asked),
+            _ => self.charge_and_produce(incoming),
         }
     }
 
-    fn time_out(&mut self, asked: Asked) {
-        let why = "the client exceeds its producer_byte_rate".to_owned();
-        self.produce_unless(asked, Some((ErrorCode::RequestTimedOut, why)));
+    fn time_out(&mut self, incoming: ClientRequest) {
+        let message = "the client exceeds its producer_byte_rate".to_owned();
+        self.produce_or_refuse(incoming, Some((ErrorCode::RequestTimedOut, message)));
     }
 
-    fn charge_and_produce(&mut self, asked: Asked) {
+    fn charge_and_produce(&mut self, incoming: ClientRequest) {
         let Quotas { rates, usage, throttled, .. } = &mut self.quotas;
-        let rate = rates.clients.get(&*asked.client).copied().or(rates.default);
-        if let (Some(rate), Request::Produce(request)) = (rate, &asked.request) {
+        let rate = rates.clients.get(&*incoming.client).copied().or(rates.default);
+        if let (Some(rate), Request::Produce(request)) = (rate, &incoming.request) {
             let now_us = self.now.monotonic_ms * 1_000;
-            let usage = usage.entry(Arc::clone(&asked.client)).or_default();
+            let usage = usage.entry(Arc::clone(&incoming.client)).or_default();
             let cost_us = record_bytes(request) as u64 * 1_000_000 / u64::from(rate.max(1));
             usage.due_us = (usage.due_us.max(now_us) + cost_us).min(now_us + BURST_US + MAX_THROTTLE_US);
             let throttle_ms = usage.due_us.saturating_sub(now_us + BURST_US) / 1_000;
             if throttle_ms > 0 {
-                throttled.insert(asked.id, i32::try_from(throttle_ms).unwrap_or(i32::MAX));
+                throttled.insert(incoming.id, i32::try_from(throttle_ms).unwrap_or(i32::MAX));
             }
         }
-        self.produce(asked);
+        self.produce(incoming);
     }
 
-    /// Continues the clients whose throttle time has passed.
+    /// Resumes the clients whose throttle time has passed.
     pub(super) fn tick_quotas(&mut self) {
         let now_us = self.now.monotonic_ms * 1_000;
         self.quotas.usage.retain(|_, usage| usage.due_us > now_us || !usage.waiting.is_empty());
@@ -221,18 +221,18 @@ impl Core {
         for client in clients {
             while let Some(next) = self.quotas.take_due(&client, self.now.monotonic_ms) {
                 if self.now.monotonic_ms >= next.deadline_ms {
-                    self.time_out(next.asked);
+                    self.time_out(next.incoming);
                 } else {
-                    self.charge_and_produce(next.asked);
+                    self.charge_and_produce(next.incoming);
                 }
             }
         }
     }
 
-    /// This broker no longer leads: producers that wait are sent to the new leader.
+    /// Redirects the throttled producers after stepping down.
     pub(super) fn end_quotas(&mut self) {
         let waiting = std::mem::take(&mut self.quotas).usage.into_values().flat_map(|usage| usage.waiting);
-        waiting.for_each(|throttled| self.produce(throttled.asked));
+        waiting.for_each(|throttled| self.produce(throttled.incoming));
     }
 
     pub(super) fn alter_quotas(&mut self, id: RequestId, request: &AlterClientQuotasRequest) {
@@ -240,8 +240,8 @@ impl Core {
         let entries = request.entries.iter().map(|alteration| {
             let mut result =
                 QuotaAlterationResult { entity: alteration.entity.clone(), ..Default::default() };
-            if let Err((code, why)) = rates.alter(alteration) {
-                (result.error_code, result.error_message) = (code.number(), Some(why));
+            if let Err((code, message)) = rates.alter(alteration) {
+                (result.error_code, result.error_message) = (code.number(), Some(message));
             }
             result
         });

@@ -1,68 +1,68 @@
-//! Answers that must not be older than the question: where partitions end, and where groups go on.
+//! Linearizable reads of partition end offsets and committed offsets, by Raft's ReadIndex.
 //!
-//! A leader that others have given up believes for a while that it leads, and lacks what they have written
-//! since. So it first has the replica find out that it has everything.
+//! A deposed leader may not know yet that it was replaced, and lacks what its successor has committed. So the
+//! leader serves these reads only after a quorum has confirmed its commit index, and it has applied up to
+//! that.
 
 use std::collections::BTreeMap;
 
 use quorumkv_mutants::mutant;
 
 use super::fetch::wanted;
-use super::{Asked, Core, not_leader};
+use super::{ClientRequest, Core, not_leader};
 use crate::core::log::PartitionId;
 use crate::wire::{Request, Response};
 
-/// Requests that wait for certainty.
+/// Requests that wait for a ReadIndex round.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
-    /// Those since the last flush.
-    new: Vec<Asked>,
-    /// Those that wait for an answer of the replica, by its number.
-    open: BTreeMap<u64, Vec<Asked>>,
-    last: u64,
-    /// The result of the check for the request that is being answered.
-    is_certain: Option<bool>,
+pub(super) struct ReadIndexQueue {
+    /// Requests received since the last flush. They share the next round.
+    waiting: Vec<ClientRequest>,
+    /// Requests of the rounds in flight, by round number.
+    in_flight: BTreeMap<u64, Vec<ClientRequest>>,
+    last_round: u64,
+    /// The result of the round for the request that is being handled.
+    is_confirmed: Option<bool>,
 }
 
-impl Doubts {
-    /// The number of the question for the replica, if there is one.
-    pub(super) fn ask(&mut self) -> Option<u64> {
-        if self.new.is_empty() {
+impl ReadIndexQueue {
+    /// Starts a round if any request needs one, and returns its number.
+    pub(super) fn start_round(&mut self) -> Option<u64> {
+        if self.waiting.is_empty() {
             return None;
         }
-        self.last += 1;
-        self.open.insert(self.last, std::mem::take(&mut self.new));
-        Some(self.last)
+        self.last_round += 1;
+        self.in_flight.insert(self.last_round, std::mem::take(&mut self.waiting));
+        Some(self.last_round)
     }
 }
 
 impl Core {
-    /// Whether this broker certainly had everything when it was asked.
-    pub(super) fn is_certain(&self) -> bool {
-        mutant!(DeposedLeaderAnswers => self.leads(), else self.doubts.is_certain == Some(true))
+    /// Whether a ReadIndex round confirmed that the state is current for the request that is being handled.
+    pub(super) fn is_confirmed(&self) -> bool {
+        mutant!(DeposedLeaderAnswers => self.leads(), else self.read_index.is_confirmed == Some(true))
     }
 
-    /// Keeps a request until the replica knows more, if its answer would be older than the question
-    /// otherwise.
-    pub(super) fn doubt(&mut self, asked: Asked) -> Option<Asked> {
-        let is_open = self.leads() && self.doubts.is_certain.is_none() && !self.is_certain();
-        let needs_all = match &asked.request {
+    /// Parks a linearizable read until its ReadIndex round completes. Returns any other request.
+    pub(super) fn await_read_index(&mut self, incoming: ClientRequest) -> Option<ClientRequest> {
+        let needs_round = self.leads() && self.read_index.is_confirmed.is_none() && !self.is_confirmed();
+        let is_linearizable = match &incoming.request {
             Request::ListOffsets(_) | Request::OffsetFetch(_) | Request::OffsetForLeaderEpoch(_) => true,
-            Request::Fetch(_) => self.asks_beyond_end(&asked),
+            Request::Fetch(_) => self.fetches_beyond_end(&incoming),
             _ => false,
         };
-        if is_open && needs_all {
-            self.doubts.new.push(asked);
+        if needs_round && is_linearizable {
+            self.read_index.waiting.push(incoming);
             return None;
         }
-        Some(asked)
+        Some(incoming)
     }
 
-    /// Whether a consumer knows of more records than this broker.
-    fn asks_beyond_end(&self, asked: &Asked) -> bool {
-        wanted(&asked.request).is_some_and(|request| {
+    /// Whether a fetch offset is beyond this broker's end offset.
+    fn fetches_beyond_end(&self, incoming: &ClientRequest) -> bool {
+        wanted(&incoming.request).is_some_and(|request| {
             request.topics.iter().any(|topic| {
-                let id = self.topic_id(asked.version, topic.topic_id, &topic.topic);
+                let id = self.topic_id(incoming.version, topic.topic_id, &topic.topic);
                 topic.partitions.iter().any(|wanted| {
                     let partition = id.map(|topic| PartitionId { topic, index: wanted.partition });
                     let known = partition.and_then(|partition| self.state.partition(partition));
@@ -72,19 +72,19 @@ impl Core {
         })
     }
 
-    /// The replica has everything that was committed when it was asked, or cannot find out.
-    pub(super) fn is_settled(&mut self, number: u64, is_certain: bool) {
-        for asked in self.doubts.open.remove(&number).unwrap_or_default() {
-            self.doubts.is_certain = Some(is_certain);
-            self.asked(asked);
-            self.doubts.is_certain = None;
+    /// Handles the requests of a round that has succeeded or failed.
+    pub(super) fn on_read_index(&mut self, round: u64, is_confirmed: bool) {
+        for incoming in self.read_index.in_flight.remove(&round).unwrap_or_default() {
+            self.read_index.is_confirmed = Some(is_confirmed);
+            self.on_request(incoming);
+            self.read_index.is_confirmed = None;
         }
     }
 
-    /// The answer to what only the leader can answer, if this is another broker.
-    pub(super) fn sent_elsewhere(&self, asked: &Asked) -> Option<Response> {
-        let needs_all = matches!(&asked.request, Request::ListOffsets(_) | Request::OffsetFetch(_));
-        let may_answer = if needs_all { self.is_certain() } else { self.leads() };
-        if may_answer { None } else { not_leader::answer(&asked.request) }
+    /// The error response for a leader-only request, if this broker may not serve it.
+    pub(super) fn not_leader_response(&self, incoming: &ClientRequest) -> Option<Response> {
+        let is_linearizable = matches!(&incoming.request, Request::ListOffsets(_) | Request::OffsetFetch(_));
+        let may_answer = if is_linearizable { self.is_confirmed() } else { self.leads() };
+        if may_answer { None } else { not_leader::answer(&incoming.request) }
     }
 }

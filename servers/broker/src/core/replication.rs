@@ -1,5 +1,4 @@
-//! The leader's view of its followers: which of them are in sync, and whether as many have a record as
-//! `min.insync.replicas` demands.
+//! The leader's view of its followers: the in-sync set, and the enforcement of `min.insync.replicas`.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,7 +6,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
 use quorumkv_replica::PeerProgress;
 
-use super::{Answer, Core, Refused, RequestId, broker_number};
+use super::{Answer, ApiError, Core, RequestId, broker_number};
 use crate::core::settings;
 use crate::wire::codec::Uuid;
 use crate::wire::records::{ProduceResponse, TopicProduceResponse};
@@ -23,17 +22,18 @@ const SAMPLE_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct Replication {
     followers: Vec<PeerProgress>,
-    /// Times with the version that was committed then, oldest first. At most one is older than the maximum lag.
+    /// Samples of the committed version with their times, oldest first. At most one is older than the maximum
+    /// lag.
     samples: VecDeque<(u64, Version)>,
     pending: Vec<Pending>,
 }
 
-/// The answer to a producer that waits for more brokers than a majority.
+/// A produce response that waits for more replicas than a majority.
 #[derive(Debug)]
 struct Pending {
     id: RequestId,
     responses: Vec<TopicProduceResponse>,
-    /// For each topic, the brokers that it needs, if those are more than a majority.
+    /// For each topic, the required replicas, if more than a majority.
     replicas: Vec<Option<usize>>,
     /// The number of the last change that it waits for, and a version that includes it once it is applied.
     after: u64,
@@ -48,7 +48,7 @@ impl Core {
         !self.replication.pending.is_empty()
     }
 
-    /// A new leader takes the word of its predecessor until its followers have answered.
+    /// A new leader inherits its predecessor's lagging set until its followers have reported.
     pub(super) fn begin_replication(&mut self) {
         self.lagging.clear();
         let mut lagging = self.last_noted_lagging();
@@ -58,12 +58,12 @@ impl Core {
 
     pub(super) fn end_replication(&mut self) {
         for pending in std::mem::take(&mut self.replication).pending {
-            self.answers.push((pending.id, Answer::Close("another broker leads now".to_owned())));
+            self.answers.push((pending.id, Answer::Close("this broker is no longer the leader".to_owned())));
         }
     }
 
-    /// A follower that lags has less time to catch up than one that is in sync has to fall behind, so that a
-    /// busy one does not flap. A registered broker that is no member yet has nothing.
+    /// Rejoining the in-sync set takes a smaller lag than staying in it, so a busy follower does not flap. A
+    /// registered broker that is not yet a member counts as lagging.
     pub(super) fn on_progress(&mut self, followers: Vec<PeerProgress>) {
         if !self.leads() {
             return;
@@ -91,22 +91,23 @@ impl Core {
         self.release_replicated();
     }
 
-    /// The brokers that must have a record of this topic, if a majority is not enough. As in Kafka, no more
-    /// are required than there are.
+    /// The replicas that must have a record of this topic, if a majority is not enough. As in Kafka, it is
+    /// capped at the number of replicas.
     pub(super) fn required_replicas(&self, topic: Uuid) -> Option<usize> {
         let wanted = settings::number(&self.state.topics.get(&topic)?.settings, "min.insync.replicas");
         let voters = self.state.members.voters.len();
         Some(usize::try_from(wanted).ok()?.min(voters)).filter(|required| *required > voters / 2 + 1)
     }
 
-    pub(super) fn lacks_replicas(&self, required: usize) -> Option<Refused> {
-        // A follower that has restarted while the registry is away is in sync, though clients are not told of it.
+    pub(super) fn lacks_replicas(&self, required: usize) -> Option<ApiError> {
+        // A follower that restarted while the registry is unavailable is in sync, though metadata omits it.
         let followers = self.replication.followers.iter().map(|follower| broker_number(follower.node));
         let in_sync = followers.filter(|id| !self.lagging.contains(id)).chain(self.in_sync());
         let in_sync = in_sync.collect::<BTreeSet<i32>>().len();
         (in_sync < required).then(|| {
-            let why = format!("min.insync.replicas requires {required} brokers, and {in_sync} are in sync");
-            (ErrorCode::NotEnoughReplicas, why)
+            let message =
+                format!("min.insync.replicas requires {required} brokers, and {in_sync} are in sync");
+            (ErrorCode::NotEnoughReplicas, message)
         })
     }
 
@@ -123,7 +124,7 @@ impl Core {
         self.release_replicated();
     }
 
-    /// Answers the producers whose records enough brokers have, or will not have in time.
+    /// Completes the produce requests that are sufficiently replicated or have failed.
     pub(super) fn release_replicated(&mut self) {
         for mut pending in std::mem::take(&mut self.replication.pending) {
             if pending.after <= self.applied {
@@ -148,7 +149,7 @@ impl Core {
             let lacks = |required: &usize| mutant!(TooFewReplicas => false, else holders.len() < *required);
             let Some(required) = required.filter(lacks) else { continue };
             let failure = match self.lacks_replicas(required) {
-                Some((_, why)) => Some((ErrorCode::NotEnoughReplicasAfterAppend, why)),
+                Some((_, message)) => Some((ErrorCode::NotEnoughReplicasAfterAppend, message)),
                 None if self.now.monotonic_ms >= pending.deadline_ms => Some((
                     ErrorCode::RequestTimedOut,
                     format!("fewer than {required} brokers have the batch"),
@@ -157,8 +158,9 @@ impl Core {
             };
             for partition in topic.partition_responses.iter_mut().filter(|it| it.error_code == 0) {
                 match &failure {
-                    Some((code, why)) => {
-                        (partition.error_code, partition.error_message) = (code.number(), Some(why.clone()));
+                    Some((code, message)) => {
+                        (partition.error_code, partition.error_message) =
+                            (code.number(), Some(message.clone()));
                     }
                     None => is_decided = false,
                 }

@@ -7,35 +7,35 @@ use quorumkv_protocol::EntryId;
 use quorumkv_protocol::membership::Configuration;
 use serde::{Deserialize, Serialize};
 
-use crate::core::log::{Broker, Change, Committed, PartitionId};
+use crate::core::log::{Broker, Change, CommittedOffset, PartitionId};
 use crate::wire::batch::{Batch, advance};
 use crate::wire::codec::Uuid;
 
-/// Batches of each producer that are remembered: as many as clients have in flight at most.
+/// Batches remembered per producer: the maximum that clients have in flight.
 const BATCHES_PER_PRODUCER: usize = 5;
 
-/// Producers that a partition remembers at most. The one that was silent for longest is forgotten first.
+/// Maximum number of producers per partition. The one idle for longest is evicted first.
 const MAX_PRODUCERS: usize = 1_000;
 
-/// The partition under which a group holds a note instead of an offset. No topic has this identity.
+/// The pseudo-partition under which a group stores a note instead of an offset. No topic has this id.
 ///
 /// A note is a text that the leader stores for its successors and followers. It travels as the metadata of a
 /// committed offset, because brokers of every version log, apply and checkpoint those alike.
 const NOTE: PartitionId = PartitionId { topic: Uuid(u128::MAX), index: 0 };
 
-/// The group whose note names the brokers that lag. Clients cannot use it, and are not shown it.
+/// The group whose note lists the lagging brokers. It is reserved, and hidden from clients.
 pub const LAGGING: &str = "__brokerd_lagging";
 
-/// The group whose note holds the client quotas. It is reserved in the same way.
+/// The reserved group whose note holds the client quotas.
 pub const QUOTAS: &str = "__brokerd_quotas";
 
-/// The group whose time is that of the first leader that expires groups. It is reserved in the same way.
+/// The reserved group whose timestamp is the first election of a leader that expires groups.
 pub const EXPIRY: &str = "__brokerd_expiry";
 
-/// The group whose note names the members that an operator has removed. It is reserved in the same way.
+/// The reserved group whose note lists the members that an operator has removed.
 pub const REMOVED: &str = "__brokerd_removed";
 
-/// Whether the brokers use the group with this name for their own notes.
+/// Whether this group is reserved for the brokers' notes.
 #[must_use]
 pub fn is_reserved(group: &str) -> bool {
     [LAGGING, QUOTAS, EXPIRY, REMOVED].contains(&group)
@@ -46,17 +46,17 @@ pub fn is_reserved(group: &str) -> bool {
 pub struct State {
     /// The last applied entry.
     pub applied: EntryId,
-    /// The members after it.
+    /// The membership as of that entry.
     pub members: Configuration,
     /// All topics.
     pub topics: BTreeMap<Uuid, Topic>,
-    /// Their names.
+    /// The topic ids, by name.
     pub names: BTreeMap<String, Uuid>,
-    /// Where clients reach the brokers, by their numbers.
+    /// The advertised addresses, by broker id.
     pub brokers: BTreeMap<i32, Broker>,
-    /// The committed offsets of the groups, by their names.
+    /// The committed offsets, by group id.
     pub groups: BTreeMap<String, Group>,
-    /// Whether a topic was ever deleted. Producers may go on in another one with its name.
+    /// Whether a topic was ever deleted. Its producers may continue their sequences in a recreated topic.
     pub has_deleted: bool,
 }
 
@@ -65,7 +65,7 @@ pub struct State {
 pub struct Topic {
     /// Its name.
     pub name: String,
-    /// Its settings, as far as they are not the usual ones.
+    /// The settings that override the defaults.
     pub settings: BTreeMap<String, String>,
     /// Its partitions.
     pub partitions: Vec<Partition>,
@@ -74,14 +74,15 @@ pub struct Topic {
 /// A partition.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Partition {
-    /// The first offset that it has.
+    /// The log start offset.
     pub start: i64,
-    /// The offset that comes next.
+    /// The log end offset: the next to be assigned.
     pub end: i64,
-    /// Producers that number their batches, by their identities.
+    /// The idempotent producers, by id.
     pub producers: BTreeMap<i64, Producer>,
-    /// Whether producers may go on here that it does not know.
-    pub has_forgotten: bool,
+    /// Whether an unknown producer may continue a sequence here, after an eviction or a recreation of the
+    /// topic.
+    pub allows_unknown_producers: bool,
 }
 
 /// A producer's epoch and latest batches in one partition.
@@ -90,15 +91,15 @@ pub struct Producer {
     /// The producer's epoch.
     pub epoch: i16,
     /// Its last batches.
-    pub recent: VecDeque<Sent>,
+    pub recent: VecDeque<BatchMeta>,
 }
 
-/// A batch of a producer.
+/// The sequence range and offset of an appended batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Sent {
-    /// The producer's numbers of its first and last record.
+pub struct BatchMeta {
+    /// The sequence number of its first record.
     pub first: i32,
-    /// See `first`.
+    /// The sequence number of its last record.
     pub last: i32,
     /// The offset of its first record.
     pub base: i64,
@@ -107,29 +108,29 @@ pub struct Sent {
 /// The committed offsets of a group.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Group {
-    /// Where it goes on.
-    pub offsets: BTreeMap<PartitionId, Committed>,
-    /// When its retention begins, in milliseconds since 1970: at its last commit or change of members, or later
-    /// if a client has asked for a longer retention.
+    /// The offsets, by partition.
+    pub offsets: BTreeMap<PartitionId, CommittedOffset>,
+    /// When its retention begins, in Unix milliseconds: at its last commit or change of members, or later if
+    /// a client has asked for a longer retention.
     pub at_ms: i64,
 }
 
-/// The place of a numbered batch in its producer's sequence.
+/// The result of checking a batch against its producer's sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Numbered {
-    /// It is the next one.
+pub enum SequenceCheck {
+    /// The batch is the next in sequence.
     Next,
-    /// It was appended before, from this offset on.
-    Repeated(i64),
-    /// Some before it are missing.
+    /// The batch was already appended at this offset.
+    Duplicate(i64),
+    /// Earlier batches are missing.
     Gap,
-    /// A newer producer has the same identity.
+    /// The producer id has a newer epoch.
     Fenced,
 }
 
 impl Group {
     /// The offsets that the group has committed. A deleted offset is stored as -1.
-    pub fn committed(&self) -> impl Iterator<Item = &Committed> {
+    pub fn committed(&self) -> impl Iterator<Item = &CommittedOffset> {
         self.offsets.values().filter(|committed| committed.partition != NOTE && committed.offset != -1)
     }
 
@@ -142,13 +143,13 @@ impl Group {
     /// The change that replaces the note of a group.
     #[must_use]
     pub fn noted(group: &str, note: String, at_ms: i64) -> Change {
-        let offsets = vec![Committed { partition: NOTE, offset: -1, leader_epoch: -1, metadata: note }];
+        let offsets = vec![CommittedOffset { partition: NOTE, offset: -1, leader_epoch: -1, metadata: note }];
         Change::Commit { group: group.to_owned(), offsets, at_ms }
     }
 }
 
 impl Partition {
-    /// Notes a batch, whose place it knows.
+    /// Records a batch whose base offset is assigned.
     pub fn append(&mut self, batch: &Batch) {
         self.end = batch.end();
         if batch.producer < 0 {
@@ -163,51 +164,53 @@ impl Partition {
         if producer.recent.len() == BATCHES_PER_PRODUCER {
             producer.recent.pop_front();
         }
-        let sent = Sent { first: batch.sequence, last: batch.last_sequence(), base: batch.base };
+        let sent = BatchMeta { first: batch.sequence, last: batch.last_sequence(), base: batch.base };
         producer.recent.push_back(sent);
         if self.producers.len() > MAX_PRODUCERS {
             let last = |producer: &Producer| producer.recent.back().map(|sent| sent.base);
             let silent = self.producers.iter().min_by_key(|(_, producer)| last(producer)).map(|(&id, _)| id);
-            self.has_forgotten |= silent.and_then(|silent| self.producers.remove(&silent)).is_some();
+            self.allows_unknown_producers |=
+                silent.and_then(|silent| self.producers.remove(&silent)).is_some();
         }
     }
 
-    /// Forgets what comes before an offset. Its producers may still send it again.
+    /// Advances the log start offset. Producer state is kept, since producers may still retry those batches.
     fn trim(&mut self, start: i64) {
         self.start = self.start.max(start.min(self.end));
     }
 
-    /// Whether a producer's batch is the next one.
+    /// Checks a batch against its producer's epoch and sequence.
     #[must_use]
-    pub fn numbered(&self, batch: &Batch) -> Numbered {
+    pub fn check_sequence(&self, batch: &Batch) -> SequenceCheck {
         if batch.producer < 0 {
-            return Numbered::Next;
+            return SequenceCheck::Next;
         }
         let Some(known) = self.producers.get(&batch.producer) else {
-            // The last leader may have refused the first batch, and this one comes before that is sent again.
-            let is_first = batch.sequence == 0 || self.has_forgotten;
-            return if is_first { Numbered::Next } else { Numbered::Gap };
+            // The previous leader may have refused the first batch, and this one may have overtaken its
+            // retry.
+            let is_first = batch.sequence == 0 || self.allows_unknown_producers;
+            return if is_first { SequenceCheck::Next } else { SequenceCheck::Gap };
         };
         if batch.epoch != known.epoch {
             return match (batch.epoch < known.epoch, batch.sequence) {
-                (true, _) => Numbered::Fenced,
-                (false, 0) => Numbered::Next,
-                (false, _) => Numbered::Gap,
+                (true, _) => SequenceCheck::Fenced,
+                (false, 0) => SequenceCheck::Next,
+                (false, _) => SequenceCheck::Gap,
             };
         }
-        let is_same = |sent: &&Sent| (sent.first, sent.last) == (batch.sequence, batch.last_sequence());
+        let is_same = |sent: &&BatchMeta| (sent.first, sent.last) == (batch.sequence, batch.last_sequence());
         if let Some(sent) = known.recent.iter().find(is_same) {
-            return Numbered::Repeated(sent.base);
+            return SequenceCheck::Duplicate(sent.base);
         }
         let next = known.recent.back().map(|last| advance(last.last, 1));
-        if next.is_none_or(|next| next == batch.sequence) { Numbered::Next } else { Numbered::Gap }
+        if next.is_none_or(|next| next == batch.sequence) { SequenceCheck::Next } else { SequenceCheck::Gap }
     }
 }
 
 impl State {
-    /// That of brokers which begin with these members.
+    /// The empty state of a cluster with these initial members.
     #[must_use]
-    pub const fn first(members: Configuration) -> Self {
+    pub const fn new(members: Configuration) -> Self {
         Self {
             applied: EntryId::ZERO,
             members,
@@ -219,19 +222,19 @@ impl State {
         }
     }
 
-    /// The topic with this name, and its identity.
+    /// The id and the topic with this name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<(Uuid, &Topic)> {
         let id = *self.names.get(name)?;
         Some((id, self.topics.get(&id)?))
     }
 
-    /// The groups of clients, by their names.
+    /// All groups except the reserved ones, by name.
     pub fn client_groups(&self) -> impl Iterator<Item = (&String, &Group)> {
         self.groups.iter().filter(|(name, _)| !is_reserved(name))
     }
 
-    /// The partition with this identity.
+    /// The partition with this id.
     #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         self.topics.get(&id.topic)?.partitions.get(usize::try_from(id.index).ok()?)
@@ -242,10 +245,10 @@ impl State {
     }
 
     fn new_partition(&self) -> Partition {
-        Partition { has_forgotten: self.has_deleted, ..Partition::default() }
+        Partition { allows_unknown_producers: self.has_deleted, ..Partition::default() }
     }
 
-    /// Carries out a change. Topics and partitions that no longer exist are left out.
+    /// Applies a change. Topics and partitions that no longer exist are skipped.
     pub fn apply(&mut self, change: &Change) {
         match change {
             Change::Append(parts) => {

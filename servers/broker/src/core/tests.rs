@@ -1,4 +1,4 @@
-//! Producing and fetching, with a log that commits when the test says so.
+//! Producing and fetching, with a log whose commits the test controls.
 
 mod admin;
 mod arbitrary;
@@ -24,24 +24,24 @@ use crate::wire::records::{
 };
 
 /// A leader whose changes are committed one by one.
-pub(super) struct Bench {
+pub(super) struct Fixture {
     pub(super) core: Core,
     now: Now,
-    asked: u64,
+    last_request_id: u64,
     committed: u64,
     log: VecDeque<Change>,
     answers: BTreeMap<RequestId, Answer>,
-    /// The replica's answer when it is asked whether this broker has everything.
-    is_certain: bool,
+    /// The result of ReadIndex rounds.
+    is_confirmed: bool,
 }
 
-/// The versions in which requests are sent.
+/// The default API version of requests.
 pub(super) const VERSION: i16 = 9;
 
 /// How long groups without members are kept.
 pub(super) const RETENTION_MS: u64 = 7 * 86_400_000;
 
-impl Bench {
+impl Fixture {
     pub(super) fn new() -> Self {
         let broker = |id| Broker { id, host: "h".to_owned(), port: 1, rack: Some(format!("rack {id}")) };
         let settings = Settings {
@@ -55,17 +55,18 @@ impl Bench {
         };
         let now = Now { monotonic_ms: 1, wall_ms: 1 };
         let voters = vec![Member { node: NodeId::new(1), address: "a".to_owned() }];
-        let mut core = Core::new(State::first(Configuration::first(voters)), settings, now);
+        let mut core = Core::new(State::new(Configuration::first(voters)), settings, now);
         core.handle(now, Input::Brokers(vec![broker(1), broker(2)], None));
         core.handle(now, Input::Elected(Epoch::new(1, NodeId::new(1))));
         let (log, answers) = (VecDeque::new(), BTreeMap::new());
-        let mut bench = Self { core, now, asked: 0, committed: 0, log, answers, is_certain: true };
-        bench.flush();
-        // Where the brokers are, and when the expiry of groups begins.
-        bench.commit_all();
+        let mut fixture =
+            Self { core, now, last_request_id: 0, committed: 0, log, answers, is_confirmed: true };
+        fixture.flush();
+        // The brokers' addresses, and the start of group expiry.
+        fixture.commit_all();
         let name = "t".to_owned();
-        bench.change(Change::CreateTopic { name, id: TOPIC.topic, partitions: 2, settings: Vec::new() });
-        bench
+        fixture.change(Change::CreateTopic { name, id: TOPIC.topic, partitions: 2, settings: Vec::new() });
+        fixture
     }
 
     fn flush(&mut self) {
@@ -74,34 +75,35 @@ impl Bench {
         for (id, answer) in effects.answers {
             assert!(self.answers.insert(id, answer).is_none(), "a request is answered once");
         }
-        if let Some(number) = effects.settle {
-            self.core.handle(self.now, Input::Settled(number, self.is_certain));
+        if let Some(number) = effects.read_index {
+            self.core.handle(self.now, Input::ReadIndexResult(number, self.is_confirmed));
             self.flush();
         }
     }
 
-    /// A change of the log that nobody here has asked for.
+    /// Commits a change that no request proposed.
     fn change(&mut self, change: Change) {
         self.log.push_front(change);
         self.core.proposed += 1;
         self.commit();
     }
 
-    pub(super) fn ask(&mut self, request: Request) -> RequestId {
-        self.ask_in(VERSION, request)
+    pub(super) fn send(&mut self, request: Request) -> RequestId {
+        self.send_version(VERSION, request)
     }
 
-    pub(super) fn ask_in(&mut self, version: i16, request: Request) -> RequestId {
-        self.asked += 1;
-        let id = RequestId(self.asked);
+    pub(super) fn send_version(&mut self, version: i16, request: Request) -> RequestId {
+        self.last_request_id += 1;
+        let id = RequestId(self.last_request_id);
         let (client, host) = (Arc::from("client"), IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let asked = Asked { id, version, client, host, entropy: u128::from(self.asked), request };
-        self.core.handle(self.now, Input::Asked(Box::new(asked)));
+        let incoming =
+            ClientRequest { id, version, client, host, entropy: u128::from(self.last_request_id), request };
+        self.core.handle(self.now, Input::Request(Box::new(incoming)));
         self.flush();
         id
     }
 
-    /// The next change is on disk at a majority.
+    /// Commits the next proposal.
     pub(super) fn commit(&mut self) {
         let change = self.log.pop_front().expect("something was proposed");
         self.committed += 1;
@@ -111,16 +113,16 @@ impl Bench {
         self.flush();
     }
 
-    /// Everything that was proposed is on disk at a majority.
+    /// Commits all proposals.
     pub(super) fn commit_all(&mut self) {
         while !self.log.is_empty() {
             self.commit();
         }
     }
 
-    /// Asks, commits what that proposes, and returns the answer.
+    /// Sends a request, commits its proposals, and returns the response.
     pub(super) fn call(&mut self, version: i16, request: Request) -> Response {
-        let id = self.ask_in(version, request);
+        let id = self.send_version(version, request);
         self.commit_all();
         self.response(id)
     }
@@ -158,7 +160,7 @@ impl Bench {
     fn produce(&mut self, index: i32, records: Bytes) -> RequestId {
         let partition_data = vec![PartitionProduceData { index, records: Some(records) }];
         let topic = TopicProduceData { name: "t".to_owned(), partition_data, ..Default::default() };
-        self.ask(Request::Produce(ProduceRequest {
+        self.send(Request::Produce(ProduceRequest {
             acks: -1,
             timeout_ms: 5_000,
             topic_data: vec![topic],
@@ -166,8 +168,8 @@ impl Bench {
         }))
     }
 
-    /// Error and offset of a batch.
-    fn placed(&mut self, id: RequestId) -> (i16, i64) {
+    /// The error code and base offset of a produced batch.
+    fn produced(&mut self, id: RequestId) -> (i16, i64) {
         let Response::Produce(response) = self.response(id) else { panic!("it was produced") };
         let partition = &response.responses[0].partition_responses[0];
         (partition.error_code, partition.base_offset)
@@ -186,14 +188,14 @@ impl Bench {
             rack_id,
             ..Default::default()
         };
-        self.ask_in(11, Request::Fetch(request))
+        self.send_version(11, Request::Fetch(request))
     }
 
-    /// Error, where it reads from, and the broker where the client should read.
+    /// The error code, read offset and preferred read replica of a fetch.
     fn found(&mut self, id: RequestId) -> (i16, Option<i64>, i32) {
-        let Some(Answer::Fetch(fetching)) = self.answer(id) else { panic!("it has an answer") };
-        let partition = &fetching.response.responses[0].partitions[0];
-        let read = fetching.reads.first().map(|read| read.offset);
+        let Some(Answer::Fetch(plan)) = self.answer(id) else { panic!("it has an answer") };
+        let partition = &plan.response.responses[0].partitions[0];
+        let read = plan.reads.first().map(|read| read.offset);
         (partition.error_code, read, partition.preferred_read_replica)
     }
 }
@@ -204,49 +206,49 @@ fn record() -> Bytes {
     single(b"key", b"value", 5)
 }
 
-/// A record of a producer that numbers its batches.
+/// A batch of an idempotent producer.
 fn numbered(producer: i64, epoch: i16, sequence: i32) -> Bytes {
-    crate::wire::batch::numbered(&record(), producer, epoch, sequence)
+    crate::wire::batch::with_producer(&record(), producer, epoch, sequence)
 }
 
 #[test]
 fn a_batch_is_acknowledged_when_it_is_committed_and_not_before() {
-    let mut bench = Bench::new();
-    let (first, second) = (bench.produce(0, record()), bench.produce(0, record()));
-    assert_eq!((bench.answer(first), bench.answer(second)), (None, None));
-    bench.commit();
-    assert_eq!((bench.placed(first), bench.answer(second)), ((0, 0), None));
-    bench.commit();
-    assert_eq!(bench.placed(second), (0, 1));
+    let mut fixture = Fixture::new();
+    let (first, second) = (fixture.produce(0, record()), fixture.produce(0, record()));
+    assert_eq!((fixture.answer(first), fixture.answer(second)), (None, None));
+    fixture.commit();
+    assert_eq!((fixture.produced(first), fixture.answer(second)), ((0, 0), None));
+    fixture.commit();
+    assert_eq!(fixture.produced(second), (0, 1));
 }
 
 #[test]
-fn what_a_producer_repeats_stands_there_once() {
-    let mut bench = Bench::new();
-    let early = bench.produce(0, numbered(9, 0, 1));
-    assert_eq!(bench.answer(early), None, "others may have what is missing, and another leader");
-    bench.commit();
-    assert_eq!(bench.placed(early).0, ErrorCode::OutOfOrderSequenceNumber.number());
-    let first = bench.produce(0, numbered(9, 0, 0));
+fn a_retried_batch_is_appended_once() {
+    let mut fixture = Fixture::new();
+    let early = fixture.produce(0, numbered(9, 0, 1));
+    assert_eq!(fixture.answer(early), None, "others may have what is missing, and another leader");
+    fixture.commit();
+    assert_eq!(fixture.produced(early).0, ErrorCode::OutOfOrderSequenceNumber.number());
+    let first = fixture.produce(0, numbered(9, 0, 0));
     // Before it is committed, and after.
-    let again = bench.produce(0, numbered(9, 0, 0));
-    bench.commit();
-    let late = bench.produce(0, numbered(9, 0, 0));
-    assert_eq!([first, again, late].map(|id| bench.placed(id)), [(0, 0); 3]);
-    let gap = bench.produce(0, numbered(9, 0, 2));
-    bench.commit();
-    assert_eq!(bench.placed(gap).0, ErrorCode::OutOfOrderSequenceNumber.number());
-    let next = bench.produce(0, numbered(9, 0, 1));
-    let newer = bench.produce(0, numbered(9, 1, 0));
-    let older = bench.produce(0, numbered(9, 0, 2));
-    (0..3).for_each(|_| bench.commit());
-    assert_eq!([next, newer].map(|id| bench.placed(id)), [(0, 1), (0, 2)]);
-    assert_eq!(bench.placed(older).0, ErrorCode::InvalidProducerEpoch.number());
+    let again = fixture.produce(0, numbered(9, 0, 0));
+    fixture.commit();
+    let late = fixture.produce(0, numbered(9, 0, 0));
+    assert_eq!([first, again, late].map(|id| fixture.produced(id)), [(0, 0); 3]);
+    let gap = fixture.produce(0, numbered(9, 0, 2));
+    fixture.commit();
+    assert_eq!(fixture.produced(gap).0, ErrorCode::OutOfOrderSequenceNumber.number());
+    let next = fixture.produce(0, numbered(9, 0, 1));
+    let newer = fixture.produce(0, numbered(9, 1, 0));
+    let older = fixture.produce(0, numbered(9, 0, 2));
+    (0..3).for_each(|_| fixture.commit());
+    assert_eq!([next, newer].map(|id| fixture.produced(id)), [(0, 1), (0, 2)]);
+    assert_eq!(fixture.produced(older).0, ErrorCode::InvalidProducerEpoch.number());
 }
 
 #[test]
-fn a_batch_that_makes_no_sense_is_refused() {
-    let mut bench = Bench::new();
+fn an_invalid_batch_is_refused() {
+    let mut fixture = Fixture::new();
     let mut damaged = record().to_vec();
     damaged[70] ^= 1;
     let two = [record(), record()].concat();
@@ -257,80 +259,80 @@ fn a_batch_that_makes_no_sense_is_refused() {
         (Bytes::new(), ErrorCode::InvalidRecord),
         (long, ErrorCode::MessageTooLarge),
     ] {
-        let id = bench.produce(0, batch);
-        assert_eq!(bench.placed(id), (code.number(), -1));
+        let id = fixture.produce(0, batch);
+        assert_eq!(fixture.produced(id), (code.number(), -1));
     }
-    let id = bench.produce(2, record());
-    assert_eq!(bench.placed(id).0, ErrorCode::UnknownTopicOrPartition.number());
+    let id = fixture.produce(2, record());
+    assert_eq!(fixture.produced(id).0, ErrorCode::UnknownTopicOrPartition.number());
 }
 
 #[test]
-fn a_fetch_waits_for_records_or_for_its_time() {
-    let mut bench = Bench::new();
-    let (patient, hasty) = (bench.fetch(0, 500, ""), bench.fetch(0, 100, ""));
-    bench.pass(100);
-    assert_eq!(bench.found(hasty), (0, None, -1));
-    assert_eq!(bench.answer(patient), None);
-    bench.produce(1, record());
-    bench.commit();
-    assert_eq!(bench.answer(patient), None, "that was another partition");
-    bench.produce(0, record());
-    assert_eq!(bench.answer(patient), None, "that may never be committed");
-    bench.commit();
-    assert_eq!(bench.found(patient), (0, Some(0), -1));
-    let beyond = bench.fetch(2, 500, "");
-    assert_eq!(bench.found(beyond).0, ErrorCode::OffsetOutOfRange.number());
-    // Others may have another leader by now, who has more.
-    bench.is_certain = false;
-    let beyond = bench.fetch(2, 0, "");
-    assert_eq!(bench.found(beyond).0, ErrorCode::OffsetNotAvailable.number());
+fn a_fetch_waits_for_records_or_its_timeout() {
+    let mut fixture = Fixture::new();
+    let (patient, hasty) = (fixture.fetch(0, 500, ""), fixture.fetch(0, 100, ""));
+    fixture.pass(100);
+    assert_eq!(fixture.found(hasty), (0, None, -1));
+    assert_eq!(fixture.answer(patient), None);
+    fixture.produce(1, record());
+    fixture.commit();
+    assert_eq!(fixture.answer(patient), None, "that was another partition");
+    fixture.produce(0, record());
+    assert_eq!(fixture.answer(patient), None, "that may never be committed");
+    fixture.commit();
+    assert_eq!(fixture.found(patient), (0, Some(0), -1));
+    let beyond = fixture.fetch(2, 500, "");
+    assert_eq!(fixture.found(beyond).0, ErrorCode::OffsetOutOfRange.number());
+    // A newer leader may have more records.
+    fixture.is_confirmed = false;
+    let beyond = fixture.fetch(2, 0, "");
+    assert_eq!(fixture.found(beyond).0, ErrorCode::OffsetNotAvailable.number());
 }
 
 #[test]
-fn consumers_read_where_they_stand_and_are_never_sent_back_by_a_broker_that_lags() {
-    let mut bench = Bench::new();
-    bench.produce(0, record());
-    bench.commit();
-    let near = bench.fetch(0, 0, "rack 2");
-    assert_eq!(bench.found(near), (0, None, 2));
-    let here = bench.fetch(0, 0, "rack 1");
-    assert_eq!(bench.found(here), (0, Some(0), -1));
-    bench.core.handle(bench.now, Input::StoodDown);
-    let (known, ahead) = (bench.fetch(0, 0, "rack 2"), bench.fetch(5, 0, ""));
-    assert_eq!(bench.found(known), (0, Some(0), -1));
-    assert_eq!(bench.found(ahead).0, ErrorCode::OffsetNotAvailable.number());
-    let refused = bench.produce(0, record());
-    assert_eq!(bench.placed(refused).0, ErrorCode::NotLeaderOrFollower.number());
+fn consumers_fetch_from_their_rack_and_a_lagging_broker_never_resets_them() {
+    let mut fixture = Fixture::new();
+    fixture.produce(0, record());
+    fixture.commit();
+    let near = fixture.fetch(0, 0, "rack 2");
+    assert_eq!(fixture.found(near), (0, None, 2));
+    let here = fixture.fetch(0, 0, "rack 1");
+    assert_eq!(fixture.found(here), (0, Some(0), -1));
+    fixture.core.handle(fixture.now, Input::SteppedDown);
+    let (known, ahead) = (fixture.fetch(0, 0, "rack 2"), fixture.fetch(5, 0, ""));
+    assert_eq!(fixture.found(known), (0, Some(0), -1));
+    assert_eq!(fixture.found(ahead).0, ErrorCode::OffsetNotAvailable.number());
+    let refused = fixture.produce(0, record());
+    assert_eq!(fixture.produced(refused).0, ErrorCode::NotLeaderOrFollower.number());
 }
 
 #[test]
 fn a_deposed_leader_acknowledges_nothing_uncommitted() {
-    let mut bench = Bench::new();
-    let id = bench.produce(0, record());
-    bench.core.handle(bench.now, Input::StoodDown);
-    bench.flush();
-    assert!(matches!(bench.answer(id), Some(Answer::Close(_))));
-    let refused = bench.produce(0, record());
-    assert_eq!(bench.placed(refused).0, ErrorCode::NotLeaderOrFollower.number());
+    let mut fixture = Fixture::new();
+    let id = fixture.produce(0, record());
+    fixture.core.handle(fixture.now, Input::SteppedDown);
+    fixture.flush();
+    assert!(matches!(fixture.answer(id), Some(Answer::Close(_))));
+    let refused = fixture.produce(0, record());
+    assert_eq!(fixture.produced(refused).0, ErrorCode::NotLeaderOrFollower.number());
 }
 
 #[test]
-fn producers_go_on_in_a_topic_that_has_replaced_theirs() {
-    let mut bench = Bench::new();
-    bench.change(Change::DeleteTopic { id: TOPIC.topic });
+fn producers_continue_their_sequences_in_a_recreated_topic() {
+    let mut fixture = Fixture::new();
+    fixture.change(Change::DeleteTopic { id: TOPIC.topic });
     let (name, id) = ("t".to_owned(), Uuid(8));
-    bench.change(Change::CreateTopic { name, id, partitions: 1, settings: Vec::new() });
-    let next = bench.produce(0, numbered(9, 0, 7));
-    bench.commit();
-    assert_eq!(bench.placed(next), (0, 0));
+    fixture.change(Change::CreateTopic { name, id, partitions: 1, settings: Vec::new() });
+    let next = fixture.produce(0, numbered(9, 0, 7));
+    fixture.commit();
+    assert_eq!(fixture.produced(next), (0, 0));
 }
 
 #[test]
-fn what_was_deleted_is_not_appended_again() {
-    let mut bench = Bench::new();
-    bench.produce(0, numbered(9, 0, 0));
-    bench.commit();
-    bench.change(Change::Trim(vec![(TOPIC, 1)]));
-    let again = bench.produce(0, numbered(9, 0, 0));
-    assert_eq!(bench.placed(again), (0, 0));
+fn a_retry_of_a_deleted_batch_is_a_duplicate() {
+    let mut fixture = Fixture::new();
+    fixture.produce(0, numbered(9, 0, 0));
+    fixture.commit();
+    fixture.change(Change::Trim(vec![(TOPIC, 1)]));
+    let again = fixture.produce(0, numbered(9, 0, 0));
+    assert_eq!(fixture.produced(again), (0, 0));
 }

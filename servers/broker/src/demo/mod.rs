@@ -15,8 +15,8 @@ use crate::server::client;
 use crate::storage::now_ms;
 use crate::wire::batch::single;
 
-/// Plays a match: its goals are records of the topic "goals", each sent to a random broker. Every broker's
-/// page lists them.
+/// Simulates a football match, and produces each goal to the topic "goals" through a random broker. Every
+/// broker's web console lists them.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "brokerd demo",
@@ -24,33 +24,33 @@ use crate::wire::batch::single;
     after_help = "Example:\n  brokerd demo --broker localhost:9092 --minute 100ms"
 )]
 pub struct Demo {
-    /// Any brokers of the cluster
+    /// Bootstrap brokers
     #[arg(long, default_value = "localhost:9092", value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub broker: Vec<String>,
-    /// Send the goals to these brokers only, not to all that they know
+    /// Use only these brokers, without discovering the others
     #[arg(long)]
     pub only: bool,
-    /// How long a minute of the match takes
+    /// Duration of one minute of the match
     #[arg(long, default_value = "500ms", value_name = "TIME")]
     pub minute: Time,
-    /// How many goals are shot, at random minutes
+    /// Number of goals, scored at random minutes
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub goals: u32,
-    /// The id of the first goal, so that the goals of several matches can be told apart
+    /// Id of the first goal, to distinguish several matches
     #[arg(long, default_value_t = 1, value_name = "ID")]
     pub first: u64,
 }
 
 const MINUTES: u32 = 90;
 
-/// Clubs and players that nobody knows.
+/// Fictional clubs and players.
 const CLUBS: [(&str, [&str; 4]); 2] = [
     ("Quorum Rovers", ["Ada Ballot", "Max Epoch", "Lena Follower", "Ivo Snapshot"]),
     ("Partition United", ["Nora Offset", "Sam Replica", "Kim Heartbeat", "Otto Leader"]),
 ];
 
 impl Demo {
-    /// Plays.
+    /// Plays the match.
     ///
     /// # Errors
     /// No broker answers, or one refuses a goal.
@@ -64,7 +64,7 @@ impl Demo {
         if !is_there {
             let _ = writeln!(
                 std::io::stderr(),
-                "no broker answers at {} yet; trying on",
+                "no broker responds at {} yet; retrying",
                 self.broker.join(" or ")
             );
         }
@@ -85,7 +85,7 @@ impl Demo {
             // Stdout may be closed.
             let _ = writeln!(
                 std::io::stdout(),
-                "{minute:>3}′ {} for {club}: {}   (asked {})",
+                "{minute:>3}′ {} for {club}: {}   (via {})",
                 goal.player,
                 goal.score,
                 to[0]
@@ -94,7 +94,7 @@ impl Demo {
         Ok(())
     }
 
-    /// The brokers in a random order, so that any of them is asked first.
+    /// The brokers in random order.
     async fn shuffled(&self) -> Vec<String> {
         let mut named = self.broker.clone();
         named.shuffle(&mut rand::rng());

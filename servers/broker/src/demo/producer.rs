@@ -6,7 +6,7 @@ use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::server::client::{ask, brokers};
+use crate::server::client::{brokers, call};
 use crate::wire::records::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::wire::{self, ErrorCode, Request, Response};
 
@@ -20,16 +20,16 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Why a record was not sent.
 #[derive(Debug, Error)]
 pub enum SendError {
-    /// No broker could be reached, or none leads.
+    /// No broker was reachable, or there is no leader.
     #[error("cannot reach a broker at {0}: is one running there?")]
     Unreachable(String),
-    /// A broker refuses the record.
-    #[error("the broker refuses the record: {0}")]
+    /// A broker refused the record.
+    #[error("the broker refused the record: {0}")]
     Refused(String),
 }
 
-/// Sends a record to the first partition of a topic, after these brokers in turn were asked who leads. If
-/// that changes it is sent again, so it may be there twice.
+/// Produces a batch to the first partition of a topic, querying `addresses` in turn for the leader. It
+/// retries after a leader change, so delivery is at least once.
 ///
 /// # Errors
 /// [`SendError`].
@@ -48,18 +48,18 @@ pub(super) async fn send(addresses: &[String], topic: &str, batch: &Bytes) -> Re
             let request =
                 ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![data], ..Default::default() };
             let to = wire::address(&leader.host, leader.port);
-            if let Ok(Response::Produce(answer)) = ask(&to, &Request::Produce(request), PRODUCE).await
+            if let Ok(Response::Produce(answer)) = call(&to, &Request::Produce(request), PRODUCE).await
                 && let Some(found) =
                     answer.responses.first().and_then(|topic| topic.partition_responses.first())
             {
                 if found.error_code == 0 {
                     return Ok(found.base_offset);
                 }
-                let passes = [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownTopicOrPartition];
-                if !passes.iter().any(|code| code.number() == found.error_code) {
-                    let why = found.error_message.clone();
+                let retriable = [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownTopicOrPartition];
+                if !retriable.iter().any(|code| code.number() == found.error_code) {
+                    let message = found.error_message.clone();
                     return Err(SendError::Refused(
-                        why.unwrap_or_else(|| format!("error {}", found.error_code)),
+                        message.unwrap_or_else(|| format!("error {}", found.error_code)),
                     ));
                 }
             }

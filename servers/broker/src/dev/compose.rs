@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use clap::Parser;
 
-/// Prints a compose file for a cluster of brokers and three keepers. Clients on this machine reach the
-/// brokers at localhost:9092 and the ports after it, and their pages at 8080 and after.
+/// Prints a compose file for a cluster of brokers and three keepers. The brokers are published on consecutive
+/// ports from localhost:9092, and their web consoles from 8080.
 #[derive(Parser, Clone, Copy, Debug)]
 #[command(
     name = "brokerd compose",
@@ -13,26 +13,26 @@ use clap::Parser;
     after_help = "Example:\n  brokerd compose --brokers 5 > compose.yaml && docker compose up -d"
 )]
 pub struct Compose {
-    /// How many brokers: 3 to 9
+    /// Number of brokers: 3 to 9
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=9))]
     pub brokers: u16,
 }
 
 const KEEPERS: u16 = 3;
 
-/// Where brokers reach each other. It is below the ports for clients, of which each broker has another one.
+/// The peer port. It is below the client ports, which differ for each broker.
 const PEER_PORT: u16 = FIRST_PORT - 1;
 const FIRST_PORT: u16 = 9_092;
 
 impl Compose {
-    /// The file.
+    /// Renders the file.
     #[must_use]
     pub fn text(self) -> String {
         let mut text = format!(
             "# {} brokers and {KEEPERS} keepers. The image is built by `docker build -t quorumkv:local .` in the repository.\n\
              #\n\
              #   kcat -b localhost:9092 -L          the brokers\n\
-             #   http://localhost:8080/             the page of the first one\n\n",
+             #   http://localhost:8080/             the first broker's web console\n\n",
             self.brokers
         );
         text += KEEPER;
@@ -86,7 +86,7 @@ mod tests {
 
     /// In its container, a broker listens on three ports.
     #[test]
-    fn no_broker_has_one_port_for_two_things() {
+    fn the_ports_of_a_broker_are_distinct() {
         for brokers in 3..=9 {
             let text = Compose { brokers }.text();
             let ports = |name: &str| -> Vec<u16> {

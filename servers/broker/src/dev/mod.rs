@@ -1,4 +1,4 @@
-//! `brokerd dev`: a keeper and some brokers on this machine, each a process of its own.
+//! `brokerd dev`: a keeper and several brokers as local processes.
 
 pub mod compose;
 
@@ -15,21 +15,21 @@ use tokio::time::{sleep, timeout};
 
 use crate::server::client;
 
-/// Runs a keeper and several brokers on this machine, to try things out. Ctrl-C ends them.
+/// Runs a keeper and several brokers on this machine, for development. Ctrl-C stops them.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "brokerd dev",
     max_term_width = 110,
-    after_help = "Example:\n  brokerd dev                       three brokers, whose data is deleted at the end\n  brokerd dev --data-dir queue      the same with data that stays"
+    after_help = "Example:\n  brokerd dev                       three brokers with temporary data\n  brokerd dev --data-dir queue      the same with persistent data"
 )]
 pub struct Dev {
-    /// How many brokers: 1 to 9
+    /// Number of brokers: 1 to 9
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub brokers: u8,
-    /// Where the data stays [default: it is deleted at the end]
+    /// Directory for persistent data [default: temporary, deleted on exit]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Port of the first broker; the others have those after it. Ports that are taken are replaced
+    /// Port of the first broker; the others use the following ports. A port in use is replaced by a free one
     #[arg(long, default_value_t = 9_092)]
     pub port: u16,
 }
@@ -43,22 +43,22 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a starting cluster is probed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Why there is no cluster.
+/// Why the cluster failed.
 #[derive(Debug, Error)]
 pub enum DevError {
     /// A program is missing.
-    #[error("there is no {0}: `cargo build --release` makes it")]
+    #[error("{0} is missing: build it with `cargo build --release`")]
     Missing(PathBuf),
-    /// The system refuses a directory, a port or a process.
+    /// A directory, port or process could not be created.
     #[error("cannot run the cluster: {0}")]
     Io(#[from] io::Error),
-    /// The brokers do not start.
+    /// The brokers did not start in time.
     #[error("the brokers did not start within {START_TIMEOUT:?}; their logs are in {0}")]
-    Late(PathBuf),
+    StartTimeout(PathBuf),
 }
 
 impl Dev {
-    /// Runs until a signal comes.
+    /// Runs until SIGINT or SIGTERM.
     ///
     /// # Errors
     /// [`DevError`].
@@ -70,11 +70,11 @@ impl Dev {
             return Err(DevError::Missing(keeperd));
         }
         let workspace = Workspace::create("brokerd", self.data_dir.as_deref())?;
-        let home = workspace.path();
+        let root = workspace.path();
         let server = |program, binary: &Path, name: &str, port: u16| {
-            Process::new(program, binary, home.join(format!("{name}.log")))
+            Process::new(program, binary, root.join(format!("{name}.log")))
                 .flag("--port", port.to_string())
-                .flag("--data-dir", home.join(name))
+                .flag("--data-dir", root.join(name))
         };
         let keeper = free_port(0)?;
         let mut processes = vec![server("keeperd", &keeperd, "keeper", keeper)];
@@ -95,8 +95,8 @@ impl Dev {
         let announce = async {
             timeout(START_TIMEOUT, has_leader(&addresses[0]))
                 .await
-                .map_err(|_| DevError::Late(home.to_owned()))?;
-            logging::print(&instructions(&brokerd, home, &addresses, &pages));
+                .map_err(|_| DevError::StartTimeout(root.to_owned()))?;
+            logging::print(&instructions(&brokerd, root, &addresses, &pages));
             std::future::pending().await
         };
         let ended = tokio::select! {
@@ -117,18 +117,18 @@ async fn has_leader(broker: &str) {
     }
 }
 
-fn instructions(brokerd: &Path, home: &Path, addresses: &[String], pages: &[String]) -> String {
+fn instructions(brokerd: &Path, root: &Path, addresses: &[String], pages: &[String]) -> String {
     let (count, all, first) = (addresses.len(), addresses.join(","), &addresses[0]);
-    let (brokerd, home, pages) = (brokerd.display(), home.display(), pages.join(" "));
+    let (brokerd, root, pages) = (brokerd.display(), root.display(), pages.join(" "));
     format!(
-        "{count} brokers run. In another terminal:
+        "{count} brokers are running. In another terminal:
 
   echo hello | kcat -b {all} -P -t greetings
   kcat -b {all} -C -t greetings
   {brokerd} demo --broker {first}
 
-Each broker has a page: {pages}
-Their logs are in {home}. Ctrl-C ends them.
+Web consoles: {pages}
+Their logs are in {root}. Ctrl-C stops them.
 "
     )
 }

@@ -7,7 +7,7 @@ use clap::Parser;
 use quorumkv_server::command_line::print_result;
 use thiserror::Error;
 
-use crate::server::client::{ask, ask_within};
+use crate::server::client::{call, call_within};
 use crate::wire::admin::UnregisterBrokerRequest;
 use crate::wire::meta::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::{Request, Response, address};
@@ -15,37 +15,37 @@ use crate::wire::{Request, Response, address};
 /// The version of `DescribeCluster` that lists offline brokers too.
 const DESCRIBE_CLUSTER: i16 = 2;
 
-/// How long the leader may take to answer a removal. It gives up sooner by itself.
+/// Timeout of a removal request. The leader's own timeout is shorter.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Lists the brokers of a cluster, and removes one that has stopped for good.
+/// Lists the brokers of a cluster, or removes a decommissioned one.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "brokerd brokers", max_term_width = 110)]
 pub struct Brokers {
     /// Any broker of the cluster
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     broker: String,
-    /// Remove the broker with this number, which has to be offline, so that it has no vote any more
+    /// Remove the broker with this id from the voters; it must be offline
     #[arg(long, value_name = "N")]
     remove: Option<u8>,
 }
 
-/// Why the command fails.
+/// An error of the command.
 #[derive(Debug, Error)]
 pub enum BrokersError {
-    /// A broker does not answer.
-    #[error("no answer from a broker at {0}: {1}")]
-    Unanswered(String, io::Error),
+    /// A broker did not respond.
+    #[error("no response from a broker at {0}: {1}")]
+    NoResponse(String, io::Error),
     /// The cluster has no leader.
-    #[error("no broker leads: start a majority of the brokers, and try again")]
+    #[error("the cluster has no leader: start a majority of the brokers, and try again")]
     NoLeader,
-    /// The leader refuses the removal.
+    /// The leader refused the removal.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Brokers {
-    /// Removes a broker if that is asked for, and prints those that the cluster has.
+    /// Removes a broker if requested, and prints the brokers of the cluster.
     ///
     /// # Errors
     /// [`BrokersError`].
@@ -73,23 +73,23 @@ impl Brokers {
 
 async fn describe(at: &str) -> Result<DescribeClusterResponse, BrokersError> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    match ask(at, &Request::DescribeCluster(request), DESCRIBE_CLUSTER).await {
+    match call(at, &Request::DescribeCluster(request), DESCRIBE_CLUSTER).await {
         Ok(Response::DescribeCluster(cluster)) => Ok(cluster),
-        other => Err(unanswered(at, other)),
+        other => Err(no_response(at, other)),
     }
 }
 
 async fn remove(leader: &str, number: u8) -> Result<(), BrokersError> {
     let request = Request::UnregisterBroker(UnregisterBrokerRequest { broker_id: i32::from(number) });
-    match ask_within(REMOVAL_TIMEOUT, leader, &request, 0).await {
+    match call_within(REMOVAL_TIMEOUT, leader, &request, 0).await {
         Ok(Response::UnregisterBroker(answer)) if answer.error_code == 0 => Ok(()),
         Ok(Response::UnregisterBroker(answer)) => Err(BrokersError::Refused(
             answer.error_message.unwrap_or_else(|| format!("error {}", answer.error_code)),
         )),
-        other => Err(unanswered(leader, other)),
+        other => Err(no_response(leader, other)),
     }
 }
 
-fn unanswered(at: &str, answer: io::Result<Response>) -> BrokersError {
-    BrokersError::Unanswered(at.to_owned(), answer.err().unwrap_or_else(|| io::ErrorKind::InvalidData.into()))
+fn no_response(at: &str, answer: io::Result<Response>) -> BrokersError {
+    BrokersError::NoResponse(at.to_owned(), answer.err().unwrap_or_else(|| io::ErrorKind::InvalidData.into()))
 }

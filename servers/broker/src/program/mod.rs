@@ -19,7 +19,7 @@ use crate::dev::Dev;
 use crate::dev::compose::Compose;
 use crate::server::Server;
 
-/// Open files besides the connections of clients: the log, partitions, and other brokers.
+/// File descriptors reserved for the log, segments and peer connections.
 const RESERVED_FILES: usize = 1_000;
 
 /// The program.

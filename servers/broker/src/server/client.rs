@@ -1,4 +1,4 @@
-//! A small producer, for the demo: it sends one record at a time, to whichever broker leads.
+//! A minimal Kafka client, for requests between brokers and from the subcommands.
 
 use std::io;
 use std::time::Duration;
@@ -7,34 +7,34 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::core::{Broker, Forwarding};
-use crate::server::registry::Registered;
-use crate::wire::codec::Malformed;
+use crate::core::{Broker, ForwardedRequest};
+use crate::server::registry::Registration;
+use crate::wire::codec::CodecError;
 use crate::wire::meta::{MetadataRequest, MetadataRequestTopic};
 use crate::wire::{CLIENT_ID, Request, Response, address};
 
-/// Versions of the requests.
+/// The API version of metadata requests.
 const METADATA: i16 = 9;
 
-/// How long a broker may take to answer, and how long a record may be tried.
+/// Timeouts of an ordinary request, and of a forwarded one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The longest answer.
-const MAX_ANSWER: usize = 16 << 20;
+/// Maximum size of a response.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-pub(crate) async fn ask(address: &str, request: &Request, version: i16) -> io::Result<Response> {
-    ask_within(REQUEST_TIMEOUT, address, request, version).await
+pub(crate) async fn call(address: &str, request: &Request, version: i16) -> io::Result<Response> {
+    call_within(REQUEST_TIMEOUT, address, request, version).await
 }
 
-/// The leader's answer to a request that a follower has received, from the first of its addresses that accepts a
-/// connection. The request is sent only once, since it is not idempotent.
+/// Forwards a request to the first of the leader's addresses that accepts a connection, and returns the
+/// response. The request is sent only once, since it is not idempotent.
 pub(crate) async fn forward(
-    forwarding: Forwarding,
-    registered: Option<Registered>,
+    forwarding: ForwardedRequest,
+    registered: Option<Registration>,
     version: i16,
 ) -> Response {
-    let Forwarding { leader, request, fallback } = forwarding;
+    let ForwardedRequest { leader, request, fallback } = forwarding;
     let advertised = || vec![address(&leader.host, leader.port)];
     let forwarded = async {
         let mut failure = io::ErrorKind::NotConnected.into();
@@ -55,8 +55,8 @@ pub(crate) async fn forward(
     })
 }
 
-/// Sends one request over a connection of its own.
-pub(crate) async fn ask_within(
+/// Sends one request over a new connection.
+pub(crate) async fn call_within(
     limit: Duration,
     address: &str,
     request: &Request,
@@ -68,22 +68,22 @@ pub(crate) async fn ask_within(
 
 async fn exchange(mut stream: TcpStream, request: &Request, version: i16) -> io::Result<Response> {
     stream.write_all(&request.encode(version, 1, CLIENT_ID).concat()).await?;
-    let length = usize::try_from(stream.read_i32().await?).ok().filter(|length| *length <= MAX_ANSWER);
+    let length =
+        usize::try_from(stream.read_i32().await?).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);
     let mut answer = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
     stream.read_exact(&mut answer).await?;
-    let malformed = |error: Malformed| io::Error::new(io::ErrorKind::InvalidData, error);
+    let malformed = |error: CodecError| io::Error::new(io::ErrorKind::InvalidData, error);
     Response::decode(answer.into(), request.key(), version).map_err(malformed).map(|(_, response)| response)
 }
 
-/// The brokers of a cluster, and which of them leads a topic, if any does. The topic is made if it is not
-/// there.
+/// Returns the brokers of the cluster and the topic's leader, if any. Creates the topic if it does not exist.
 ///
 /// # Errors
-/// The broker does not answer.
+/// The broker did not respond.
 pub async fn brokers(address: &str, topic: &str) -> io::Result<(Vec<Broker>, Option<i32>)> {
     let named = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![named]), ..Default::default() };
-    let Response::Metadata(answer) = ask(address, &Request::Metadata(request), METADATA).await? else {
+    let Response::Metadata(answer) = call(address, &Request::Metadata(request), METADATA).await? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
     let brokers = answer.brokers.into_iter().map(|broker| Broker {
@@ -111,10 +111,10 @@ mod tests {
             let mut listener = Listener::bind([127, 0, 0, 1].into(), 0).map_err(io::Error::other)?;
             let port = listener.address().port();
             let leader = Broker { id: 1, host: advertised.to_owned(), port, rack: None };
-            let registered = Registered::new(&leader, NodeId::new(1), format!("{peer}:1"), None);
+            let registered = Registration::new(&leader, NodeId::new(1), format!("{peer}:1"), None);
             let from =
                 |controller_id| Response::Metadata(MetadataResponse { controller_id, ..Default::default() });
-            let serving = tokio::spawn(async move {
+            let context = tokio::spawn(async move {
                 let mut stream = listener.accept().await.0.stream;
                 let mut frame = vec![0; stream.read_u32().await? as usize];
                 stream.read_exact(&mut frame).await?;
@@ -122,9 +122,9 @@ mod tests {
                 stream.write_all(&from(1).encode(&header).concat()).await
             });
             let request = Request::Metadata(MetadataRequest::default());
-            let forwarding = Forwarding { leader, request, fallback: from(-1) };
+            let forwarding = ForwardedRequest { leader, request, fallback: from(-1) };
             assert_eq!(forward(forwarding, Some(registered), METADATA).await, from(1));
-            serving.await??;
+            context.await??;
         }
         Ok(())
     }

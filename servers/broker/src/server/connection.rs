@@ -1,4 +1,4 @@
-//! One connection: requests are decoded and handed over in their order, and answered in that.
+//! A client connection. Requests are pipelined, and responses are written in request order.
 
 mod admission;
 
@@ -16,61 +16,61 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::admission::Refusals;
-use super::fetches::{Fetched, Fetcher};
+use super::fetches::{FetchOutcome, Fetcher};
 use super::frames;
 use super::owner::Event;
 use crate::core::log::PartitionId;
-use crate::core::{Answer, Asked, Forwarding, Lookup, RequestId};
+use crate::core::{Answer, ClientRequest, ForwardedRequest, Lookup, RequestId};
 use crate::server::client;
-use crate::server::registry::Registered;
+use crate::server::registry::Registration;
 use crate::storage::Store;
 use crate::wire::admin::{DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic};
 use crate::wire::meta::{ApiVersion, ApiVersionsResponse};
 use crate::wire::records::{ListOffsetsResponse, ProduceRequest};
-use crate::wire::{ErrorCode, Header, Key, Request, Response, Unanswerable};
+use crate::wire::{ErrorCode, Header, Key, Request, RequestError, Response};
 
-/// Requests of a connection that wait for their answers. Beyond it, nothing more is read.
-const MAX_WAITING: usize = 64;
+/// Maximum number of in-flight requests per connection. At the limit, reading pauses.
+const MAX_IN_FLIGHT: usize = 64;
 
-/// The same for the bytes of its produce requests. It is the backpressure on a throttled producer.
+/// The same limit for the bytes of produce requests. It is the backpressure on a throttled producer.
 const MAX_PRODUCED_BYTES: u32 = 16 << 20;
 
-/// Requests whose batches are opened at the same time. Each may decompress one; others wait.
+/// Maximum number of requests whose batches are decoded concurrently. Each may decompress a batch.
 const DECODERS: usize = 8;
 
 /// A connection without a request for this long is closed, as by Kafka's `connections.max.idle.ms`.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Why a connection ends that its client did not close.
+/// Why a connection ended without the client closing it.
 #[derive(Debug, Error)]
-pub(super) enum Ended {
+pub(super) enum CloseReason {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Unanswerable(#[from] Unanswerable),
+    RequestError(#[from] RequestError),
     #[error("{0}")]
-    Told(String),
-    #[error("the consumer does not take its records, and others need their memory")]
+    Requested(String),
+    #[error("slow consumer: its response holds memory that other fetches need")]
     SlowConsumer,
-    #[error("the broker stops")]
+    #[error("the broker is shutting down")]
     Stopping,
 }
 
 /// The parts that all connections share.
 #[derive(Clone, Debug)]
-pub(super) struct Serving {
+pub(super) struct ConnectionContext {
     events: mpsc::Sender<Event>,
     store: Arc<Store>,
     pub(super) stopping: CancellationToken,
     large_frames: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
     fetcher: Fetcher,
-    /// The brokers that are registered; `None` if this one is alone.
-    brokers: Option<watch::Receiver<BTreeMap<i32, Registered>>>,
+    /// The registered brokers; `None` if standalone.
+    brokers: Option<watch::Receiver<BTreeMap<i32, Registration>>>,
 }
 
-/// A request on its way.
-struct Waiting {
+/// A request that awaits its response.
+struct InFlight {
     header: Header,
     answer: Reply,
     refusals: Refusals,
@@ -79,15 +79,15 @@ struct Waiting {
 }
 
 enum Reply {
-    Awaited(oneshot::Receiver<Answer>),
-    Known(Response),
+    Pending(oneshot::Receiver<Answer>),
+    Ready(Response),
 }
 
-impl Serving {
+impl ConnectionContext {
     pub(super) fn new(
         events: mpsc::Sender<Event>,
         store: Arc<Store>,
-        brokers: Option<watch::Receiver<BTreeMap<i32, Registered>>>,
+        brokers: Option<watch::Receiver<BTreeMap<i32, Registration>>>,
         stopping: CancellationToken,
     ) -> Self {
         let large_frames = Arc::new(Semaphore::new(frames::LARGE_FRAMES_BYTES));
@@ -96,16 +96,16 @@ impl Serving {
         Self { events, store, stopping, large_frames, decoders, fetcher, brokers }
     }
 
-    pub(super) async fn serve(self, stream: TcpStream, host: IpAddr) -> Result<(), Ended> {
+    pub(super) async fn serve(self, stream: TcpStream, host: IpAddr) -> Result<(), CloseReason> {
         let (reader, writer) = stream.into_split();
-        let (to_writer, waiting) = mpsc::channel(MAX_WAITING);
-        let writing = self.clone().write(writer, waiting);
+        let (to_writer, in_flight) = mpsc::channel(MAX_IN_FLIGHT);
+        let writing = self.clone().write(writer, in_flight);
         let reading = self.read(reader, host, to_writer);
         tokio::pin!(writing, reading);
         tokio::select! {
-            // Requests that came before are still answered.
+            // Requests already received are still completed.
             read = &mut reading => match read {
-                Err(Ended::Io(error)) if error.kind() != io::ErrorKind::InvalidData => Err(error.into()),
+                Err(CloseReason::Io(error)) if error.kind() != io::ErrorKind::InvalidData => Err(error.into()),
                 read => writing.await.and(read),
             },
             written = &mut writing => written,
@@ -116,8 +116,8 @@ impl Serving {
         &self,
         mut reader: OwnedReadHalf,
         host: IpAddr,
-        to_writer: mpsc::Sender<Waiting>,
-    ) -> Result<(), Ended> {
+        to_writer: mpsc::Sender<InFlight>,
+    ) -> Result<(), CloseReason> {
         let mut client: Arc<str> = Arc::from("");
         let window = Arc::new(Semaphore::new(MAX_PRODUCED_BYTES as usize));
         let mut idle = IdleTimer::new(IDLE_TIMEOUT);
@@ -134,7 +134,7 @@ impl Serving {
             if name != &*client {
                 client = Arc::from(name);
             }
-            let waiting = match request {
+            let in_flight = match request {
                 Some(request) => {
                     let (request, refusals) = match request {
                         Request::Produce(request) => {
@@ -145,7 +145,7 @@ impl Serving {
                     };
                     let produces = request.key() == Key::Produce;
                     let (reply, answer) = oneshot::channel();
-                    let asked = Asked {
+                    let incoming = ClientRequest {
                         id: RequestId(0),
                         version: header.version,
                         client: Arc::clone(&client),
@@ -153,23 +153,23 @@ impl Serving {
                         entropy: rand::random(),
                         request,
                     };
-                    let event = Event::Asked { asked: Box::new(asked), reply };
-                    self.events.send(event).await.map_err(|_| Ended::Stopping)?;
+                    let event = Event::Request { incoming: Box::new(incoming), reply };
+                    self.events.send(event).await.map_err(|_| CloseReason::Stopping)?;
                     let produced = match produces {
                         true => Arc::clone(&window).acquire_many_owned(bytes).await.ok(),
                         false => None,
                     };
-                    Waiting { header, answer: Reply::Awaited(answer), refusals, produced }
+                    InFlight { header, answer: Reply::Pending(answer), refusals, produced }
                 }
-                // It asks in a version of the future, and understands the first one.
-                None => Waiting {
+                // The `ApiVersions` version is unsupported. Every client understands a version 0 response.
+                None => InFlight {
                     header: Header { version: 0, ..header },
-                    answer: Reply::Known(too_new()),
+                    answer: Reply::Ready(unsupported_version()),
                     refusals: Refusals::default(),
                     produced: None,
                 },
             };
-            if to_writer.send(waiting).await.is_err() {
+            if to_writer.send(in_flight).await.is_err() {
                 return Ok(());
             }
         }
@@ -178,12 +178,12 @@ impl Serving {
     async fn write(
         self,
         mut writer: OwnedWriteHalf,
-        mut waiting: mpsc::Receiver<Waiting>,
-    ) -> Result<(), Ended> {
-        while let Some(Waiting { header, answer, refusals, produced: _produced }) = waiting.recv().await {
+        mut in_flight: mpsc::Receiver<InFlight>,
+    ) -> Result<(), CloseReason> {
+        while let Some(InFlight { header, answer, refusals, produced: _produced }) = in_flight.recv().await {
             let mut answer = match answer {
-                Reply::Known(response) => Answer::Message(response),
-                Reply::Awaited(answer) => answer.await.map_err(|_| Ended::Stopping)?,
+                Reply::Ready(response) => Answer::Message(response),
+                Reply::Pending(answer) => answer.await.map_err(|_| CloseReason::Stopping)?,
             };
             let mut share = None;
             let response = loop {
@@ -191,21 +191,21 @@ impl Serving {
                     Answer::Message(response) => break Some(response),
                     Answer::Nothing => break None,
                     Answer::Forward(request) => break Some(self.forward(*request, header.version).await),
-                    Answer::Close(reason) => return Err(Ended::Told(reason)),
+                    Answer::Close(reason) => return Err(CloseReason::Requested(reason)),
                     Answer::Offsets(response, lookups) => {
                         break Some(self.offsets(response, lookups).await?);
                     }
                     Answer::LogDirs(topics, ids) => break Some(self.log_dirs(topics, &ids)),
-                    Answer::Fetch(fetching) => match self.fetcher.fetch(*fetching, header.version).await? {
-                        Fetched::Answer(response, held) => {
+                    Answer::Fetch(plan) => match self.fetcher.fetch(*plan, header.version).await? {
+                        FetchOutcome::Answer(response, held) => {
                             share = held;
                             break Some(response);
                         }
-                        Fetched::Unfilled(asked) => {
+                        FetchOutcome::DelayedFetch(incoming) => {
                             let (reply, again) = oneshot::channel();
-                            let event = Event::Unfilled { asked, reply };
-                            self.events.send(event).await.map_err(|_| Ended::Stopping)?;
-                            answer = again.await.map_err(|_| Ended::Stopping)?;
+                            let event = Event::DelayedFetch { incoming, reply };
+                            self.events.send(event).await.map_err(|_| CloseReason::Stopping)?;
+                            answer = again.await.map_err(|_| CloseReason::Stopping)?;
                         }
                     },
                 }
@@ -215,18 +215,18 @@ impl Serving {
             tokio::select! {
                 biased;
                 written = frames::write(&mut writer, response.encode(&header).into()) => written?,
-                () = self.fetcher.too_slow(), if share.is_some() => return Err(Ended::SlowConsumer),
+                () = self.fetcher.too_slow(), if share.is_some() => return Err(CloseReason::SlowConsumer),
             }
         }
         Ok(())
     }
 
-    async fn forward(&self, forwarding: Forwarding, version: i16) -> Response {
+    async fn forward(&self, forwarding: ForwardedRequest, version: i16) -> Response {
         let leader = self.brokers.as_ref().and_then(|all| all.borrow().get(&forwarding.leader.id).cloned());
         client::forward(forwarding, leader, version).await
     }
 
-    async fn validate(&self, request: ProduceRequest) -> Result<(ProduceRequest, Refusals), Ended> {
+    async fn validate(&self, request: ProduceRequest) -> Result<(ProduceRequest, Refusals), CloseReason> {
         if admission::is_cheap(&self.store, &request) {
             return Ok(admission::validate(&self.store, request));
         }
@@ -234,14 +234,17 @@ impl Serving {
         self.decode(move || admission::validate(&store, request)).await
     }
 
-    /// Runs work that opens batches.
-    async fn decode<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Ended> {
+    /// Runs work that decodes batches on a blocking thread.
+    async fn decode<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CloseReason> {
         let permit = Arc::clone(&self.decoders).acquire_owned().await;
         let done = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             work()
         });
-        done.await.map_err(|_| Ended::Stopping)
+        done.await.map_err(|_| CloseReason::Stopping)
     }
 
     fn log_dirs(&self, mut topics: Vec<DescribeLogDirsTopic>, ids: &[PartitionId]) -> Response {
@@ -262,7 +265,7 @@ impl Serving {
         &self,
         mut response: ListOffsetsResponse,
         lookups: Vec<Lookup>,
-    ) -> Result<Response, Ended> {
+    ) -> Result<Response, CloseReason> {
         let store = Arc::clone(&self.store);
         let found = self.decode(move || {
             for Lookup { at, partition, time_ms, start } in lookups {
@@ -271,7 +274,7 @@ impl Serving {
                     Ok(Some((offset, time_ms))) => (place.offset, place.timestamp) = (offset, time_ms),
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::warn!("cannot look for a time: {error}");
+                        tracing::warn!("cannot look up an offset by timestamp: {error}");
                         place.error_code = ErrorCode::KafkaStorageError.number();
                     }
                 }
@@ -282,7 +285,7 @@ impl Serving {
     }
 }
 
-fn too_new() -> Response {
+fn unsupported_version() -> Response {
     let own: ApiVersion = Key::ApiVersions.offer();
     let error_code = ErrorCode::UnsupportedVersion.number();
     Response::ApiVersions(ApiVersionsResponse { error_code, api_keys: vec![own], ..Default::default() })

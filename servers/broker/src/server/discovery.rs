@@ -1,4 +1,4 @@
-//! The other brokers: how this one finds them, and listens to them.
+//! Joins the cluster: registers this broker, and binds its peer port.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,63 +13,63 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Cluster, StartError};
 use crate::core::Broker;
-use crate::server::registry::{Registered, Registry};
-use crate::storage::data_dir::{First, Home};
+use crate::server::registry::{Registration, Registry};
+use crate::storage::data_dir::{DataDir, InitialMembers};
 
-/// How often a broker says that it waits for others.
+/// How often a broker logs that it is waiting for the others.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// The way to other brokers.
+/// The result of joining the cluster.
 #[derive(Debug)]
-pub(super) struct Others {
-    /// Those that are registered.
-    pub(super) brokers: watch::Receiver<BTreeMap<i32, Registered>>,
-    /// Where they reach this one.
+pub(super) struct Discovery {
+    /// The registered brokers.
+    pub(super) brokers: watch::Receiver<BTreeMap<i32, Registration>>,
+    /// The peer port.
     pub(super) listener: Listener,
     pub(super) stopping: CancellationToken,
 }
 
-/// Registers this broker, and waits until the first members are known.
-pub(super) async fn find(
-    home: &mut Home,
+/// Registers this broker, and waits until the initial members are known.
+pub(super) async fn join(
+    data_dir: &mut DataDir,
     cluster: &Cluster,
     host: IpAddr,
     (me, page_port): (&Broker, Option<u16>),
     tasks: &Tasks,
     stopping: CancellationToken,
-) -> Result<Others, StartError> {
-    quorumkv_connect::persist_in(home.path().join(quorumkv_connect::ADDRESSES_FILE));
+) -> Result<Discovery, StartError> {
+    quorumkv_connect::persist_in(data_dir.path().join(quorumkv_connect::ADDRESSES_FILE));
     let listener = Listener::bind(host, cluster.peer_port)?;
     let port = listener.address().port();
     let peer_host = cluster.peer_host.as_ref().unwrap_or(&me.host);
-    let registered = Registered::new(me, home.node(), format!("{peer_host}:{port}"), page_port);
+    let registered = Registration::new(me, data_dir.node(), format!("{peer_host}:{port}"), page_port);
     let (servers, root) = (cluster.servers.clone(), cluster.root.clone());
     let (to_brokers, brokers) = watch::channel(BTreeMap::new());
     let (to_first, mut first) = watch::channel(None);
-    let known = home.identity.first.as_ref();
+    let known = data_dir.identity.first.as_ref();
     let known = known.map(|first| (ClusterId::new(first.cluster), first.configuration()));
     let registry = Registry { servers, root, me: registered, known };
     tasks.spawn(registry.run(cluster.size, to_brokers, to_first, stopping.clone()));
-    if home.identity.first.is_none() {
+    if data_dir.identity.first.is_none() {
         let mut report = interval(REPORT);
         let (id, members) = loop {
             tokio::select! {
                 known = first.wait_for(Option::is_some) => match known {
-                    Ok(known) => break known.clone().unwrap_or_else(|| unreachable!("it was looked at")),
-                    Err(_) => return Err(StartError::Ended("the registry has ended".to_owned())),
+                    Ok(known) => break known.clone().unwrap_or_else(|| unreachable!("the value was awaited")),
+                    Err(_) => return Err(StartError::Aborted("the registry task has stopped".to_owned())),
                 },
                 _ = report.tick() => {
                     let registered = brokers.borrow().len();
-                    tracing::info!(registered, of = cluster.size, "waits for the brokers that begin the cluster");
+                    tracing::info!(registered, of = cluster.size, "waiting for the initial brokers");
                 }
             }
         };
-        // A broker that joined later has no vote before the log gives it one, so it begins with only the
-        // others as members.
-        let is_founder = members.is_voter(home.node());
-        let members = members.voters.into_iter().filter(|voter| is_founder || voter.node != home.node());
+        // A broker that joins later is not a voter until the log promotes it, so its initial configuration
+        // has only the others.
+        let is_founder = members.is_voter(data_dir.node());
+        let members = members.voters.into_iter().filter(|voter| is_founder || voter.node != data_dir.node());
         let members = members.map(|voter| (voter.node.get(), voter.address)).collect();
-        home.remember(First { cluster: id.get(), members })?;
+        data_dir.save_initial_members(InitialMembers { cluster: id.get(), members })?;
     }
-    Ok(Others { brokers, listener, stopping })
+    Ok(Discovery { brokers, listener, stopping })
 }

@@ -1,7 +1,7 @@
 //! Reads the records for fetches, within one memory budget for all connections.
 //!
-//! An answer takes a fraction of what is left of the budget. So answers get shorter while many consumers are
-//! slow to take theirs, and fetches wait only when nothing is left.
+//! A response takes a fraction of the remaining budget. So responses shrink while many consumers are slow,
+//! and fetches wait only when the budget is exhausted.
 
 use std::io;
 use std::sync::Arc;
@@ -10,20 +10,20 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use crate::core::{Asked, Fetching};
+use crate::core::{ClientRequest, FetchPlan};
 use crate::storage::Store;
 use crate::wire::records::FetchResponse;
 use crate::wire::{ErrorCode, Response};
 
-/// The records in all answers that are being read or sent.
+/// The budget for the records of all responses that are being read or sent.
 const BUDGET_BYTES: usize = 256 << 20;
 
-/// An answer may take this fraction of the budget that is left, and at least so many bytes.
+/// A response may take this fraction of the remaining budget, and at least the minimum share.
 const SHARE_DIVISOR: usize = 8;
 const MIN_SHARE_BYTES: usize = 1 << 20;
 
-/// A consumer that has not taken its answer after this time is disconnected if less than so many bytes of the
-/// budget are left.
+/// A consumer that has not read its response after this time is disconnected if less than `SCARCE_BYTES` of
+/// the budget remain.
 const SLOW_CONSUMER: Duration = Duration::from_secs(10);
 const SCARCE_BYTES: usize = 16 << 20;
 
@@ -39,20 +39,20 @@ pub(super) struct Fetcher {
 
 /// The outcome of a fetch.
 #[derive(Debug)]
-pub(super) enum Fetched {
-    /// The answer, and the share of the budget that it holds until it is sent.
+pub(super) enum FetchOutcome {
+    /// The response, and the share of the budget that it holds until it is sent.
     Answer(Response, Option<OwnedSemaphorePermit>),
     /// Fewer bytes are available than the client waits for.
-    Unfilled(Box<Asked>),
+    DelayedFetch(Box<ClientRequest>),
 }
 
 /// The outcome of the reads of one fetch.
-enum Filled {
+enum FillOutcome {
     Done {
         bytes: usize,
         available: usize,
     },
-    /// The first batch, which is sent whatever its length is, needs a share of so many bytes.
+    /// The first batch is sent regardless of its size, and needs a share of this many bytes.
     Needs(usize),
 }
 
@@ -61,34 +61,36 @@ impl Fetcher {
         Self { store, budget: Arc::new(Semaphore::new(BUDGET_BYTES)) }
     }
 
-    /// Reads what a fetch of this version has found.
-    pub(super) async fn fetch(&self, mut fetching: Fetching, version: i16) -> io::Result<Fetched> {
-        if fetching.reads.is_empty() {
-            return Ok(Fetched::Answer(Response::Fetch(fetching.response), None));
+    /// Performs the reads of a fetch.
+    pub(super) async fn fetch(&self, mut plan: FetchPlan, version: i16) -> io::Result<FetchOutcome> {
+        if plan.reads.is_empty() {
+            return Ok(FetchOutcome::Answer(Response::Fetch(plan.response), None));
         }
-        let wanted = fetching.reads.iter().map(|read| read.max_bytes).fold(0, usize::saturating_add);
+        let wanted = plan.reads.iter().map(|read| read.max_bytes).fold(0, usize::saturating_add);
         let fraction = (self.budget.available_permits() / SHARE_DIVISOR).max(MIN_SHARE_BYTES);
-        let mut share_bytes = wanted.min(fetching.max_bytes).min(fraction);
+        let mut share_bytes = wanted.min(plan.max_bytes).min(fraction);
         loop {
             let permits = u32::try_from(share_bytes).map_err(io::Error::other)?;
             let share =
                 Arc::clone(&self.budget).acquire_many_owned(permits).await.map_err(io::Error::other)?;
             let store = Arc::clone(&self.store);
-            let read = move || (fill(&store, &mut fetching, share_bytes, version), fetching, share);
+            let read = move || (fill(&store, &mut plan, share_bytes, version), plan, share);
             let (filled, returned, mut share) = tokio::task::spawn_blocking(read).await?;
             match filled {
-                Filled::Needs(bytes) => (fetching, share_bytes) = (returned, bytes),
-                Filled::Done { bytes, available } => {
-                    return Ok(match returned.unfilled {
-                        Some((least, asked)) if available < least => Fetched::Unfilled(asked),
-                        _ => Fetched::Answer(Response::Fetch(returned.response), share.split(bytes)),
+                FillOutcome::Needs(bytes) => (plan, share_bytes) = (returned, bytes),
+                FillOutcome::Done { bytes, available } => {
+                    return Ok(match returned.delayed {
+                        Some((min_bytes, incoming)) if available < min_bytes => {
+                            FetchOutcome::DelayedFetch(incoming)
+                        }
+                        _ => FetchOutcome::Answer(Response::Fetch(returned.response), share.split(bytes)),
                     });
                 }
             }
         }
     }
 
-    /// Returns when an answer that is being sent has held its share for too long.
+    /// Returns when a response that is being sent has held its share for too long.
     pub(super) async fn too_slow(&self) {
         sleep(SLOW_CONSUMER).await;
         while self.budget.available_permits() >= SCARCE_BYTES {
@@ -97,40 +99,40 @@ impl Fetcher {
     }
 }
 
-/// Puts records of at most `share` bytes into the answer. As in Kafka, the bytes that are available count up
-/// to the limit of each partition, whether whole batches fill that or not. Blocks.
-fn fill(store: &Store, fetching: &mut Fetching, share: usize, version: i16) -> Filled {
+/// Reads at most `share` bytes of records into the response. As in Kafka, the available bytes count up to
+/// each partition's limit, regardless of batch boundaries. Blocks.
+fn fill(store: &Store, plan: &mut FetchPlan, share: usize, version: i16) -> FillOutcome {
     let (mut bytes, mut available) = (0, 0_usize);
-    for read in &fetching.reads {
-        let left = share.min(fetching.max_bytes).saturating_sub(bytes);
+    for read in &plan.reads {
+        let left = share.min(plan.max_bytes).saturating_sub(bytes);
         let mut found = store.read_within(read.partition, read.offset, left.min(read.max_bytes));
         if let Ok(first) = &found
             && bytes == 0
             && first.batches.len() < first.first_bytes
         {
             if first.first_bytes > share {
-                return Filled::Needs(first.first_bytes);
+                return FillOutcome::Needs(first.first_bytes);
             }
             found = store.read_within(read.partition, read.offset, first.first_bytes);
         }
         let Ok(found) = found else {
-            refuse(&mut fetching.response, read.at, version);
+            refuse(&mut plan.response, read.at, version);
             available = usize::MAX;
             continue;
         };
         bytes += found.batches.len();
         let within = usize::try_from(found.available).unwrap_or(usize::MAX).min(read.max_bytes);
         available = available.saturating_add(within.max(found.batches.len()));
-        fetching.response.responses[read.at.0].partitions[read.at.1].records = Some(found.batches);
+        plan.response.responses[read.at.0].partitions[read.at.1].records = Some(found.batches);
         if found.first_bytes > left {
-            // The answer is full, so waiting would add nothing.
-            return Filled::Done { bytes, available: usize::MAX };
+            // The response is full, so waiting would add nothing.
+            return FillOutcome::Done { bytes, available: usize::MAX };
         }
     }
-    Filled::Done { bytes, available }
+    FillOutcome::Done { bytes, available }
 }
 
-/// Gives one partition an error that clients retry. Its damage is logged and repaired meanwhile.
+/// Fails one partition with a retriable error. Meanwhile the damage is logged and repaired.
 fn refuse(response: &mut FetchResponse, (topic, partition): (usize, usize), version: i16) {
     let is_known = version >= STORAGE_ERROR_SINCE;
     let error = if is_known { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower };
@@ -143,7 +145,7 @@ mod tests {
 
     use super::*;
     use crate::core::{Read, RequestId};
-    use crate::storage::tests::{Data, ID};
+    use crate::storage::tests::{ID, TestStore};
     use crate::wire::Request;
     use crate::wire::records::{FetchRequest, FetchableTopicResponse, PartitionData};
 
@@ -151,21 +153,22 @@ mod tests {
     async fn fetch(
         fetcher: &Fetcher,
         offsets: &[i64],
-        (least, most): (usize, usize),
+        (min_bytes, max_bytes): (usize, usize),
     ) -> Option<(Vec<(i16, usize)>, Option<OwnedSemaphorePermit>)> {
         let partitions = vec![PartitionData::default(); offsets.len()];
         let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
-        let read = |(at, &offset)| Read { at: (0, at), partition: ID, offset, max_bytes: most };
+        let read = |(at, &offset)| Read { at: (0, at), partition: ID, offset, max_bytes: max_bytes };
         let (request, host) = (Request::Fetch(FetchRequest::default()), Ipv4Addr::LOCALHOST.into());
-        let asked = Asked { id: RequestId(1), version: 11, client: "".into(), host, entropy: 0, request };
-        let fetching = Fetching {
+        let incoming =
+            ClientRequest { id: RequestId(1), version: 11, client: "".into(), host, entropy: 0, request };
+        let plan = FetchPlan {
             response: FetchResponse { responses, ..Default::default() },
             reads: offsets.iter().enumerate().map(read).collect(),
             max_bytes: 50 << 20,
-            unfilled: Some((least, Box::new(asked))),
+            delayed: Some((min_bytes, Box::new(incoming))),
         };
-        let Fetched::Answer(Response::Fetch(response), share) =
-            fetcher.fetch(fetching, 11).await.expect("read")
+        let FetchOutcome::Answer(Response::Fetch(response), share) =
+            fetcher.fetch(plan, 11).await.expect("read")
         else {
             return None;
         };
@@ -175,7 +178,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_fetch_waits_only_while_too_few_bytes_are_available() {
-        let mut data = Data::new();
+        let mut data = TestStore::new();
         data.append(0..15);
         let fetcher = Fetcher::new(Arc::clone(&data.store));
         for (offset, is_answered) in [(0, true), (9, true), (14, false)] {
@@ -187,8 +190,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_get_shorter_while_others_hold_the_budget() {
-        let mut data = Data::new();
+    async fn responses_shrink_while_others_hold_the_budget() {
+        let mut data = TestStore::new();
         data.append(0..10);
         let fetcher = Fetcher::new(Arc::clone(&data.store));
         let others = u32::try_from(BUDGET_BYTES - (16 << 20)).expect("it fits");
@@ -203,7 +206,7 @@ mod tests {
 
     #[tokio::test]
     async fn damage_fails_only_its_own_read() {
-        let mut data = Data::new();
+        let mut data = TestStore::new();
         data.append(0..12);
         data.flip(1_000);
         let fetcher = Fetcher::new(Arc::clone(&data.store));

@@ -1,4 +1,4 @@
-//! Reads the frames of requests, and writes those of answers.
+//! Reads request frames and writes response frames.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -10,20 +10,20 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// The longest request, as in Kafka.
+/// Maximum request size, as in Kafka.
 const MAX_FRAME: u32 = 100 << 20;
 
-/// Longer requests share [`LARGE_FRAMES_BYTES`], and wait for each other.
+/// Larger requests share the budget [`LARGE_FRAMES_BYTES`].
 const LARGE_FRAME: u32 = 16 << 20;
 pub(super) const LARGE_FRAMES_BYTES: usize = 2 * MAX_FRAME as usize;
 
 /// How long a client may pause within a large request, for which others may be waiting.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Memory for a frame grows with what has come, not with what was promised.
+/// A frame's buffer grows with the bytes received, not with the announced length.
 const STEP: usize = 64 << 10;
 
-/// Slices that are written at once.
+/// Maximum number of slices per vectored write.
 const SLICES: usize = 32;
 
 /// A large frame, which returns its share of the memory when its last slice is dropped.
@@ -49,7 +49,7 @@ pub(super) async fn read(
         Err(error) => return Err(error),
     };
     if length > MAX_FRAME {
-        let problem = format!("a request has {length} bytes, and {MAX_FRAME} are the most");
+        let problem = format!("a request has {length} bytes, and the limit is {MAX_FRAME}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
     }
     let share = match length > LARGE_FRAME {

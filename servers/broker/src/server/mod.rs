@@ -1,4 +1,4 @@
-//! The broker as a server: a task that owns core, log and records, and one for each connection.
+//! The IO around the core: the owner task, one task per connection, discovery and repair.
 
 pub mod client;
 mod connection;
@@ -27,15 +27,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use self::owner::Owner;
-use crate::console::Page;
+use crate::console::Console;
 use crate::console::metrics::{self, Names};
 use crate::core::{Broker, Settings};
-use crate::storage::data_dir::{First, Home, HomeError};
+use crate::storage::data_dir::{DataDir, InitialMembers, OpenError};
 
-/// Requests of all connections that wait for the owner.
+/// Capacity of the queue from all connections to the owner.
 const MAX_EVENTS: usize = 4_096;
 
-/// How long connections may take for what is being answered when the server stops.
+/// How long in-flight requests may take at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The settings of the server.
@@ -45,67 +45,67 @@ pub struct Config {
     pub host: IpAddr,
     /// The port; 0 for any free one.
     pub port: u16,
-    /// Where clients reach this broker, if that is another place.
+    /// The advertised host and port, if they differ from the listen address.
     pub advertised: Option<(String, Option<u16>)>,
-    /// The folder for its data.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Its number.
+    /// The broker id.
     pub id: u8,
-    /// The port of the page; 0 for any free one, `None` for no page.
+    /// The console port; 0 for any free one, `None` for no console.
     pub page_port: Option<u16>,
     /// The port for health and metrics; 0 for any free one.
     pub admin_port: Option<u16>,
-    /// Where it finds others; `None` if it is alone.
+    /// The cluster settings; `None` if standalone.
     pub cluster: Option<Cluster>,
-    /// Where it stands.
+    /// The rack.
     pub rack: Option<String>,
-    /// Whether topics come into being when they are first named.
+    /// Whether topics are created on first use.
     pub auto_create: bool,
-    /// How many partitions a topic has if nobody says.
+    /// The default partition count.
     pub partitions: i32,
-    /// How long a new group waits for more members.
+    /// The initial rebalance delay of a new group.
     pub group_delay: Duration,
     /// How long a group without members keeps its offsets.
     pub offsets_retention: Duration,
-    /// The shortest session timeout that a member of a group may ask for.
+    /// Minimum session timeout of a group member.
     pub min_session_timeout: Duration,
-    /// The most connections.
+    /// Maximum number of client connections.
     pub max_connections: usize,
 }
 
-/// How a broker finds others.
+/// The settings of a clustered broker.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// ZooKeeper's servers.
     pub servers: ConnectString,
-    /// The prefix of all znodes: nothing, or a path.
+    /// The chroot: empty, or a path.
     pub root: String,
-    /// How many brokers begin together.
+    /// The number of brokers that bootstrap the cluster.
     pub size: usize,
-    /// Where others reach this one, if that is not where clients do.
+    /// The host advertised to peers, if it differs from that for clients.
     pub peer_host: Option<String>,
     /// The port for other brokers; 0 for any free one.
     pub peer_port: u16,
 }
 
-/// Why the server does not start.
+/// Why the server failed to start.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] HomeError),
+    DataDir(#[from] OpenError),
     /// The log cannot be used.
     #[error("the log cannot be used: {0}")]
     Log(#[from] OpenLogError),
     /// The records or the checkpoint cannot be used.
     #[error("the records cannot be used: {0}")]
     Records(io::Error),
-    /// The port cannot be used.
+    /// A port cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// It ended before it served anybody.
+    /// Startup was aborted.
     #[error("{0}")]
-    Ended(String),
+    Aborted(String),
 }
 
 /// A running server.
@@ -122,12 +122,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the data, and serves clients from the moment at which this returns.
+    /// Opens the data directory. The server accepts clients once this returns.
     ///
     /// # Errors
     /// [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let mut home = Home::open(&config.data_dir, config.id)?;
+        let mut data_dir = DataDir::open(&config.data_dir, config.id)?;
         let listener = Listener::bind(config.host, config.port)?;
         let page_listener = config.page_port.map(|port| Listener::bind(config.host, port)).transpose()?;
         let admin_listener = config.admin_port.map(|port| Listener::bind(config.host, port)).transpose()?;
@@ -146,10 +146,10 @@ impl Server {
             let routes = metrics::routes(view.clone(), Names::Shown);
             tasks.spawn(quorumkv_server::admin::serve(listener, routes, stopping.clone()));
         }
-        let others = match &config.cluster {
+        let discovery = match &config.cluster {
             Some(cluster) => {
-                let others = discovery::find(
-                    &mut home,
+                let discovery = discovery::join(
+                    &mut data_dir,
                     cluster,
                     config.host,
                     (&me, page_port),
@@ -157,24 +157,24 @@ impl Server {
                     stopping.clone(),
                 )
                 .await?;
-                Some(others)
+                Some(discovery)
             }
-            None if home.identity.first.as_ref().is_some_and(|first| first.members.len() > 1) => {
-                return Err(StartError::Ended(
-                    "this data directory belongs to a cluster: give --zookeeper".to_owned(),
+            None if data_dir.identity.first.as_ref().is_some_and(|first| first.members.len() > 1) => {
+                return Err(StartError::Aborted(
+                    "this data directory belongs to a cluster: --zookeeper is required".to_owned(),
                 ));
             }
             None => {
-                if home.identity.first.is_none() {
-                    let members = vec![(home.identity.node, "localhost:0".to_owned())];
-                    home.remember(First { cluster: rand::random(), members })?;
+                if data_dir.identity.first.is_none() {
+                    let members = vec![(data_dir.identity.node, "localhost:0".to_owned())];
+                    data_dir.save_initial_members(InitialMembers { cluster: rand::random(), members })?;
                 }
                 None
             }
         };
         let settings = Settings {
             me,
-            cluster: home.identity.first.as_ref().map(First::name).unwrap_or_default(),
+            cluster: data_dir.identity.first.as_ref().map(InitialMembers::name).unwrap_or_default(),
             auto_create: config.auto_create,
             partitions: config.partitions,
             offsets_retention_ms: u64::try_from(config.offsets_retention.as_millis()).unwrap_or(u64::MAX),
@@ -186,16 +186,18 @@ impl Server {
         let (ready, is_ready) = oneshot::channel();
         let closing = CancellationToken::new();
         let links = closing.clone();
-        let brokers = others.as_ref().map(|others| others.brokers.clone());
+        let brokers = discovery.as_ref().map(|discovery| discovery.brokers.clone());
         let (owner, store) = tokio::task::spawn_blocking(move || {
-            Owner::open(home, settings, others, to_failure, links, to_view)
+            Owner::open(data_dir, settings, discovery, to_failure, links, to_view)
         })
         .await
-        .map_err(|error| StartError::Ended(error.to_string()))??;
+        .map_err(|error| StartError::Aborted(error.to_string()))??;
         let owner = tokio::spawn(owner.run(inbox, ready, closing.clone()));
         if is_ready.await.is_err() {
             let ended = owner.await.map_err(|error| error.to_string()).and_then(|ended| ended);
-            return Err(StartError::Ended(ended.err().unwrap_or_else(|| "the broker has ended".to_owned())));
+            return Err(StartError::Aborted(
+                ended.err().unwrap_or_else(|| "the broker has stopped".to_owned()),
+            ));
         }
         let repairer = repair::Repairer {
             store: Arc::clone(&store),
@@ -204,24 +206,24 @@ impl Server {
         };
         tasks.spawn_until(stopping.clone(), repairer.run());
         if let Some(listener) = page_listener {
-            let page = Page { view, store: Arc::clone(&store), names: Arc::from([name]) };
+            let page = Console { view, store: Arc::clone(&store), names: Arc::from([name]) };
             tasks.spawn(page.serve(listener, stopping.clone()));
         }
-        let serving = connection::Serving::new(events, store, brokers, stopping.clone());
+        let context = connection::ConnectionContext::new(events, store, brokers, stopping.clone());
         let listener = listener.refusing(ConnectionLimit::new(config.max_connections, None));
         tasks.spawn(
-            listener.serve(tasks.clone(), stopping.clone(), move |client| serve(serving.clone(), client)),
+            listener.serve(tasks.clone(), stopping.clone(), move |client| serve(context.clone(), client)),
         );
         Ok(Self { address, page_address, admin_address, failure, stopping, closing, tasks, owner })
     }
 
-    /// Where it listens.
+    /// The client address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where its page is.
+    /// The console address.
     #[must_use]
     pub const fn page_address(&self) -> Option<SocketAddr> {
         self.page_address
@@ -233,36 +235,36 @@ impl Server {
         self.admin_address
     }
 
-    /// Waits until it cannot go on: the reason.
+    /// Waits for a fatal error, and returns its message.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
         match failure.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
-            Err(_) => "the broker has ended".to_owned(),
+            Err(_) => "the broker has stopped".to_owned(),
         }
     }
 
-    /// Answers what was asked, and closes log and records.
+    /// Drains the connections, and closes the log and the store.
     ///
     /// # Errors
-    /// Something could not be written.
+    /// A write failed.
     pub async fn stop(self) -> Result<(), String> {
         self.stopping.cancel();
         if timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some connections did not end in time");
+            tracing::warn!("timed out draining connections");
         }
         self.closing.cancel();
         self.owner.await.map_err(|error| error.to_string())?
     }
 }
 
-/// The address that clients of this machine or of others can connect to.
+/// The default advertised host for a listen address.
 fn reachable(address: IpAddr) -> String {
     if address.is_unspecified() { "localhost".to_owned() } else { address.to_string() }
 }
 
-async fn serve(serving: connection::Serving, Connection { stream, address, .. }: Connection) {
-    if let Err(reason) = serving.serve(stream, address.ip()).await {
+async fn serve(context: connection::ConnectionContext, Connection { stream, address, .. }: Connection) {
+    if let Err(reason) = context.serve(stream, address.ip()).await {
         tracing::info!(%address, "closed a connection: {reason}");
     }
 }

@@ -1,4 +1,4 @@
-//! The task that owns the core, the replica, the log and the records.
+//! The task that owns the core, the replica, the log and the store.
 
 mod cleaner;
 mod cluster;
@@ -7,7 +7,7 @@ mod space;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use quorumkv_node::log::LogOptions;
 use quorumkv_node::member::CHANGE;
@@ -21,102 +21,103 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use self::space::Space;
+use self::space::SpaceMonitor;
 use super::StartError;
-use super::discovery::Others;
+use super::discovery::Discovery;
 use super::peers::PeerListener;
-use super::tasks::Done;
+use super::tasks::TaskResult;
 use crate::console::view::View;
 use crate::core::log::Change;
 use crate::core::state::State;
-use crate::core::{Answer, Asked, Broker, Core, Input, Now, RequestId, Settings};
-use crate::server::registry::Registered;
-use crate::storage::Store;
+use crate::core::{Answer, Broker, ClientRequest, Core, Input, Now, RequestId, Settings};
+use crate::server::registry::Registration;
 use crate::storage::checkpoint::{Checkpoint, Checkpoints};
-use crate::storage::data_dir::{First, Home};
+use crate::storage::data_dir::{DataDir, InitialMembers};
 use crate::storage::transfer;
+use crate::storage::{Store, now_ms};
 use crate::wire::Request;
 
-/// How often waiting fetches and groups are looked at.
+/// Interval of the core's ticks, which expire fetches and group sessions.
 const TICK: Duration = Duration::from_millis(10);
 
-/// How often the replica is told the time.
+/// Interval of the replica's ticks.
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// How often old records are looked for, and the room on the disk.
+/// Interval of retention and free-space checks.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the leader looks for brokers that are to be members.
+/// How often the leader reconciles the members with the registry.
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether people have to see something new.
+/// How often the view for the console and the metrics is refreshed.
 const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A broker that has not heard its leader for this long is not ready.
+/// A broker that has not heard from the leader for this long is not ready.
 const LEADER_SILENCE: Duration = Duration::from_secs(2);
 
-/// Events that are handled before the log gets what they come to.
+/// Maximum number of events handled before their effects are executed.
 const MAX_EVENTS_PER_TURN: usize = 1_024;
 
-/// Messages of other brokers that wait.
+/// Capacity of the queue of peer messages.
 const QUEUED_MESSAGES: usize = 1 << 14;
 
-/// A message of a connection to the owner.
+/// A message from a connection to the owner.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A client wants something.
-    Asked { asked: Box<Asked>, reply: oneshot::Sender<Answer> },
-    /// A fetch has found too little.
-    Unfilled { asked: Box<Asked>, reply: oneshot::Sender<Answer> },
+    /// A client request.
+    Request { incoming: Box<ClientRequest>, reply: oneshot::Sender<Answer> },
+    /// A fetch that found fewer than its `min_bytes`.
+    DelayedFetch { incoming: Box<ClientRequest>, reply: oneshot::Sender<Answer> },
 }
 
-/// See the module.
+/// The state of the owner task.
 pub(super) struct Owner {
     core: Core,
     member: Member<Change>,
     log: LogWriter<Change>,
     store: Arc<Store>,
     checkpoints: Checkpoints,
-    space: Space,
+    space: SpaceMonitor,
     durable: watch::Receiver<PersistId>,
     persisted: PersistId,
     replies: HashMap<RequestId, oneshot::Sender<Answer>>,
-    asked: u64,
+    last_request_id: u64,
     origin: Instant,
     failure: Arc<watch::Sender<Option<String>>>,
-    home: Home,
+    data_dir: DataDir,
     peers: mpsc::Receiver<PeerEvent<Change>>,
-    done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
-    /// The brokers that are registered; `None` if this one is alone.
-    brokers: Option<watch::Receiver<BTreeMap<i32, Registered>>>,
-    /// The brokers and their leader, as the core was last told.
-    told: (Vec<Broker>, Option<i32>),
+    done: (mpsc::Sender<TaskResult>, mpsc::Receiver<TaskResult>),
+    /// The registered brokers; `None` if standalone.
+    brokers: Option<watch::Receiver<BTreeMap<i32, Registration>>>,
+    /// The brokers and the leader, as last reported to the core.
+    reported: (Vec<Broker>, Option<i32>),
     /// Whether this broker has caught up with a leader since its start or its last restore.
     has_caught_up: bool,
-    /// Whether it is a full member.
-    votes: bool,
-    /// For people.
+    /// Whether this broker is a voter.
+    is_voter: bool,
+    /// For the console and the metrics.
     view: watch::Sender<Arc<View>>,
 }
 
 impl Owner {
-    /// Opens log and records. Blocks.
+    /// Opens the log and the store. Blocks.
     pub(super) fn open(
-        home: Home,
+        data_dir: DataDir,
         settings: Settings,
-        others: Option<Others>,
+        discovery: Option<Discovery>,
         failure: watch::Sender<Option<String>>,
         closing: CancellationToken,
         view: watch::Sender<Arc<View>>,
     ) -> Result<(Self, Arc<Store>), StartError> {
         let failed = |problem: io::Error| StartError::Records(problem);
-        transfer::adopt(home.path()).map_err(failed)?;
-        let found = Checkpoint::read(home.path()).map_err(failed)?;
-        let first = home.identity.first.as_ref().map_or(Configuration::UNKNOWN, First::configuration);
+        transfer::adopt(data_dir.path()).map_err(failed)?;
+        let found = Checkpoint::read(data_dir.path()).map_err(failed)?;
+        let first =
+            data_dir.identity.first.as_ref().map_or(Configuration::UNKNOWN, InitialMembers::configuration);
         let Checkpoint { state, files } =
-            found.unwrap_or_else(|| Checkpoint { state: State::first(first), files: Vec::new() });
-        let store = Arc::new(Store::open(&home.records(), &state, files).map_err(failed)?);
-        if let Some(suspect) = others.is_none().then(|| store.take_suspects().pop()).flatten() {
+            found.unwrap_or_else(|| Checkpoint { state: State::new(first), files: Vec::new() });
+        let store = Arc::new(Store::open(&data_dir.records(), &state, files).map_err(failed)?);
+        if let Some(suspect) = discovery.is_none().then(|| store.take_suspects().pop()).flatten() {
             let problem = format!(
                 "{} is missing or too short, and no other broker has a copy",
                 suspect.path().display()
@@ -127,13 +128,13 @@ impl Owner {
         let (to_durable, durable) = watch::channel(PersistId::default());
         let (on_failure, routes) = (Arc::clone(&failure), Arc::new(Routes::default()));
         let options = LogOptions {
-            must_exist: home.has_log(),
+            must_exist: data_dir.has_log(),
             files: wal::Options::default(),
-            retain_bytes: if others.is_some() { RETAINED } else { 0 },
+            retain_bytes: if discovery.is_some() { RETAINED_LOG_BYTES } else { 0 },
             known_durable: 0,
         };
         let (log, recovered) = LogWriter::open(
-            &home.log(),
+            &data_dir.log(),
             options,
             state.applied,
             Arc::clone(&routes),
@@ -144,29 +145,29 @@ impl Owner {
             },
             Arc::new(move |reason: &str| drop(on_failure.send_replace(Some(reason.to_owned())))),
         )?;
-        home.log_exists().map_err(StartError::Home)?;
-        tracing::info!(topics = state.topics.len(), after = recovered.unapplied.len(), "opened the records");
+        data_dir.mark_log_created().map_err(StartError::DataDir)?;
+        tracing::info!(topics = state.topics.len(), after = recovered.unapplied.len(), "opened the store");
         let (to_owner, peers) = mpsc::channel(QUEUED_MESSAGES);
         let links = Peers {
-            me: home.node(),
+            me: data_dir.node(),
             routes,
             address_book: Arc::new(AddressBook::new()),
             events: to_owner,
             tasks: Tasks::default(),
         };
-        let cluster = ClusterId::new(home.identity.first.as_ref().map_or(0, |first| first.cluster));
-        let brokers = others.map(|Others { brokers, listener, stopping }| {
+        let cluster = ClusterId::new(data_dir.identity.first.as_ref().map_or(0, |first| first.cluster));
+        let brokers = discovery.map(|Discovery { brokers, listener, stopping }| {
             let listening = PeerListener { cluster, peers: links.clone(), stopping };
             links.tasks.spawn(listening.run(listener));
             brokers
         });
         let members = Arc::new(Mutex::new(state.members.clone()));
         let member = {
-            // Links to others are opened on the runtime.
+            // Peer links are spawned on the runtime.
             let _entered = tokio::runtime::Handle::current().enter();
             Member::new(&recovered, members, cluster, links, closing)
         };
-        let checkpoints = Checkpoints::new(home.path().to_owned(), Arc::clone(&store), state.applied);
+        let checkpoints = Checkpoints::new(data_dir.path().to_owned(), Arc::clone(&store), state.applied);
         let origin = Instant::now();
         let core = Core::new(state, settings, now(origin));
         let owner = Self {
@@ -175,27 +176,26 @@ impl Owner {
             log,
             store: Arc::clone(&store),
             checkpoints,
-            space: Space::default(),
+            space: SpaceMonitor::default(),
             durable,
             persisted: PersistId::default(),
             replies: HashMap::new(),
-            asked: 0,
+            last_request_id: 0,
             origin,
             failure,
-            home,
+            data_dir,
             peers,
             done: mpsc::channel(MAX_EVENTS_PER_TURN),
             brokers,
-            told: (Vec::new(), None),
+            reported: (Vec::new(), None),
             has_caught_up: false,
-            votes: false,
+            is_voter: false,
             view,
         };
         Ok((owner, store))
     }
 
-    /// Runs until it is told to close, or until something cannot be written. `ready` is told when there is a
-    /// leader.
+    /// Runs until `closing` is cancelled or a write fails. `ready` fires once a leader is known.
     pub(super) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Event>,
@@ -208,7 +208,7 @@ impl Owner {
             ticker
         };
         let (mut tick, mut heartbeat) = (ticker(TICK), ticker(HEARTBEAT));
-        let (mut care, mut arrange, mut look) =
+        let (mut maintenance, mut membership, mut refresh) =
             (ticker(MAINTENANCE_INTERVAL), ticker(MEMBERSHIP_INTERVAL), ticker(VIEW_INTERVAL));
         let mut ready = Some(ready);
         let (mut events, mut messages, mut done) = (Vec::new(), Vec::new(), Vec::new());
@@ -221,7 +221,7 @@ impl Owner {
             tokio::select! {
                 changed = self.durable.changed() => {
                     if changed.is_err() {
-                        break Err("the log has ended".to_owned());
+                        break Err("the log thread has stopped".to_owned());
                     }
                 }
                 _ = self.peers.recv_many(&mut messages, MAX_EVENTS_PER_TURN) => {}
@@ -232,9 +232,9 @@ impl Owner {
                     self.member.handle(replica::Input::Tick);
                     self.report_progress();
                 }
-                _ = care.tick() => self.care(),
-                _ = arrange.tick() => self.arrange(),
-                _ = look.tick(), if self.view.receiver_count() > 0 => self.look(),
+                _ = maintenance.tick() => self.run_maintenance(),
+                _ = membership.tick() => self.reconcile_members(),
+                _ = refresh.tick(), if self.view.receiver_count() > 0 => self.publish_view(),
                 () = closing.cancelled() => break Ok(()),
                 failed = failure.wait_for(Option::is_some) => {
                     break Err(failed.map(|reason| reason.clone().unwrap_or_default()).unwrap_or_default());
@@ -250,8 +250,8 @@ impl Owner {
                 self.report_progress();
             }
             let worked = done.drain(..).try_for_each(|done| self.on_done(done));
-            events.drain(..).for_each(|event| self.take_in(event));
-            if let Err(error) = worked.and_then(|()| self.carry_out()) {
+            events.drain(..).for_each(|event| self.on_event(event));
+            if let Err(error) = worked.and_then(|()| self.execute_effects()) {
                 break Err(format!("records cannot be written: {error}"));
             }
             if (self.core.leads() || self.member.leader().is_some())
@@ -267,25 +267,25 @@ impl Owner {
     }
 
     async fn close(self, ended: Result<(), String>) -> Result<(), String> {
-        let Self { core, log, checkpoints, failure, home, .. } = self;
+        let Self { core, log, checkpoints, failure, data_dir, .. } = self;
         if let Err(reason) = &ended {
             failure.send_replace(Some(reason.clone()));
         }
-        let is_well = ended.is_ok();
+        let is_healthy = ended.is_ok();
         let closed = tokio::task::spawn_blocking(move || {
             log.close();
-            // After a failure nothing is certain of the files. The log has it all.
-            let closed = if is_well { checkpoints.close(core.state()) } else { Ok(()) };
-            drop(home);
+            // After a failure the segments cannot be trusted. The next start replays the log.
+            let closed = if is_healthy { checkpoints.close(core.state()) } else { Ok(()) };
+            drop(data_dir);
             closed
         });
         let closed = closed.await.map_err(|error| error.to_string())?;
-        ended.and(closed.map_err(|error| format!("the last checkpoint cannot be made: {error}")))
+        ended.and(closed.map_err(|error| format!("cannot write the final checkpoint: {error}")))
     }
 
-    fn take_in(&mut self, event: Event) {
-        if let Event::Asked { asked, .. } = &event
-            && let Request::Produce(request) = &asked.request
+    fn on_event(&mut self, event: Event) {
+        if let Event::Request { incoming, .. } = &event
+            && let Request::Produce(request) = &incoming.request
         {
             let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
             let batches = partitions.filter_map(|partition| partition.records.as_ref());
@@ -294,29 +294,33 @@ impl Owner {
                 self.measure_space();
             }
         }
-        self.asked += 1;
-        let id = RequestId(self.asked);
+        self.last_request_id += 1;
+        let id = RequestId(self.last_request_id);
         let (input, reply) = match event {
-            Event::Asked { asked, reply } => (Input::Asked(Box::new(Asked { id, ..*asked })), reply),
-            Event::Unfilled { asked, reply } => (Input::Unfilled(Box::new(Asked { id, ..*asked })), reply),
+            Event::Request { incoming, reply } => {
+                (Input::Request(Box::new(ClientRequest { id, ..*incoming })), reply)
+            }
+            Event::DelayedFetch { incoming, reply } => {
+                (Input::DelayedFetch(Box::new(ClientRequest { id, ..*incoming })), reply)
+            }
         };
         self.replies.insert(id, reply);
         self.core.handle(now(self.origin), input);
     }
 
-    /// Carries out what core and replica want, until there is nothing more.
-    fn carry_out(&mut self) -> io::Result<()> {
+    /// Executes the effects of the core and the replica until neither produces more.
+    fn execute_effects(&mut self) -> io::Result<()> {
         loop {
             let effects = self.core.flush();
             for (id, answer) in effects.answers {
                 if let Some(reply) = self.replies.remove(&id) {
-                    // The client may be gone.
+                    // The client may have disconnected.
                     let _ = reply.send(answer);
                 }
             }
-            self.have_made(effects.missing);
+            self.forward_topic_creation(effects.missing);
             self.member.propose(effects.log);
-            if let Some(number) = effects.settle {
+            if let Some(number) = effects.read_index {
                 self.member.sync(number);
             }
             let effects = self.member.flush();
@@ -327,39 +331,39 @@ impl Owner {
                 self.checkpoints.logged(bytes as u64);
                 self.log.submit(&effects.log, effects.persist, effects.when_durable);
             }
-            let mut is_told = !effects.apply.is_empty();
+            let mut has_new_input = !effects.apply.is_empty();
             for entry in effects.apply {
                 self.apply(entry)?;
             }
             for (token, reply) in effects.replies {
                 if token == CHANGE {
-                    tracing::debug!(?reply, "the change of the members was answered");
+                    tracing::debug!(?reply, "membership change completed");
                 } else {
-                    let is_certain = matches!(reply, replica::Reply::Ready);
-                    self.core.handle(now(self.origin), Input::Settled(token.0, is_certain));
-                    is_told = true;
+                    let is_confirmed = matches!(reply, replica::Reply::Ready);
+                    self.core.handle(now(self.origin), Input::ReadIndexResult(token.0, is_confirmed));
+                    has_new_input = true;
                 }
             }
             effects.tasks.into_iter().for_each(|task| self.start(task));
             for notice in effects.notices {
-                is_told |= self.on_notice(&notice);
+                has_new_input |= self.on_notice(&notice);
             }
-            if !is_told {
+            if !has_new_input {
                 break;
             }
         }
-        self.tell_of_brokers();
+        self.report_brokers();
         if self.space.is_due() {
             self.measure_space();
         }
-        if let Some(covered) = self.checkpoints.go_on(self.core.state())? {
+        if let Some(covered) = self.checkpoints.advance(self.core.state())? {
             let base = self.log.trim(covered, None, None);
             self.member.handle(replica::Input::Trimmed(base));
         }
         Ok(())
     }
 
-    /// The records are stored first, since a client that hears of them may read them at once.
+    /// The store is updated first, since a client may fetch the records as soon as they are acknowledged.
     fn apply(&mut self, entry: Arc<Entry<Change>>) -> io::Result<()> {
         if let Body::Write(change) = &*entry.body {
             self.store.apply(change, self.core.state())?;
@@ -371,17 +375,17 @@ impl Owner {
         Ok(())
     }
 
-    /// Shows people what has changed.
-    fn look(&self) {
+    /// Publishes the view if it has changed.
+    fn publish_view(&self) {
         let me = self.core.me().id;
-        let others = self.brokers.as_ref().map(|brokers| {
+        let pages = self.brokers.as_ref().map(|brokers| {
             let registered = brokers.borrow();
-            registered.values().filter(|other| other.id != me).filter_map(Registered::page).collect()
+            registered.values().filter(|other| other.id != me).filter_map(Registration::page).collect()
         });
         let status = self.member.replica.status();
         let hears_leader =
             status.leader.is_some() && self.member.now().since(status.leader_heard) <= LEADER_SILENCE;
-        let view = View::of(&self.core, others.unwrap_or_default(), hears_leader && !status.restoring);
+        let view = View::of(&self.core, pages.unwrap_or_default(), hears_leader && !status.restoring);
         self.view.send_if_modified(|known| {
             let is_new = **known != view;
             if is_new {
@@ -391,8 +395,8 @@ impl Owner {
         });
     }
 
-    /// Removes old records, and looks whether the disk has room.
-    fn care(&mut self) {
+    /// Checks free space, enables compaction once possible, and applies retention.
+    fn run_maintenance(&mut self) {
         self.measure_space();
         self.allow_rewrites();
         let now = now(self.origin);
@@ -401,7 +405,7 @@ impl Owner {
     }
 
     fn measure_space(&mut self) {
-        let free = wal::FreeSpace::of(self.home.path()).map(wal::FreeSpace::usable_bytes);
+        let free = wal::FreeSpace::of(self.data_dir.path()).map(wal::FreeSpace::usable_bytes);
         let is_full =
             self.space.is_full(free.unwrap_or(u64::MAX), self.member.replica.load().log_bytes as u64);
         // The leader refuses records when the disk of any voter is nearly full.
@@ -410,15 +414,15 @@ impl Owner {
         match (self.core.is_disk_full(), refuses) {
             (false, true) if is_full => tracing::warn!("the disk is nearly full: records are refused"),
             (false, true) => tracing::warn!("the disk of another broker is nearly full: records are refused"),
-            (true, false) => tracing::info!("no disk is known to be nearly full any more"),
+            (true, false) => tracing::info!("disk space recovered: records are accepted"),
             _ => {}
         }
         self.core.handle(now(self.origin), Input::DiskFull(refuses));
     }
 }
 
-/// The bytes of the log that are kept for brokers that lag.
-const RETAINED: u64 = 256 << 20;
+/// Log bytes retained for lagging followers.
+const RETAINED_LOG_BYTES: u64 = 256 << 20;
 
 fn bytes_of(record: &LogRecord<Change>) -> usize {
     match record {
@@ -428,9 +432,5 @@ fn bytes_of(record: &LogRecord<Change>) -> usize {
 }
 
 fn now(origin: Instant) -> Now {
-    let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Now {
-        monotonic_ms: u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX),
-        wall_ms: i64::try_from(wall.as_millis()).unwrap_or(i64::MAX),
-    }
+    Now { monotonic_ms: u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX), wall_ms: now_ms() }
 }

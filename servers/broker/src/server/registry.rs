@@ -1,13 +1,12 @@
-//! The registry in ZooKeeper or keeperd, by which brokers find each other. They use the znodes that Kafka's
-//! brokers use.
+//! Broker discovery through ZooKeeper or keeperd, with the same znodes as Kafka.
 //!
 //! | Znode | Holds |
 //! |---|---|
 //! | `brokers/ids/<number>` | ephemeral: where clients and other brokers reach this one, in Kafka's form with additions |
 //! | `brokers/members` | the first members of the cluster; created once |
 //!
-//! Only the first start depends on it. From then on the members are in the log, and a broker whose
-//! coordination is away goes on with what it has seen last.
+//! Only the first start depends on it. Afterwards the members are in the log, and while the registry is
+//! unavailable a broker uses the last list that it read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +24,16 @@ use tokio_util::sync::CancellationToken;
 use crate::core::Broker;
 use crate::wire::address;
 
-/// A broker that is silent for so long is taken from the list.
-const SESSION: Duration = Duration::from_secs(6);
+/// The session timeout, after which a silent broker is deregistered.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often the list is read.
+/// How often the broker list is polled.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// An operation without an answer for so long has failed.
+/// Timeout of one operation.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a stopping broker waits for ZooKeeper to end its session.
+/// How long a stopping broker waits for its session to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The address of the registry, and the broker that registers.
@@ -42,82 +41,82 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Registry {
     /// ZooKeeper's servers.
     pub servers: ConnectString,
-    /// The prefix of all znodes: nothing, or a path.
+    /// The chroot: empty, or a path.
     pub root: String,
     /// This broker.
-    pub me: Registered,
-    /// The cluster that it belongs to, if it knows that: the registry may have been lost since.
-    pub known: Option<First>,
+    pub me: Registration,
+    /// The cluster that this broker belongs to, if known. It is restored if the registry has lost its data.
+    pub known: Option<Bootstrap>,
 }
 
-/// A broker, as it registers.
+/// The content of a broker's znode.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Registered {
-    /// Its number.
+pub struct Registration {
+    /// The broker id.
     #[serde(default)]
     pub id: i32,
-    /// Where clients reach it.
+    /// The advertised host.
     pub host: String,
-    /// See `host`.
+    /// The advertised port.
     pub port: u16,
-    /// Kafka's list of the same.
+    /// The same address as a Kafka listener.
     pub endpoints: Vec<String>,
-    /// The version of Kafka's form.
+    /// The version of Kafka's format.
     pub version: u32,
-    /// The place where it stands.
+    /// The rack.
     #[serde(default)]
     pub rack: Option<String>,
-    /// The port of its page, if it has one.
+    /// The console port, if any.
     #[serde(default)]
     pub page_port: Option<u16>,
-    /// Its identity in the log, as 16 digits.
+    /// The node id, as 16 hexadecimal digits.
     pub node: String,
-    /// Where other brokers reach it.
+    /// The peer address.
     pub peers: String,
-    /// Whether it knows compacted segments.
+    /// Whether its release supports compacted segments.
     #[serde(default)]
     pub compacts: bool,
 }
 
-/// The first members.
+/// The content of the znode with the initial members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Members {
+struct MembersRecord {
     cluster: String,
-    members: Vec<Place>,
+    members: Vec<MemberRecord>,
 }
 
-impl Members {
-    fn of((cluster, members): &First) -> Self {
-        let place = |member: &Member| Place {
+impl MembersRecord {
+    fn of((cluster, members): &Bootstrap) -> Self {
+        let record = |member: &Member| MemberRecord {
             node: format!("{:016x}", member.node.get()),
             address: member.address.clone(),
         };
-        let members = members.voters.iter().map(place).collect();
+        let members = members.voters.iter().map(record).collect();
         Self { cluster: format!("{:016x}", cluster.get()), members }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Place {
+struct MemberRecord {
     node: String,
     address: String,
 }
 
-/// Why the registry cannot be used now.
+/// Why a refresh of the registry failed.
 #[derive(Debug, Error)]
-enum Unregistered {
+enum RegistryError {
     #[error(transparent)]
     ZooKeeper(#[from] OperationError),
-    #[error("another broker with the number {0} is registered: give each its own --id")]
+    #[error("another broker with id {0} is registered: each needs a unique --id")]
     Taken(i32),
 }
 
-fn number(text: &str) -> Option<u64> {
+fn parse_hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-impl Registered {
-    /// A broker with this identity.
+impl Registration {
+    /// The registration of a broker with this node id.
     #[must_use]
     pub fn new(broker: &Broker, node: NodeId, peers: String, page_port: Option<u16>) -> Self {
         Self {
@@ -134,22 +133,20 @@ impl Registered {
         }
     }
 
-    /// Its identity in the log.
+    /// The node id.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
-        number(&self.node).map(NodeId::new)
+        parse_hex(&self.node).map(NodeId::new)
     }
 
-    /// The address of its page, if it has one.
+    /// The URL of its console, if any.
     #[must_use]
     pub fn page(&self) -> Option<String> {
-        let host = &self.host;
-        let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-        self.page_port.map(|port| format!("http://{host}:{port}"))
+        self.page_port.map(|port| format!("http://{}", address(&self.host, port)))
     }
 
-    /// Where other brokers may reach its client port. The name that clients use may be none between brokers,
-    /// and the advertised port may be open only under that name, so both names have to be tried.
+    /// The addresses at which peers may reach its client port. The advertised name may not resolve between
+    /// brokers, and the advertised port may be open only under that name, so both hosts must be tried.
     #[must_use]
     pub fn client_addresses(&self) -> Vec<String> {
         let peer_host = self.peers.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
@@ -157,29 +154,29 @@ impl Registered {
         hosts.map(|host| address(host, self.port)).collect()
     }
 
-    /// As clients see it.
+    /// The broker as clients see it.
     #[must_use]
     pub fn broker(&self) -> Broker {
         Broker { id: self.id, host: self.host.clone(), port: self.port, rack: self.rack.clone() }
     }
 }
 
-/// The cluster's identity and its first members.
-pub type First = (ClusterId, Configuration);
+/// The cluster id and the initial members.
+pub type Bootstrap = (ClusterId, Configuration);
 
 impl Registry {
-    /// Keeps this broker registered until `stopping` is cancelled, and publishes who else is. `first` gets the
-    /// first members, which this broker decides with others if it is the last of so many to come.
+    /// Keeps this broker registered until `stopping` is cancelled, and publishes the registered brokers.
+    /// `first` receives the initial members, which are decided once `size` brokers have registered.
     pub async fn run(
         self,
         size: usize,
-        brokers: watch::Sender<BTreeMap<i32, Registered>>,
-        first: watch::Sender<Option<First>>,
+        brokers: watch::Sender<BTreeMap<i32, Registration>>,
+        first: watch::Sender<Option<Bootstrap>>,
         stopping: CancellationToken,
     ) {
         let config = Config {
             connect: self.servers.clone(),
-            session_timeout: SESSION,
+            session_timeout: SESSION_TIMEOUT,
             operation_timeout: ZOOKEEPER_TIMEOUT,
         };
         let (pace, mut reminder) = (Arc::default(), Reminder::default());
@@ -210,17 +207,17 @@ impl Registry {
         &self,
         session: &Session,
         size: usize,
-        brokers: &watch::Sender<BTreeMap<i32, Registered>>,
-        first: &watch::Sender<Option<First>>,
-    ) -> Result<(), Unregistered> {
+        brokers: &watch::Sender<BTreeMap<i32, Registration>>,
+        first: &watch::Sender<Option<Bootstrap>>,
+    ) -> Result<(), RegistryError> {
         let ids = format!("{}/brokers/ids", self.root);
         self.register(session, &ids).await?;
         let mut found = BTreeMap::new();
         for name in session.children(&ids).await?.unwrap_or_default() {
             let Some((data, _)) = session.read(&format!("{ids}/{name}")).await? else { continue };
-            // Others may have registered something of their own here.
-            if let (Ok(id), Ok(broker)) = (name.parse(), serde_json::from_slice::<Registered>(&data)) {
-                found.insert(id, Registered { id, ..broker });
+            // Other programs may have created znodes here.
+            if let (Ok(id), Ok(broker)) = (name.parse(), serde_json::from_slice::<Registration>(&data)) {
+                found.insert(id, Registration { id, ..broker });
             }
         }
         if first.borrow().is_none()
@@ -234,48 +231,51 @@ impl Registry {
         Ok(())
     }
 
-    async fn register(&self, session: &Session, ids: &str) -> Result<(), Unregistered> {
+    async fn register(&self, session: &Session, ids: &str) -> Result<(), RegistryError> {
         let path = format!("{ids}/{}", self.me.id);
         if session.owner(&path).await? == Some(session.id()) {
             return Ok(());
         }
         if let Some((data, _)) = session.read(&path).await? {
-            // One that listens at the same place has lost its disk since.
-            let is_own = |known: Registered| known.node == self.me.node || known.peers == self.me.peers;
+            // A registration with the same peer address is this broker's from before it lost its disk.
+            let is_own = |known: Registration| known.node == self.me.node || known.peers == self.me.peers;
             if !serde_json::from_slice(&data).is_ok_and(is_own) {
-                return Err(Unregistered::Taken(self.me.id));
+                return Err(RegistryError::Taken(self.me.id));
             }
-            // It is from an earlier session.
+            // The znode is left over from an earlier session.
             session.delete(&path).await?;
         }
         session.create(ids, &[]).await?;
         let is_created =
             session.create_ephemeral(&path, &serde_json::to_vec(&self.me).unwrap_or_default()).await?;
-        if is_created { Ok(()) } else { Err(Unregistered::Taken(self.me.id)) }
+        if is_created { Ok(()) } else { Err(RegistryError::Taken(self.me.id)) }
     }
 
-    /// The first members: as they were decided, or all that are registered once they are enough.
+    /// Reads the initial members, first creating them if enough brokers are registered.
     async fn first(
         &self,
         session: &Session,
         size: usize,
-        found: &BTreeMap<i32, Registered>,
-    ) -> Result<Option<First>, Unregistered> {
+        found: &BTreeMap<i32, Registration>,
+    ) -> Result<Option<Bootstrap>, RegistryError> {
         let path = format!("{}/brokers/members", self.root);
-        let known = self.known.as_ref().map(Members::of);
+        let known = self.known.as_ref().map(MembersRecord::of);
         let is_enough = found.len() >= size && found.contains_key(&self.me.id);
         if known.is_some() || is_enough {
-            let members = found.values().map(|it| Place { node: it.node.clone(), address: it.peers.clone() });
-            let decided =
-                Members { cluster: format!("{:016x}", rand::random::<u64>()), members: members.collect() };
+            let members =
+                found.values().map(|it| MemberRecord { node: it.node.clone(), address: it.peers.clone() });
+            let decided = MembersRecord {
+                cluster: format!("{:016x}", rand::random::<u64>()),
+                members: members.collect(),
+            };
             let data = serde_json::to_vec(&known.unwrap_or(decided)).unwrap_or_default();
             session.create(&path, &data).await?;
         }
         let Some((data, _)) = session.read(&path).await? else { return Ok(None) };
-        let Ok(Members { cluster, members }) = serde_json::from_slice(&data) else { return Ok(None) };
-        let members = members.into_iter().filter_map(|Place { node, address }| {
-            Some(Member { node: NodeId::new(number(&node)?), address })
+        let Ok(MembersRecord { cluster, members }) = serde_json::from_slice(&data) else { return Ok(None) };
+        let members = members.into_iter().filter_map(|MemberRecord { node, address }| {
+            Some(Member { node: NodeId::new(parse_hex(&node)?), address })
         });
-        Ok(number(&cluster).map(|id| (ClusterId::new(id), Configuration::first(members.collect()))))
+        Ok(parse_hex(&cluster).map(|id| (ClusterId::new(id), Configuration::first(members.collect()))))
     }
 }

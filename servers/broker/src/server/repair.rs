@@ -11,32 +11,32 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::core::log::PartitionId;
-use crate::server::client::ask;
-use crate::server::registry::Registered;
-use crate::storage::{Store, Suspect};
+use crate::server::client::call;
+use crate::server::registry::Registration;
+use crate::storage::{Store, SuspectSegment};
 use crate::wire::records::{FetchPartition, FetchRequest, FetchTopic};
 use crate::wire::{Request, Response};
 
-/// How often the store is asked for failed reads.
+/// How often the store is polled for failed reads.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// The pause before a failed repair is retried.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The first version of `Fetch` that names topics by their identities.
+/// The first version of `Fetch` that identifies topics by id.
 const FETCH: i16 = 13;
 
-/// The bytes that are fetched for each damage.
+/// The fetch size of a repair.
 const COPY_BYTES: i32 = 1 << 20;
 
-/// The task that repairs.
+/// The repair task.
 #[derive(Debug)]
 pub(super) struct Repairer {
     pub(super) store: Arc<Store>,
-    /// The number of this broker.
+    /// This broker's id.
     pub(super) me: i32,
-    /// The brokers that are registered; `None` if this one is alone.
-    pub(super) brokers: Option<watch::Receiver<BTreeMap<i32, Registered>>>,
+    /// The registered brokers; `None` if standalone.
+    pub(super) brokers: Option<watch::Receiver<BTreeMap<i32, Registration>>>,
 }
 
 impl Repairer {
@@ -54,7 +54,7 @@ impl Repairer {
         }
     }
 
-    async fn repair(&self, mut suspect: Suspect) -> io::Result<()> {
+    async fn repair(&self, mut suspect: SuspectSegment) -> io::Result<()> {
         'damage: loop {
             let damage;
             (damage, suspect) = spawn_blocking(move || (suspect.next_damage(), suspect)).await?;
@@ -98,7 +98,7 @@ impl Repairer {
     }
 
     /// Copies the partition from its start to beyond the damage.
-    async fn replace(&self, suspect: &Suspect, source: &str) -> io::Result<()> {
+    async fn replace(&self, suspect: &SuspectSegment, source: &str) -> io::Result<()> {
         let mut replacement = suspect.replacement(&self.store)?;
         while let Some(offset) = replacement.next_offset() {
             let copy = fetch(source, suspect.partition, offset).await?;
@@ -114,7 +114,7 @@ impl Repairer {
         brokers
             .values()
             .filter(|broker| broker.id != self.me)
-            .flat_map(Registered::client_addresses)
+            .flat_map(Registration::client_addresses)
             .collect()
     }
 }
@@ -128,7 +128,7 @@ async fn fetch(source: &str, id: PartitionId, fetch_offset: i64) -> io::Result<B
     };
     let topics = vec![FetchTopic { topic_id: id.topic, partitions: vec![partition], ..Default::default() }];
     let request = Request::Fetch(FetchRequest { topics, ..Default::default() });
-    let Response::Fetch(response) = ask(source, &request, FETCH).await? else {
+    let Response::Fetch(response) = call(source, &request, FETCH).await? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
     let found = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

@@ -1,4 +1,4 @@
-//! Carries out the replica's background tasks, and the core's requests to the leader.
+//! Runs the replica's background tasks, and the core's requests to the leader.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,87 +21,87 @@ use crate::core::Broker;
 use crate::core::log::Change;
 use crate::storage::Store;
 use crate::storage::transfer;
-use crate::wire::Request;
 use crate::wire::meta::{MetadataRequest, MetadataRequestTopic};
+use crate::wire::{CLIENT_ID, Request};
 
-/// How long the leader may take to make a topic. The client asks again in any case.
+/// Timeout of a topic creation at the leader. The client retries in any case.
 const CREATE_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A version of the request for topics that makes them.
-const MAKES_TOPICS: i16 = 4;
+/// The `Metadata` version used to auto-create topics.
+const METADATA_VERSION: i16 = 4;
 
-/// A task is done.
+/// The result of a background task.
 #[derive(Debug)]
-pub(super) enum Done {
+pub(super) enum TaskResult {
     /// Entries were read from the log.
     LogRead { read: LogRead, entries: Vec<Arc<Entry<Change>>> },
-    /// A piece of a checkpoint was stored.
+    /// A chunk of a checkpoint was stored.
     Stored { snapshot: EntryId, next: Option<Bytes> },
-    /// It could not be stored.
+    /// The chunk could not be stored.
     Rejected { snapshot: EntryId },
-    /// All of a checkpoint is on disk, beside the data.
+    /// The whole checkpoint is durable in the staging directory.
     Complete { snapshot: EntryId },
-    /// A checkpoint cannot be used. The reason is for people.
+    /// A received checkpoint is unusable, for this reason.
     Unusable(String),
-    /// A part of the newest checkpoint was sent to another broker.
+    /// A chunk of the latest checkpoint was sent to a peer.
     Served,
-    /// Another broker wants a checkpoint, and there is none, or it names a damaged file.
+    /// A peer needs a checkpoint, and there is none, or it lists a damaged file.
     NoCheckpoint,
 }
 
-type Ours = Peers<PeerEvent<Change>, Change>;
+type BrokerPeers = Peers<PeerEvent<Change>, Change>;
 
-/// Carries out a task of the replica.
+/// Starts a task of the replica.
 pub(super) fn start(
-    peers: &Ours,
-    (home, store): (PathBuf, Arc<Store>),
+    peers: &BrokerPeers,
+    (data_dir, store): (PathBuf, Arc<Store>),
     log: wal::Reader,
     task: Task,
-    done: mpsc::Sender<Done>,
+    done: mpsc::Sender<TaskResult>,
 ) {
     let routes = Arc::clone(&peers.routes);
     peers.tasks.spawn_blocking(move || {
-        let done_with = match task {
+        let result = match task {
             Task::ReadLog(read) => {
                 let entries = read_entries(&log, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
                     tracing::debug!(to = %read.to, "cannot read entries from the log: {error}");
                     Vec::new()
                 });
-                Done::LogRead { read, entries }
+                TaskResult::LogRead { read, entries }
             }
             Task::ServeChunk { to, correlation, epoch, resume } => {
-                let piece = transfer::piece(&home, &store, resume.as_ref());
-                let (reply, lacks_any) = answer(to, epoch, piece);
+                let read = transfer::read_chunk(&data_dir, &store, resume.as_ref());
+                let (reply, needs_checkpoint) = answer(to, epoch, read);
                 let envelope = PeerEnvelope { correlation, body: reply.into() };
                 routes.send(Outgoing { to, envelope });
-                if lacks_any { Done::NoCheckpoint } else { Done::Served }
+                if needs_checkpoint { TaskResult::NoCheckpoint } else { TaskResult::Served }
             }
             Task::WriteChunk(chunk) => {
                 let snapshot = chunk.position.snapshot;
-                match transfer::store(&home, &chunk) {
-                    Ok(next) => Done::Stored { snapshot, next },
+                match transfer::write_chunk(&data_dir, &chunk) {
+                    Ok(next) => TaskResult::Stored { snapshot, next },
                     Err(error) => {
-                        tracing::error!("cannot store another broker's records: {error}");
-                        Done::Rejected { snapshot }
+                        tracing::error!("cannot store a checkpoint chunk: {error}");
+                        TaskResult::Rejected { snapshot }
                     }
                 }
             }
-            Task::Install { snapshot } => match transfer::complete(&home, snapshot) {
-                Ok(()) => Done::Complete { snapshot },
-                Err(error) => Done::Unusable(format!("another broker's records cannot be used: {error}")),
+            Task::Install { snapshot } => match transfer::complete(&data_dir, snapshot) {
+                Ok(()) => TaskResult::Complete { snapshot },
+                Err(error) => TaskResult::Unusable(format!("cannot use the checkpoint from a peer: {error}")),
             },
         };
-        // If the owner has ended, it needs no event.
-        let _ = done.blocking_send(done_with);
+        // The owner may have stopped.
+        let _ = done.blocking_send(result);
     });
 }
 
 fn answer(
     to: NodeId,
     epoch: Epoch,
-    piece: io::Result<Option<quorumkv_protocol::peer::SnapshotChunk>>,
+    read: io::Result<Option<quorumkv_protocol::peer::SnapshotChunk>>,
 ) -> (PropagateReply<Change>, bool) {
-    match piece {
+    match read {
         Ok(Some(chunk)) => (PropagateReply::Chunk { epoch, chunk }, false),
         Ok(None) => (PropagateReply::Unavailable { epoch }, true),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -110,27 +110,27 @@ fn answer(
             (PropagateReply::Unavailable { epoch }, true)
         }
         Err(error) => {
-            // A newer checkpoint has taken the place of the one that was sent. The other broker begins anew.
-            tracing::info!(%to, "cannot go on sending records: {error}");
+            // A newer checkpoint has replaced the one being sent. The peer restarts the transfer.
+            tracing::info!(%to, "checkpoint transfer interrupted: {error}");
             (PropagateReply::Unavailable { epoch }, false)
         }
     }
 }
 
-/// Has the leader make topics that clients have named here.
-pub(super) async fn make_topics(leader: Broker, names: Vec<String>) {
+/// Asks the leader to create topics that clients have requested here.
+pub(super) async fn create_topics(leader: Broker, names: Vec<String>) {
     let ask = async {
         let mut stream = quorumkv_connect::connect_to(&leader.host, leader.port).await?;
         let named = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
         let topics = Some(names.into_iter().map(named).collect());
         let request = Request::Metadata(MetadataRequest { topics, ..Default::default() });
-        for part in request.encode(MAKES_TOPICS, 0, "brokerd") {
+        for part in request.encode(METADATA_VERSION, 0, CLIENT_ID) {
             stream.write_all(&part).await?;
         }
-        // The answer says that they are there.
+        // The response arrives once the topics exist.
         stream.readable().await
     };
-    if !timeout(CREATE_TOPIC_TIMEOUT, ask).await.is_ok_and(|asked| asked.is_ok()) {
-        tracing::debug!("the leader could not be asked for new topics: clients ask again");
+    if !timeout(CREATE_TOPIC_TIMEOUT, ask).await.is_ok_and(|incoming| incoming.is_ok()) {
+        tracing::debug!("cannot ask the leader to create topics; clients will retry");
     }
 }

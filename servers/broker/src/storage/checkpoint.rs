@@ -1,7 +1,7 @@
-//! Checkpoints: the state and the sizes of the files of records, as they were after one entry of the log.
+//! Checkpoints: the applied state and the segment sizes as of one log entry.
 //!
-//! A checkpoint counts when everything that it names is on disk. Then the log before it is not needed any
-//! more. A broker starts with the newest one, and carries out what the log has after it.
+//! A checkpoint is valid once all segments that it lists are durable; the log can then be trimmed up to it.
+//! At startup a broker loads the latest checkpoint and replays the rest of the log.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,44 +14,44 @@ use quorumkv_protocol::{EntryId, frame};
 use serde::{Deserialize, Serialize};
 
 use crate::core::state::State;
-use crate::storage::{Files, Rewritten, Store, remove_folder};
+use crate::storage::{Files, RewriteInfo, Store, remove_partition_dir};
 
 const NAME: &str = "checkpoint";
 
-/// The first bytes of a file: the name, and the version of its format. The second format adds the origin of
-/// each segment, and is written only if one was rewritten.
+/// Magic bytes and format version. Version 2 adds the origin of each segment, and is written only if a
+/// segment was rewritten.
 const MAGIC: &[u8] = b"qkvqueue\x01";
 const MAGIC_REWRITTEN: &[u8] = b"qkvqueue\x02";
 
-/// A checkpoint follows after so many bytes of the log, or after this time if there are any.
+/// A checkpoint is due after this many logged bytes, or after this interval if anything changed.
 const LOGGED_BYTES: u64 = 64 << 20;
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// One follows sooner if files wait for it to be removed.
+/// The shorter interval that applies while obsolete files await deletion.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One that others are sent stays the newest until nobody has asked for more for so long.
+/// No new checkpoint starts until a transfer of the latest one has been idle for this long.
 const HOLD_FOR_TRANSFER: Duration = Duration::from_secs(10);
 
-/// A state with its files.
+/// The applied state and its segments.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The state.
     pub state: State,
-    /// The files of records, with their sizes.
+    /// The segments of each partition, with their sizes.
     pub files: Files,
 }
 
 impl Checkpoint {
-    /// Reads that of a directory, if it has one.
+    /// Reads the checkpoint of a data directory, if there is one.
     ///
     /// # Errors
-    /// It cannot be read, or is damaged.
+    /// The file is unreadable or corrupt.
     pub fn read(directory: &Path) -> io::Result<Option<Self>> {
         Ok(Self::read_with_bytes(directory)?.map(|(checkpoint, _)| checkpoint))
     }
 
-    /// The same with the bytes of its file.
+    /// Like [`Self::read`], and also returns the raw bytes.
     pub(crate) fn read_with_bytes(directory: &Path) -> io::Result<Option<(Self, Vec<u8>)>> {
         let path = directory.join(NAME);
         let bytes = match fs::read(&path) {
@@ -72,25 +72,26 @@ impl Checkpoint {
         match magic {
             MAGIC => frame::decode(body).ok(),
             MAGIC_REWRITTEN => {
-                let (mut checkpoint, origins): (Self, Vec<Option<Rewritten>>) = frame::decode(body).ok()?;
+                let (mut checkpoint, origins): (Self, Vec<Option<RewriteInfo>>) = frame::decode(body).ok()?;
                 let files = checkpoint.files.iter_mut().flat_map(|(_, files)| files);
-                files.zip(origins).for_each(|(kept, origin)| kept.rewritten = origin);
+                files.zip(origins).for_each(|(meta, origin)| meta.rewritten = origin);
                 Some(checkpoint)
             }
             _ => None,
         }
     }
 
-    /// Whether it names a rewritten segment. Then others with the same entry may name other files.
+    /// Whether it lists a rewritten segment. If so, other checkpoints of the same entry may list different
+    /// files.
     pub(crate) fn has_rewritten(&self) -> bool {
         self.origins().any(|origin| origin.is_some())
     }
 
-    fn origins(&self) -> impl Iterator<Item = Option<Rewritten>> {
-        self.files.iter().flat_map(|(_, files)| files).map(|kept| kept.rewritten)
+    fn origins(&self) -> impl Iterator<Item = Option<RewriteInfo>> {
+        self.files.iter().flat_map(|(_, files)| files).map(|meta| meta.rewritten)
     }
 
-    /// Writes it, durably, under another name first.
+    /// Writes the checkpoint atomically and durably.
     fn write(&self, directory: &Path) -> io::Result<()> {
         let new = directory.join(format!("{NAME}.new"));
         let (magic, body) = if self.has_rewritten() {
@@ -109,22 +110,22 @@ impl Checkpoint {
     }
 }
 
-/// Makes checkpoints in the background.
+/// Writes checkpoints in the background.
 #[derive(Debug)]
 pub struct Checkpoints {
     directory: PathBuf,
     store: Arc<Store>,
-    /// The entry that the last one covers.
+    /// The last entry covered by the latest checkpoint.
     last: EntryId,
     logged: u64,
     begun: Instant,
-    /// When another broker was last sent a part of the newest one.
+    /// When a chunk of the latest checkpoint was last sent to a peer.
     sent: Option<Instant>,
     running: Option<JoinHandle<io::Result<EntryId>>>,
 }
 
 impl Checkpoints {
-    /// Goes on after the checkpoint of this entry.
+    /// Resumes after the checkpoint that covers `last`.
     #[must_use]
     pub fn new(directory: PathBuf, store: Arc<Store>, last: EntryId) -> Self {
         Self { directory, store, last, logged: 0, begun: Instant::now(), sent: None, running: None }
@@ -135,19 +136,19 @@ impl Checkpoints {
         self.logged += bytes;
     }
 
-    /// Begins one if it is time, and returns the entry up to which the log is not needed any more when one is
-    /// complete.
+    /// Starts a checkpoint if one is due. When one has completed, returns the entry up to which the log can
+    /// be trimmed.
     ///
     /// # Errors
-    /// One could not be made: then nothing is certain of these files.
-    pub fn go_on(&mut self, state: &State) -> io::Result<Option<EntryId>> {
+    /// A checkpoint failed, so the segments can no longer be assumed durable.
+    pub fn advance(&mut self, state: &State) -> io::Result<Option<EntryId>> {
         if let Some(done) = self.running.take_if(|running| running.is_finished()) {
             let before = self.last;
             return Ok(Some(self.finish(done)?).filter(|last| *last != before));
         }
         let is_due = self.logged >= LOGGED_BYTES || self.begun.elapsed() >= self.interval();
-        let is_wanted = self.sent.is_some_and(|sent| sent.elapsed() < HOLD_FOR_TRANSFER);
-        if self.running.is_none() && is_due && !is_wanted && self.is_outdated(state) {
+        let is_held = self.sent.is_some_and(|sent| sent.elapsed() < HOLD_FOR_TRANSFER);
+        if self.running.is_none() && is_due && !is_held && self.is_outdated(state) {
             self.begin(state)?;
         }
         Ok(None)
@@ -155,30 +156,31 @@ impl Checkpoints {
 
     /// Compaction replaces files without an entry in the log.
     fn is_outdated(&self, state: &State) -> bool {
-        state.applied != self.last || self.store.has_superfluous()
+        state.applied != self.last || self.store.has_obsolete()
     }
 
     fn interval(&self) -> Duration {
-        if self.store.has_superfluous() { REMOVAL_INTERVAL } else { INTERVAL }
+        if self.store.has_obsolete() { REMOVAL_INTERVAL } else { INTERVAL }
     }
 
     fn begin(&mut self, state: &State) -> io::Result<()> {
         (self.logged, self.begun) = (0, Instant::now());
-        let (files, unsynced, superfluous) = self.store.files();
+        let (files, unsynced, obsolete) = self.store.files();
         let checkpoint = Checkpoint { state: state.clone(), files };
         let directory = self.directory.clone();
         let work = move || {
             let begun = Instant::now();
             unsynced.sync()?;
             checkpoint.write(&directory)?;
-            for path in superfluous {
-                let removed = if path.is_dir() { remove_folder(&path) } else { fs::remove_file(&path) };
+            for path in obsolete {
+                let removed =
+                    if path.is_dir() { remove_partition_dir(&path) } else { fs::remove_file(&path) };
                 if let Err(error) = removed {
                     // The next start removes it.
                     tracing::warn!("cannot remove {}: {error}", path.display());
                 }
             }
-            tracing::debug!(entry = %checkpoint.state.applied, took = ?begun.elapsed(), "made a checkpoint");
+            tracing::debug!(entry = %checkpoint.state.applied, took = ?begun.elapsed(), "wrote a checkpoint");
             Ok(checkpoint.state.applied)
         };
         self.running = Some(std::thread::Builder::new().name("checkpoint".to_owned()).spawn(work)?);
@@ -186,34 +188,35 @@ impl Checkpoints {
     }
 
     fn finish(&mut self, running: JoinHandle<io::Result<EntryId>>) -> io::Result<EntryId> {
-        let panicked = |_| io::Error::other("the thread that makes checkpoints has panicked");
+        let panicked = |_| io::Error::other("the checkpoint thread panicked");
         self.last = running.join().map_err(panicked)??;
         Ok(self.last)
     }
 
-    /// Another broker gets the newest one piece by piece. A newer one would have it begin anew.
+    /// Postpones the next checkpoint during a transfer, which a newer checkpoint would restart.
     pub fn hold(&mut self) {
         self.sent = Some(Instant::now());
     }
 
-    /// Another broker needs one, and there is none yet, or the newest cannot be sent.
-    pub const fn hurry(&mut self) {
+    /// Makes a checkpoint due now: a peer needs one, and the latest is missing or cannot be sent.
+    pub const fn request_now(&mut self) {
         (self.logged, self.sent) = (LOGGED_BYTES, None);
     }
 
-    /// Another broker's checkpoint has taken the place of this one's. Blocks until none is being made.
+    /// Records that a peer's checkpoint replaces the local one. Blocks until a running checkpoint has
+    /// finished.
     pub fn adopt(&mut self, last: EntryId) {
         if let Some(running) = self.running.take() {
-            // It is void, whatever became of it.
+            // The result is obsolete either way.
             let _ = running.join();
         }
         (self.last, self.logged) = (last, 0);
     }
 
-    /// Makes a last one, so that the next start is quick. Blocks.
+    /// Writes a final checkpoint, to shorten the next startup. Blocks.
     ///
     /// # Errors
-    /// It cannot be made. The log still has everything.
+    /// The checkpoint failed. The log can still be replayed.
     pub fn close(mut self, state: &State) -> io::Result<()> {
         if let Some(running) = self.running.take() {
             self.finish(running)?;
@@ -235,12 +238,12 @@ mod tests {
 
     use super::*;
 
-    /// A broker reads it before it has decoded anything else, so this thread has not either.
+    /// At startup it is the first thing decoded, so the test reads it on a fresh thread.
     #[test]
-    fn what_was_written_is_read_by_another_process() {
+    fn a_checkpoint_is_readable_on_a_fresh_thread() {
         let directory = tempfile::tempdir().expect("a directory");
         let member = |node| Member { node: NodeId::new(node), address: format!("h{node}:1") };
-        let state = State::first(Configuration::first((1..=9).map(member).collect()));
+        let state = State::new(Configuration::first((1..=9).map(member).collect()));
         let checkpoint = Checkpoint { state, files: Files::new() };
         checkpoint.write(directory.path()).expect("it is written");
         let path = directory.path().to_owned();

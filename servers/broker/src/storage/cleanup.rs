@@ -1,4 +1,4 @@
-//! Removes records, and spares what other programs have put among them.
+//! Deletes segments, and preserves foreign files among them.
 
 use std::fs;
 use std::io;
@@ -6,41 +6,41 @@ use std::path::Path;
 
 use quorumkv_server::data_dir::move_others;
 
-use super::{folder, segment};
+use super::{directory, segment};
 use crate::core::log::PartitionId;
 use crate::wire::codec::Uuid;
 
-/// Removes the segments of a partition, and its folder unless that holds anything else.
-pub(crate) fn remove_folder(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Deletes the segments of a partition, and its directory if that is then empty.
+pub(crate) fn remove_partition_dir(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if is_segment(&path) {
             fs::remove_file(path)?;
         }
     }
-    match fs::remove_dir(folder) {
+    match fs::remove_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
         removed => removed,
     }
 }
 
-/// Moves everything but records from one folder of all records to the same place in another.
+/// Moves all foreign files from one records directory to the same paths in another.
 pub(crate) fn move_foreign(from: &Path, to: &Path) -> io::Result<()> {
-    move_others(from, to, |name| is_folder(from, name))?;
+    move_others(from, to, |name| is_partition_dir(from, name))?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let folder = entry.path();
-        move_others(&folder, &to.join(entry.file_name()), |name| is_segment(&folder.join(name)))?;
+        let directory = entry.path();
+        move_others(&directory, &to.join(entry.file_name()), |name| is_segment(&directory.join(name)))?;
     }
     Ok(())
 }
 
-/// Whether this entry of `root` is the folder of a partition.
-pub(super) fn is_folder(root: &Path, name: &str) -> bool {
+/// Whether this entry of `root` is the directory of a partition.
+pub(super) fn is_partition_dir(root: &Path, name: &str) -> bool {
     let id = name.split_once('-').and_then(|(topic, index)| {
         Some(PartitionId { topic: Uuid(u128::from_str_radix(topic, 16).ok()?), index: index.parse().ok()? })
     });
-    id.is_some_and(|id| folder(id) == name) && root.join(name).is_dir()
+    id.is_some_and(|id| directory(id) == name) && root.join(name).is_dir()
 }
 
 pub(super) fn is_segment(path: &Path) -> bool {

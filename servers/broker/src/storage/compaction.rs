@@ -1,4 +1,4 @@
-//! Log compaction: of the records with one key, only the last is kept, at its offset.
+//! Log compaction: only the last record of each key is kept, at its original offset.
 //!
 //! As in Kafka, each broker compacts its own files. One scan maps the keys of the dirty records to their last
 //! offsets, and a second copies the partition without the records that those supersede.
@@ -19,8 +19,8 @@ use crate::core::log::PartitionId;
 use crate::core::settings::Compaction;
 use crate::storage::records;
 
-/// The last offset of each key. A key is 128 bits of a hash with a random secret, so that neither chance nor a
-/// producer makes two collide.
+/// The last offset of each key. Keys are stored as 128-bit keyed hashes, so they collide neither by chance
+/// nor by a producer's design.
 #[derive(Default)]
 struct OffsetMap {
     secret: RandomState,
@@ -36,7 +36,7 @@ impl OffsetMap {
 /// The work that is due in a partition.
 struct Plan {
     segments: Vec<(Arc<Segment>, i64)>,
-    /// The offsets that are not compacted yet, and may be.
+    /// The uncompacted offsets that are eligible for compaction.
     dirty: Range<i64>,
     /// The tombstones before this offset have expired.
     expired_before: i64,
@@ -96,24 +96,24 @@ impl Store {
         ids
     }
 
-    /// Compacts a partition if that is due, as far as so many distinct keys reach. Returns whether it did. Blocks.
+    /// Compacts a partition if due, up to `max_keys` distinct keys. Returns whether it did. Blocks.
     ///
     /// # Errors
-    /// A file cannot be read or written, or `stops` has returned true: the partition is unchanged. Or a batch
+    /// A file cannot be read or written, or `is_cancelled` has returned true: the partition is unchanged. Or a batch
     /// would be too long without its superseded records: the rest is compacted, and stays dirty.
     pub fn compact(
         self: &Arc<Self>,
         id: PartitionId,
         now_ms: i64,
         max_keys: usize,
-        stops: &dyn Fn() -> bool,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> io::Result<bool> {
         let begun = Instant::now();
         let settings = || self.compaction(id.topic).filter(|settings| settings.is_enabled);
         let plan =
             self.partition(id).zip(settings()).and_then(|(partition, it)| Plan::of(&partition, &it, now_ms));
         let Some(plan) = plan else { return Ok(false) };
-        let (map, until) = self.map_keys(id, &plan, max_keys, stops)?;
+        let (map, until) = self.map_keys(id, &plan, max_keys, is_cancelled)?;
         let last = plan.segments.partition_point(|(_, end)| *end < until).min(plan.segments.len() - 1);
         let mut rewrite = Rewrite::begin(self, id, &plan.segments[last].0)?;
         if !plan.covers(&rewrite.inputs) {
@@ -123,8 +123,8 @@ impl Store {
         let pinned = rewrite.is_whole.then_some(rewrite.end - 1);
         let (mut is_filtered, mut has_tombstones, mut stale_from) = (true, false, None);
         for (segment, _) in rewrite.inputs.clone() {
-            self.each_batch(id, &segment, rewrite.next, stops, |stored| {
-                // A batch that was kept whole may hold a record that a later tombstone has to hide.
+            self.each_batch(id, &segment, rewrite.next, is_cancelled, |stored| {
+                // A batch that was kept whole may hold a record that a later tombstone must hide.
                 let (may_expire, mut superseded) = (is_filtered, None);
                 let is_written_filtered = rewrite.push(stored, |record| {
                     // Earlier releases accepted records without a key, which nothing supersedes.
@@ -163,14 +163,14 @@ impl Store {
         id: PartitionId,
         plan: &Plan,
         max_keys: usize,
-        stops: &dyn Fn() -> bool,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> io::Result<(OffsetMap, i64)> {
         let (mut map, mut until) = (OffsetMap::default(), plan.dirty.end);
         for (segment, end) in &plan.segments {
             if *end <= plan.dirty.start || segment.base >= until {
                 continue;
             }
-            self.each_batch(id, segment, plan.dirty.start, stops, |stored| {
+            self.each_batch(id, segment, plan.dirty.start, is_cancelled, |stored| {
                 // The records of an unreadable batch supersede nothing.
                 let _ = records::read(stored, |record| {
                     if map.offsets.len() >= max_keys {
@@ -195,11 +195,11 @@ impl Store {
         id: PartitionId,
         segment: &Segment,
         mut offset: i64,
-        stops: &dyn Fn() -> bool,
+        is_cancelled: &dyn Fn() -> bool,
         mut each: impl FnMut(&Bytes) -> io::Result<bool>,
     ) -> io::Result<()> {
         let mut max_bytes = READ_BYTES;
-        while !stops() {
+        while !is_cancelled() {
             let mut found = segment.read(offset, max_bytes).inspect_err(|_| self.suspect(id))?;
             if found.first_bytes == 0 {
                 return Ok(());

@@ -1,7 +1,7 @@
 //! Finds the damage in a segment that could not be read, and replaces it with another broker's copy.
 //!
-//! All brokers store the same bytes for a batch, so a copy fits exactly where the damaged batch is. That ends
-//! with compaction, which each broker does by itself: then the partition is copied from its start.
+//! All brokers store the same bytes for a batch, so a copy can overwrite the damaged batch in place. That
+//! does not hold after compaction, which is local: then the partition is copied from its start.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
@@ -13,20 +13,20 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::rewrite::{Rewrite, next_batch};
-use super::segment::{Kept, Position, Segment};
+use super::segment::{Position, Segment, SegmentMeta};
 use super::{Store, file_name};
 use crate::core::log::PartitionId;
 use crate::wire::batch::{Batch, HEADER_BYTES, is_compacted};
 
-/// The files whose verification is continued from piece to piece; more than there are brokers that catch up.
+/// Maximum number of files whose verification resumes from chunk to chunk. It exceeds the number of brokers.
 const MAX_CURSORS: usize = 32;
 
 /// A copy that ends so close to `delete.retention.ms` counts as having taken longer.
 const RETENTION_MARGIN: Duration = Duration::from_secs(60);
 
-/// A segment of which a read has failed, and how far it is known to be sound.
+/// A segment with a failed read, and the position up to which it is verified.
 #[derive(Debug)]
-pub struct Suspect {
+pub struct SuspectSegment {
     /// Its partition.
     pub partition: PartitionId,
     segment: Arc<Segment>,
@@ -35,15 +35,15 @@ pub struct Suspect {
 
 /// A copy of another broker's records that is to replace the oldest segments.
 ///
-/// If it takes longer than `delete.retention.ms`, the source may remove a tombstone after the record that it hides
-/// was copied. The records are then fetched a second time, and have to be the same.
+/// If it takes longer than `delete.retention.ms`, the source may remove a tombstone after the record that it
+/// hides was copied. The records are then fetched a second time, and must be the same.
 #[derive(Debug)]
 pub struct Replacement {
     rewrite: Rewrite,
     start: i64,
     next: i64,
     begun: Instant,
-    /// Of the headers of this pass, which include the checksums.
+    /// The digest of this pass's batch headers, which include the checksums.
     digest: DefaultHasher,
     /// The digest of the first pass, during the second.
     expected: Option<u64>,
@@ -59,7 +59,7 @@ impl Replacement {
     /// Writes the batches that were fetched. Blocks.
     ///
     /// # Errors
-    /// There are none, they are damaged, or they cannot be written.
+    /// The copy is empty or damaged, or cannot be written.
     pub fn push(&mut self, mut copy: Bytes) -> io::Result<()> {
         let before = self.next;
         while let Some((batch, stored)) = next_batch(&mut copy).filter(|_| self.next < self.rewrite.end) {
@@ -81,7 +81,7 @@ impl Replacement {
         Ok(())
     }
 
-    /// Puts the complete copy in place. Blocks.
+    /// Installs the complete copy. Blocks.
     ///
     /// # Errors
     /// It cannot be written, or the segments were replaced meanwhile, here or at the source.
@@ -94,14 +94,14 @@ impl Replacement {
 }
 
 impl Store {
-    /// The segments of which a read has failed since the last call.
+    /// The segments with a failed read since the last call.
     #[must_use]
-    pub fn take_suspects(&self) -> Vec<Suspect> {
+    pub fn take_suspects(&self) -> Vec<SuspectSegment> {
         let failed = std::mem::take(&mut *self.failed.lock().unwrap_or_else(PoisonError::into_inner));
         let suspects = failed.into_iter().flat_map(|partition| {
             let segments = self.partition(partition).map(|found| found.segments()).unwrap_or_default();
             let suspects = segments.into_iter().filter(|segment| segment.take_suspicion());
-            suspects.map(move |segment| Suspect { partition, sound_until: segment.start(), segment })
+            suspects.map(move |segment| SuspectSegment { partition, sound_until: segment.start(), segment })
         });
         suspects.collect()
     }
@@ -110,8 +110,8 @@ impl Store {
     ///
     /// # Errors
     /// The file is damaged, there or earlier. [`Store::take_suspects`] names it, unless it was replaced.
-    pub(crate) fn verify(&self, id: PartitionId, kept: Kept, bytes: Range<u64>) -> io::Result<()> {
-        let file = Segment::view(self.root.join(file_name(id, &kept)), kept);
+    pub(crate) fn verify(&self, id: PartitionId, meta: SegmentMeta, bytes: Range<u64>) -> io::Result<()> {
+        let file = Segment::view(self.root.join(file_name(id, &meta)), meta);
         let cursors = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
         let known = cursors().iter().find(|(path, _)| path == file.path()).map(|(_, position)| *position);
         let from = known.filter(|_| bytes.start > 0).unwrap_or_else(|| file.start());
@@ -128,13 +128,13 @@ impl Store {
         Ok(())
     }
 
-    /// Notes that a read of a partition has failed.
+    /// Records a failed read of a partition.
     pub(super) fn suspect(&self, id: PartitionId) {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
     }
 }
 
-impl Suspect {
+impl SuspectSegment {
     /// Its file.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -169,14 +169,14 @@ impl Suspect {
         Ok(Replacement { rewrite, start, next: start, begun: Instant::now(), digest, expected: None })
     }
 
-    /// Has a failed repair retried without another read: until it succeeds, this broker cannot send the file to
-    /// one that catches up.
+    /// Schedules a retry of a failed repair without waiting for another read: until it succeeds, the file
+    /// cannot be sent to a lagging broker.
     pub fn retry(&self, store: &Store) {
         self.segment.suspect();
         store.suspect(self.partition);
     }
 
-    /// Replaces the batches from the offset of [`Suspect::next_damage`] on. Blocks.
+    /// Replaces the batches from the offset of [`SuspectSegment::next_damage`] on. Blocks.
     ///
     /// # Errors
     /// The copy does not begin with that batch undamaged, or it cannot be written.

@@ -7,7 +7,7 @@
 //! | `addresses` | the last known addresses of names |
 //! | `log/` | the log of the replica |
 //! | `checkpoint` | the state after one entry of the log, and the sizes of the files of records |
-//! | `records/` | a folder for each partition |
+//! | `records/` | a directory for each partition |
 
 use std::path::{Path, PathBuf};
 
@@ -22,22 +22,22 @@ const LAYOUT: Layout = Layout { identity: "broker.json", data: &[], is_own: |_| 
 /// The version of the layout.
 const VERSION: u32 = 1;
 
-/// Why a directory cannot be used.
+/// Why a data directory cannot be opened.
 #[derive(Debug, Error)]
-pub enum HomeError {
+pub enum OpenError {
     /// It is locked, foreign or damaged.
     #[error(transparent)]
     Directory(#[from] DataDirError),
-    /// It is that of another broker.
+    /// It belongs to another broker.
     #[error(
         "{path} is the data directory of broker {known}, and --id is {number}: check --id and --data-dir"
     )]
     Number {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The id of its broker.
         known: u64,
-        /// The number that was given.
+        /// The configured id.
         number: u8,
     },
 }
@@ -47,34 +47,33 @@ pub enum HomeError {
 #[serde(deny_unknown_fields)]
 pub struct Identity {
     version: u32,
-    /// Its identity in the log. A directory that is lost means another one.
+    /// The node id. A new data directory gets a new one.
     pub node: u64,
-    /// Whether the broker has voted: then its log has to be there.
+    /// Whether the broker may have voted. If so, a missing log is an error.
     #[serde(default)]
     pub has_log: bool,
-    /// The identity of the cluster, as 16 digits, and its first members: identities and addresses. `None`
-    /// until the broker has been told of them.
-    pub first: Option<First>,
+    /// The cluster id and the initial members; `None` until the broker has learned them.
+    pub first: Option<InitialMembers>,
 }
 
-/// A cluster and its first members.
+/// A cluster's id and initial members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct First {
-    /// The cluster's identity.
+pub struct InitialMembers {
+    /// The cluster id.
     pub cluster: u64,
-    /// Identities and addresses. A broker that came later knows the others.
+    /// Node ids and peer addresses. A broker that joined later is not among them.
     pub members: Vec<(u64, String)>,
 }
 
-impl First {
+impl InitialMembers {
     /// The cluster's name, as clients see it.
     #[must_use]
     pub fn name(&self) -> String {
         format!("{:016x}", self.cluster)
     }
 
-    /// The members as the log has them.
+    /// The members as a configuration.
     #[must_use]
     pub fn configuration(&self) -> Configuration {
         let member =
@@ -85,26 +84,26 @@ impl First {
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
-pub struct Home {
+pub struct DataDir {
     directory: LockedDir,
     /// The identity of this broker.
     pub identity: Identity,
 }
 
-impl Home {
-    /// Locks the directory of the broker with this number, and creates it if there is none.
+impl DataDir {
+    /// Locks the data directory of the broker with this id, creating it if necessary.
     ///
     /// # Errors
-    /// [`HomeError`].
-    pub fn open(path: &Path, number: u8) -> Result<Self, HomeError> {
+    /// [`OpenError`].
+    pub fn open(path: &Path, number: u8) -> Result<Self, OpenError> {
         let (directory, identity) = LockedDir::open(path, &LAYOUT, parse)?;
         let identity = match identity {
             Some(identity) if identity.node >> 56 == u64::from(number) => identity,
             Some(other) => {
-                return Err(HomeError::Number { path: path.to_owned(), known: other.node >> 56, number });
+                return Err(OpenError::Number { path: path.to_owned(), known: other.node >> 56, number });
             }
             None => {
-                // The highest byte orders brokers as the operator has numbered them.
+                // The highest byte is the broker id, so node ids sort like broker ids.
                 let node = (u64::from(number) << 56) | (rand::random::<u64>() >> 8);
                 let identity = Identity { version: VERSION, node, has_log: false, first: None };
                 write(&directory, &identity)?;
@@ -114,28 +113,28 @@ impl Home {
         Ok(Self { directory, identity })
     }
 
-    /// Remembers the first members, durably.
+    /// Persists the initial members.
     ///
     /// # Errors
-    /// It cannot be written.
-    pub fn remember(&mut self, first: First) -> Result<(), HomeError> {
+    /// The identity file cannot be written.
+    pub fn save_initial_members(&mut self, first: InitialMembers) -> Result<(), OpenError> {
         let identity = Identity { first: Some(first), ..self.identity.clone() };
         write(&self.directory, &identity)?;
         self.identity = identity;
         Ok(())
     }
 
-    /// Whether the log has to be there.
+    /// Whether the log must exist.
     #[must_use]
     pub const fn has_log(&self) -> bool {
         self.identity.has_log
     }
 
-    /// The log is there from now on, and promises may stand in it.
+    /// Records that the log exists, and may contain promises.
     ///
     /// # Errors
-    /// That cannot be noted.
-    pub fn log_exists(&self) -> Result<(), HomeError> {
+    /// The identity file cannot be written.
+    pub fn mark_log_created(&self) -> Result<(), OpenError> {
         if self.identity.has_log {
             return Ok(());
         }
@@ -143,25 +142,25 @@ impl Home {
         write(&self.directory, &identity)
     }
 
-    /// Its identity in the log.
+    /// The node id.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         NodeId::new(self.identity.node)
     }
 
-    /// The folder itself.
+    /// The path of the data directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The folder of the log.
+    /// The directory of the log.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.path().join("log")
     }
 
-    /// The folder of the records.
+    /// The directory of the records.
     #[must_use]
     pub fn records(&self) -> PathBuf {
         self.path().join("records")
@@ -171,12 +170,12 @@ impl Home {
 fn parse(bytes: &[u8]) -> Result<Identity, String> {
     let identity: Identity = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     if identity.version != VERSION {
-        return Err(format!("its version is {}, and this broker knows {VERSION}", identity.version));
+        return Err(format!("its version is {}, and this broker supports {VERSION}", identity.version));
     }
     Ok(identity)
 }
 
-fn write(directory: &LockedDir, identity: &Identity) -> Result<(), HomeError> {
+fn write(directory: &LockedDir, identity: &Identity) -> Result<(), OpenError> {
     let text = serde_json::to_string_pretty(identity).expect("numbers and text are JSON") + "\n";
     Ok(directory.write(LAYOUT.identity, text.as_bytes())?)
 }

@@ -1,8 +1,9 @@
-//! The records on disk: for each partition a folder with files of batches, as their producers have sent them.
+//! The data on disk: the data directory, checkpoints, and for each partition a directory of segment files
+//! that hold batches in the wire format.
 //!
-//! One task appends, when batches are committed; everybody may read. Appends are not synced: the log has the
-//! batches until a checkpoint says that these files do. Files that are not needed any more are removed when a
-//! checkpoint does not name them.
+//! One task appends committed batches; any task may read. Appends are not synced: the log holds the batches
+//! until a checkpoint has made the segments durable. Obsolete files are deleted once a checkpoint no longer
+//! lists them.
 
 pub mod checkpoint;
 mod cleanup;
@@ -28,38 +29,38 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 
-pub(crate) use self::cleanup::{move_foreign, remove_folder};
-pub use self::damage::{Replacement, Suspect};
+pub(crate) use self::cleanup::{move_foreign, remove_partition_dir};
+pub use self::damage::{Replacement, SuspectSegment};
 pub use self::partition::Partition;
 use self::records::Preview;
 pub(crate) use self::retention::now_ms;
-pub use self::segment::{Found, Kept, Rewritten};
 use self::segment::{Position, Roll, Segment};
+pub use self::segment::{ReadResult, RewriteInfo, SegmentMeta};
 use crate::core::log::{Change, PartitionId};
 use crate::core::settings::{self, Admission, Compaction, MIN_SEGMENT_BYTES};
 use crate::core::state::State;
 use crate::wire::batch::Batch;
 use crate::wire::codec::Uuid;
 
-/// The bytes of batches that are read at once to be opened.
+/// The read size when batches are decoded.
 const READ_BYTES: usize = 1 << 20;
 
 /// The files of all partitions.
-pub type Files = Vec<(PartitionId, Vec<Kept>)>;
+pub type Files = Vec<(PartitionId, Vec<SegmentMeta>)>;
 
 /// The records of all partitions.
 #[derive(Debug)]
 pub struct Store {
     root: PathBuf,
     partitions: RwLock<BTreeMap<PartitionId, Arc<Partition>>>,
-    /// The files that the next checkpoint will not name.
-    condemned: Mutex<Vec<PathBuf>>,
-    /// The partitions of which a read has failed.
+    /// Obsolete files, deleted after the next checkpoint.
+    obsolete: Mutex<Vec<PathBuf>>,
+    /// The partitions with a failed read.
     failed: Mutex<BTreeSet<PartitionId>>,
     /// How far the files that were last sent to other brokers are verified.
     verified: Mutex<VecDeque<(PathBuf, Position)>>,
     topics: RwLock<Topics>,
-    /// Whether all brokers know rewritten segments.
+    /// Whether all brokers support rewritten segments.
     may_rewrite: AtomicBool,
     /// Held while a rewrite creates or installs files.
     rewriting: Mutex<()>,
@@ -95,58 +96,62 @@ impl Topics {
     }
 }
 
-fn folder(id: PartitionId) -> String {
+fn directory(id: PartitionId) -> String {
     format!("{:032x}-{}", id.topic.0, id.index)
 }
 
-/// The file of a partition, below the folder of all records.
-pub(crate) fn file_name(id: PartitionId, kept: &Kept) -> PathBuf {
-    PathBuf::from(folder(id)).join(kept.name())
+/// The path of a segment, relative to the records directory.
+pub(crate) fn file_name(id: PartitionId, meta: &SegmentMeta) -> PathBuf {
+    PathBuf::from(directory(id)).join(meta.name())
 }
 
-/// Files that have to be durable. They may be given up meanwhile, and are removed later.
+/// Files that a checkpoint must sync. Any that become obsolete meanwhile are deleted only later.
 #[derive(Debug)]
-pub struct Unsynced {
+pub struct UnsyncedFiles {
     segments: Vec<Arc<Segment>>,
-    folders: Vec<PathBuf>,
+    directories: Vec<PathBuf>,
 }
 
-impl Unsynced {
+impl UnsyncedFiles {
     /// Makes them durable. Blocks.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// A sync failed.
     pub fn sync(&self) -> io::Result<()> {
         self.segments.iter().try_for_each(|segment| segment.sync())?;
-        self.folders.iter().try_for_each(|folder| fs::File::open(folder)?.sync_all())
+        self.directories.iter().try_for_each(|directory| fs::File::open(directory)?.sync_all())
     }
 }
 
 impl Store {
-    /// Opens the files as a checkpoint has them. Later batches are removed, since the log has them.
+    /// Opens the segments of a checkpoint. Later batches are truncated, since the log replays them.
     ///
     /// # Errors
     /// A file cannot be read. One that is missing or too short is among [`Store::take_suspects`] instead.
     pub fn open(root: &Path, state: &State, files: Files) -> io::Result<Self> {
         fs::create_dir_all(root)?;
-        let mut kept: BTreeMap<PartitionId, Vec<Kept>> = files.into_iter().collect();
-        let known: BTreeSet<String> = kept.keys().map(|id| folder(*id)).collect();
+        let mut meta: BTreeMap<PartitionId, Vec<SegmentMeta>> = files.into_iter().collect();
+        let known: BTreeSet<String> = meta.keys().map(|id| directory(*id)).collect();
         for entry in fs::read_dir(root)? {
             let entry = entry?;
             let name = entry.file_name();
-            if name.to_str().is_some_and(|name| cleanup::is_folder(root, name) && !known.contains(name)) {
-                remove_folder(&entry.path())?;
+            if name
+                .to_str()
+                .is_some_and(|name| cleanup::is_partition_dir(root, name) && !known.contains(name))
+            {
+                remove_partition_dir(&entry.path())?;
             }
         }
-        let may_rewrite = kept.values().flatten().any(|kept| kept.rewritten.is_some()).into();
+        let may_rewrite = meta.values().flatten().any(|meta| meta.rewritten.is_some()).into();
         let mut partitions = BTreeMap::new();
         let mut topics = Topics { names: state.names.clone(), ..Default::default() };
         for (&topic, known) in &state.topics {
             topics.configure(topic, &known.settings);
             for (index, partition) in (0..).zip(&known.partitions) {
                 let id = PartitionId { topic, index };
-                let files = kept.remove(&id).unwrap_or_default();
-                let opened = Partition::open(root.join(folder(id)), files, partition.start..partition.end)?;
+                let files = meta.remove(&id).unwrap_or_default();
+                let opened =
+                    Partition::open(root.join(directory(id)), files, partition.start..partition.end)?;
                 partitions.insert(id, Arc::new(opened));
             }
         }
@@ -155,7 +160,7 @@ impl Store {
             // Any of them may have found a file too short.
             failed: Mutex::new(partitions.keys().copied().collect()),
             partitions: RwLock::new(partitions),
-            condemned: Mutex::default(),
+            obsolete: Mutex::default(),
             verified: Mutex::default(),
             topics: RwLock::new(topics),
             may_rewrite,
@@ -163,7 +168,7 @@ impl Store {
         })
     }
 
-    /// Another broker's files have taken the place of these.
+    /// Reopens the store after a peer's checkpoint was installed.
     ///
     /// # Errors
     /// As for [`Store::open`].
@@ -173,14 +178,14 @@ impl Store {
         *self.partitions.write().unwrap_or_else(PoisonError::into_inner) = partitions;
         let topics = opened.topics.into_inner().unwrap_or_else(PoisonError::into_inner);
         *self.topics.write().unwrap_or_else(PoisonError::into_inner) = topics;
-        self.condemned.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).clear();
         if opened.may_rewrite.into_inner() {
             self.allow_rewrites();
         }
         Ok(())
     }
 
-    /// The conditions for batches of the topic with this name, or else with this identity.
+    /// The admission settings of the topic with this name, or else with this id.
     #[must_use]
     pub fn admission(&self, name: &str, id: Uuid) -> Option<Admission> {
         let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
@@ -198,10 +203,10 @@ impl Store {
         self.partitions.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 
-    /// Carries out what a committed change means for the records. `state` is as it was before it.
+    /// Applies a committed change to the segments. `state` is the state before the change.
     ///
     /// # Errors
-    /// Something cannot be written.
+    /// A write failed.
     pub fn apply(&self, change: &Change, state: &State) -> io::Result<()> {
         if !matches!(change, Change::Append(_)) {
             self.topics.write().unwrap_or_else(PoisonError::into_inner).apply(change);
@@ -236,14 +241,14 @@ impl Store {
                     partitions.keys().copied().filter(|known| known.topic == *id).collect();
                 for id in gone {
                     partitions.remove(&id);
-                    self.condemn([self.root.join(folder(id))]);
+                    self.mark_obsolete([self.root.join(directory(id))]);
                 }
             }
             Change::Trim(trims) => {
                 for (id, start) in trims {
                     let end = state.partition(*id).map_or(i64::MAX, |partition| partition.end);
                     if let Some(partition) = self.partition(*id) {
-                        self.condemn(partition.trim(*start, end));
+                        self.mark_obsolete(partition.trim(*start, end));
                     }
                 }
             }
@@ -259,58 +264,58 @@ impl Store {
     fn add(&self, topic: Uuid, from: i32, to: i32) -> io::Result<()> {
         for index in from..to {
             let id = PartitionId { topic, index };
-            let partition = Partition::open(self.root.join(folder(id)), Vec::new(), 0..0)?;
+            let partition = Partition::open(self.root.join(directory(id)), Vec::new(), 0..0)?;
             let mut partitions = self.partitions.write().unwrap_or_else(PoisonError::into_inner);
             partitions.insert(id, Arc::new(partition));
         }
         Ok(())
     }
 
-    fn condemn(&self, paths: impl IntoIterator<Item = PathBuf>) {
-        self.condemned.lock().unwrap_or_else(PoisonError::into_inner).extend(paths);
+    fn mark_obsolete(&self, paths: impl IntoIterator<Item = PathBuf>) {
+        self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).extend(paths);
     }
 
-    /// The folder of all records.
+    /// The records directory.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Whether there are files that can go with the next checkpoint.
+    /// Whether obsolete files await the next checkpoint.
     #[must_use]
-    pub fn has_superfluous(&self) -> bool {
-        !self.condemned.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    pub fn has_obsolete(&self) -> bool {
+        !self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// The files as they are now, what has to be durable before a checkpoint with them counts, and what can
-    /// go once it does.
+    /// The current segments, the files to sync before a checkpoint of them is valid, and the files to delete
+    /// after it.
     #[must_use]
-    pub fn files(&self) -> (Files, Unsynced, Vec<PathBuf>) {
-        // First, or a rewrite could condemn a segment that is already listed.
-        let condemned = std::mem::take(&mut *self.condemned.lock().unwrap_or_else(PoisonError::into_inner));
+    pub fn files(&self) -> (Files, UnsyncedFiles, Vec<PathBuf>) {
+        // Taken first, or a rewrite could mark a segment that is already listed as obsolete.
+        let obsolete = std::mem::take(&mut *self.obsolete.lock().unwrap_or_else(PoisonError::into_inner));
         let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);
         let (mut files, mut unsynced) =
-            (Files::new(), Unsynced { segments: Vec::new(), folders: Vec::new() });
+            (Files::new(), UnsyncedFiles { segments: Vec::new(), directories: Vec::new() });
         for (&id, partition) in &*partitions {
             let segments = partition.segments();
-            files.push((id, segments.iter().map(|segment| segment.kept()).collect()));
+            files.push((id, segments.iter().map(|segment| segment.meta()).collect()));
             let before = unsynced.segments.len();
             unsynced.segments.extend(segments.into_iter().filter(|segment| !segment.is_synced()));
             if unsynced.segments.len() > before {
-                unsynced.folders.push(self.root.join(folder(id)));
+                unsynced.directories.push(self.root.join(directory(id)));
             }
         }
-        unsynced.folders.push(self.root.clone());
-        (files, unsynced, condemned)
+        unsynced.directories.push(self.root.clone());
+        (files, unsynced, obsolete)
     }
 
-    /// Partitions that are longer or older than their topics' settings permit, with the offsets where they
-    /// may begin.
+    /// The partitions that exceed their retention size or time, with their new start offsets.
     #[must_use]
     pub fn expired(&self, state: &State, now_ms: i64) -> Vec<(PartitionId, i64)> {
         let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);
         let expired = partitions.iter().filter_map(|(&id, partition)| {
-            let topic = state.topics.get(&id.topic).filter(|topic| settings::removes_old(&topic.settings))?;
+            let topic =
+                state.topics.get(&id.topic).filter(|topic| settings::has_delete_policy(&topic.settings))?;
             let (bytes, age_ms) = (
                 settings::number(&topic.settings, "retention.bytes"),
                 settings::number(&topic.settings, "retention.ms"),
@@ -318,17 +323,17 @@ impl Store {
             let crate::core::state::Partition { start, end, .. } = *state.partition(id)?;
             let oldest_ms = if age_ms < 0 { i64::MIN } else { now_ms.saturating_sub(age_ms) };
             partition
-                .begins_at(u64::try_from(bytes).ok(), oldest_ms, end)
+                .retention_start(u64::try_from(bytes).ok(), oldest_ms, end)
                 .filter(|&begin| begin > start)
                 .map(|begin| (id, begin))
         });
         expired.collect()
     }
 
-    /// The first record of a partition at or after a time, or its newest one: offset and time.
+    /// The offset and timestamp of the first record at or after a time, or of the newest record.
     ///
     /// # Errors
-    /// Something cannot be read.
+    /// A read failed.
     pub fn offset_at(
         &self,
         id: PartitionId,
@@ -354,7 +359,7 @@ impl Store {
         Ok(found)
     }
 
-    /// The records with these offsets, which are the last few of a partition. Unreadable ones are left out.
+    /// Previews of the records in a short range of offsets. Unreadable records are skipped.
     #[must_use]
     pub fn records(&self, id: PartitionId, offsets: Range<i64>) -> Vec<Preview> {
         let (mut found, mut next) = (Vec::new(), offsets.start);
@@ -370,10 +375,10 @@ impl Store {
         found
     }
 
-    /// Records from an offset on: whole batches of about so many bytes, and at least one if there is any.
+    /// Reads whole batches from an offset, up to `max_bytes`, but at least one if there is any.
     ///
     /// # Errors
-    /// Something cannot be read.
+    /// A read failed.
     pub fn read(&self, id: PartitionId, offset: i64, max_bytes: usize) -> io::Result<Bytes> {
         let found = self.read_within(id, offset, max_bytes)?;
         if found.first_bytes <= max_bytes {
@@ -382,12 +387,12 @@ impl Store {
         Ok(self.read_within(id, offset, found.first_bytes)?.batches)
     }
 
-    /// Records from an offset on: whole batches of at most so many bytes.
+    /// Reads whole batches from an offset, up to `max_bytes`.
     ///
     /// # Errors
     /// The batch with that offset is damaged, or cannot be read. [`Store::take_suspects`] names its segment.
-    pub fn read_within(&self, id: PartitionId, offset: i64, max_bytes: usize) -> io::Result<Found> {
-        let Some(partition) = self.partition(id) else { return Ok(Found::default()) };
+    pub fn read_within(&self, id: PartitionId, offset: i64, max_bytes: usize) -> io::Result<ReadResult> {
+        let Some(partition) = self.partition(id) else { return Ok(ReadResult::default()) };
         partition.read(offset, max_bytes).inspect_err(|_| self.suspect(id))
     }
 }

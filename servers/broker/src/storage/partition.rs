@@ -1,4 +1,4 @@
-//! The files of one partition, in order.
+//! The segments of one partition.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,43 +11,43 @@ use std::sync::{Arc, PoisonError, RwLock};
 use bytes::Bytes;
 
 use super::cleanup;
-use super::segment::{Found, Kept, Roll, Segment};
+use super::segment::{ReadResult, Roll, Segment, SegmentMeta};
 use crate::wire::batch::Batch;
 
 /// A partition's records.
 #[derive(Debug)]
 pub struct Partition {
-    folder: PathBuf,
-    /// Oldest first. The last one grows.
+    directory: PathBuf,
+    /// Oldest first. The last is the active segment.
     segments: RwLock<Vec<Arc<Segment>>>,
-    /// Its first offset, and the one that comes next. They change only while `segments` is locked.
+    /// The log start and end offsets. They change only while `segments` is locked.
     start: AtomicI64,
     end: AtomicI64,
 }
 
 impl Partition {
     /// Opens these files, and removes all other segments.
-    pub(super) fn open(folder: PathBuf, kept: Vec<Kept>, offsets: Range<i64>) -> io::Result<Self> {
-        fs::create_dir_all(&folder)?;
-        let opened = kept.into_iter().map(|kept| Segment::open(&folder, kept).map(Arc::new));
+    pub(super) fn open(directory: PathBuf, meta: Vec<SegmentMeta>, offsets: Range<i64>) -> io::Result<Self> {
+        fs::create_dir_all(&directory)?;
+        let opened = meta.into_iter().map(|meta| Segment::open(&directory, meta).map(Arc::new));
         let segments = opened.collect::<io::Result<Vec<_>>>()?;
         let known: BTreeSet<&Path> = segments.iter().map(|segment| segment.path()).collect();
-        for entry in fs::read_dir(&folder)? {
+        for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             if cleanup::is_segment(&path) && !known.contains(path.as_path()) {
                 fs::remove_file(path)?;
             }
         }
         Ok(Self {
-            folder,
+            directory,
             segments: RwLock::new(segments),
             start: offsets.start.into(),
             end: offsets.end.into(),
         })
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     pub(super) fn start(&self) -> i64 {
@@ -62,7 +62,7 @@ impl Partition {
         segments.iter().cloned().zip(ends).collect()
     }
 
-    /// Ends the appends to a segment. None is under way when this returns.
+    /// Closes a segment to appends. No append is in progress when this returns.
     pub(super) fn seal(&self, segment: &Segment) {
         let _segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
         segment.seal();
@@ -85,13 +85,13 @@ impl Partition {
         self.segments().iter().map(|segment| segment.bytes()).sum()
     }
 
-    /// The time of its newest record.
+    /// The highest timestamp.
     #[must_use]
     pub fn newest_ms(&self) -> Option<i64> {
-        self.segments().iter().map(|segment| segment.kept().newest_ms).max()
+        self.segments().iter().map(|segment| segment.meta().newest_ms).max()
     }
 
-    /// Appends a batch, in a new file if the last one is full.
+    /// Appends a batch, rolling a new segment if the active one is full.
     pub(super) fn append(&self, bytes: &Bytes, batch: &Batch, roll: Roll) -> io::Result<()> {
         let append = |segment: &Segment| {
             segment.append(bytes, batch).map(|()| self.end.store(batch.end(), Ordering::Relaxed))
@@ -101,32 +101,33 @@ impl Partition {
             return append(last);
         }
         drop(segments);
-        let new = Arc::new(Segment::create(&self.folder, batch)?);
+        let new = Arc::new(Segment::create(&self.directory, batch)?);
         let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
         append(&new)?;
         segments.push(new);
         Ok(())
     }
 
-    /// Gives up the files that end before an offset. The last one ends at `end`.
+    /// Drops the segments that end at or before `start`, and returns their files. The last segment ends at
+    /// `end`.
     pub(super) fn trim(&self, start: i64, end: i64) -> Vec<PathBuf> {
         let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
         let ends = segments.iter().skip(1).map(|segment| segment.base).chain([end]);
         self.start.fetch_max(start.min(end), Ordering::Relaxed);
-        let superfluous = ends.take_while(|end| *end <= start).count().min(segments.len());
-        segments.drain(..superfluous).map(|segment| segment.path().to_owned()).collect()
+        let obsolete = ends.take_while(|end| *end <= start).count().min(segments.len());
+        segments.drain(..obsolete).map(|segment| segment.path().to_owned()).collect()
     }
 
-    /// Where the partition may begin if it has to keep this much at least, and nothing that is older than
-    /// this. It ends at `end`.
-    pub(super) fn begins_at(&self, least: Option<u64>, oldest_ms: i64, end: i64) -> Option<i64> {
+    /// The start offset that retention permits, given the bytes to keep and the oldest time to keep. The
+    /// partition ends at `end`.
+    pub(super) fn retention_start(&self, min_bytes: Option<u64>, oldest_ms: i64, end: i64) -> Option<i64> {
         let segments = self.segments();
         let mut left: u64 = segments.iter().map(|segment| segment.bytes()).sum();
         let ends = segments.iter().skip(1).map(|segment| segment.base).chain([end]);
         let mut begin = None;
         for (segment, end) in segments.iter().zip(ends) {
             let (bytes, newest_ms) = (segment.bytes(), segment.retained_from_ms());
-            let is_too_much = least.is_some_and(|least| left - bytes >= least && left > bytes);
+            let is_too_much = min_bytes.is_some_and(|min_bytes| left - bytes >= min_bytes && left > bytes);
             if bytes > 0 && newest_ms >= oldest_ms && !is_too_much {
                 break;
             }
@@ -136,7 +137,7 @@ impl Partition {
         begin
     }
 
-    pub(super) fn read(&self, offset: i64, max_bytes: usize) -> io::Result<Found> {
+    pub(super) fn read(&self, offset: i64, max_bytes: usize) -> io::Result<ReadResult> {
         let segments = self.segments();
         let after = segments.partition_point(|segment| segment.base <= offset);
         let mut later = segments[after.saturating_sub(1)..].iter();
@@ -147,7 +148,7 @@ impl Partition {
                 return Ok(found);
             }
         }
-        Ok(Found::default())
+        Ok(ReadResult::default())
     }
 
     pub(super) fn batch_at(&self, time_ms: Option<i64>, start: i64) -> io::Result<Option<Bytes>> {
@@ -156,7 +157,7 @@ impl Partition {
         let candidates = &segments[after.saturating_sub(1)..];
         match time_ms {
             Some(time_ms) => {
-                for segment in candidates.iter().filter(|segment| segment.kept().newest_ms >= time_ms) {
+                for segment in candidates.iter().filter(|segment| segment.meta().newest_ms >= time_ms) {
                     if let Some(found) = segment.batch_at(Some(time_ms), start)? {
                         return Ok(Some(found));
                     }
@@ -165,7 +166,7 @@ impl Partition {
             }
             None => {
                 let newest = candidates.iter().filter(|segment| segment.bytes() > 0);
-                let newest = newest.max_by_key(|segment| segment.kept().newest_ms);
+                let newest = newest.max_by_key(|segment| segment.meta().newest_ms);
                 newest.map_or(Ok(None), |segment| segment.batch_at(None, start))
             }
         }

@@ -1,4 +1,4 @@
-//! The rules by which segments age. Timestamps come from producers, and may be missing or absurd.
+//! The rules by which segments age. Timestamps come from producers, and may be missing or implausible.
 
 use std::time::SystemTime;
 
@@ -23,7 +23,7 @@ pub(super) fn span_ms(first_ms: i64, created_ms: i64, next_ms: i64, now_ms: i64)
     }
 }
 
-/// The wall clock, in milliseconds since 1970.
+/// The wall clock, in Unix milliseconds.
 pub(crate) fn now_ms() -> i64 {
     milliseconds(SystemTime::now())
 }

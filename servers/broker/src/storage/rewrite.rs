@@ -15,14 +15,14 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use quorumkv_wal::FreeSpace;
 
-use super::segment::{Kept, Rewritten, Segment};
+use super::segment::{RewriteInfo, Segment, SegmentMeta};
 use super::{Partition, Store};
 use crate::core::log::PartitionId;
 use crate::core::settings::{Compaction, MIN_SEGMENT_BYTES};
 use crate::storage::records::{self, Record};
 use crate::wire::batch::Batch;
 
-/// A rewrite leaves so much space free, which is well above the 256 MiB that producers need.
+/// The free space that a rewrite preserves, well above the 256 MiB that producers need.
 const MIN_FREE: u64 = 384 << 20;
 
 /// If a rewrite begins with less than this, producers are being refused already. It may then use the reserve
@@ -30,10 +30,10 @@ const MIN_FREE: u64 = 384 << 20;
 const NEARLY_FULL: u64 = 288 << 20;
 const MIN_FREE_WHEN_FULL: u64 = 128 << 20;
 
-/// The free space is measured after so many bytes.
+/// Free space is measured again after this many bytes.
 const MEASURE_BYTES: usize = 8 << 20;
 
-/// A rewrite under way. Its files are removed if it is dropped before [`Rewrite::install`].
+/// A rewrite in progress. Its files are removed if it is dropped before [`Rewrite::install`].
 #[derive(Debug)]
 pub(super) struct Rewrite {
     store: Arc<Store>,
@@ -42,13 +42,13 @@ pub(super) struct Rewrite {
     pub(super) settings: Compaction,
     /// The segments that it replaces, with their ends. There is at least one.
     pub(super) inputs: Vec<(Arc<Segment>, i64)>,
-    /// Whether the partition ends with them.
+    /// Whether the inputs include the last segment.
     pub(super) is_whole: bool,
     /// The offset after the last record that was written, and after the inputs.
     pub(super) next: i64,
     pub(super) end: i64,
     generation: u64,
-    outputs: Vec<Kept>,
+    outputs: Vec<SegmentMeta>,
     /// The last output while it is written, and the position of the input that its last batch replaces.
     open: Option<(BufWriter<File>, usize)>,
     unmeasured: usize,
@@ -59,7 +59,7 @@ fn free_bytes(store: &Store) -> u64 {
     FreeSpace::of(store.root()).map_or(u64::MAX, FreeSpace::usable_bytes)
 }
 
-/// The space that a rewrite has to leave free, if it begins with this much.
+/// The space that a rewrite must leave free, if it begins with this much.
 pub(super) const fn min_free(free: u64) -> u64 {
     if free < NEARLY_FULL { MIN_FREE_WHEN_FULL } else { MIN_FREE }
 }
@@ -69,7 +69,7 @@ fn superseded() -> io::Error {
 }
 
 impl Store {
-    /// All brokers know rewritten segments from now on.
+    /// Enables rewrites, once all brokers support rewritten segments.
     pub fn allow_rewrites(&self) {
         self.may_rewrite.store(true, Ordering::Relaxed);
     }
@@ -78,14 +78,14 @@ impl Store {
         self.may_rewrite.load(Ordering::Relaxed)
     }
 
-    /// Keeps rewrites from creating and installing files, while another broker's take the place of these.
+    /// Blocks rewrites from creating and installing files while a peer's checkpoint is installed.
     pub fn exclude_rewrites(&self) -> MutexGuard<'_, ()> {
         self.rewriting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Rewrite {
-    /// Begins to replace the segments up to this one at least.
+    /// Starts a rewrite of all segments up to at least `last`.
     pub(super) fn begin(store: &Arc<Store>, id: PartitionId, last: &Arc<Segment>) -> io::Result<Self> {
         let (partition, settings) =
             store.partition(id).zip(store.compaction(id.topic)).ok_or_else(superseded)?;
@@ -141,7 +141,7 @@ impl Rewrite {
         }
     }
 
-    /// The periods are fixed, so that repeated merges do not postpone a deletion again and again.
+    /// The periods are fixed, so repeated merges cannot postpone a deletion indefinitely.
     fn may_merge(&self, one: usize, other: usize) -> bool {
         self.settings.merge_period_ms.is_none_or(|period_ms| {
             let period = |input: usize| self.inputs[input].0.retained_from_ms().div_euclid(period_ms);
@@ -157,7 +157,7 @@ impl Rewrite {
             if free_bytes(&self.store) < self.min_free {
                 return Err(io::Error::new(
                     io::ErrorKind::StorageFull,
-                    "the disk has no room for the new segments",
+                    "not enough free space for the new segments",
                 ));
             }
         }
@@ -174,10 +174,10 @@ impl Rewrite {
 
     fn roll(&mut self, base: i64) -> io::Result<()> {
         self.close()?;
-        let rewritten = Some(Rewritten { generation: self.generation, clean_until: 0, tombstones: None });
-        let kept = Kept { base, bytes: 0, newest_ms: i64::MIN, rewritten };
-        let file = self.exclusively(|| File::create_new(self.partition.folder().join(kept.name())))?;
-        self.outputs.push(kept);
+        let rewritten = Some(RewriteInfo { generation: self.generation, clean_until: 0, tombstones: None });
+        let meta = SegmentMeta { base, bytes: 0, newest_ms: i64::MIN, rewritten };
+        let file = self.exclusively(|| File::create_new(self.partition.directory().join(meta.name())))?;
+        self.outputs.push(meta);
         self.open = Some((BufWriter::new(file), 0));
         Ok(())
     }
@@ -197,21 +197,23 @@ impl Rewrite {
         if is_current { work() } else { Err(superseded()) }
     }
 
-    /// Puts the new segments in the place of the old ones. See [`Rewritten`] for the arguments.
+    /// Replaces the old segments with the new ones. See [`RewriteInfo`] for the arguments.
     pub(super) fn install(mut self, clean_until: i64, tombstones: Option<(i64, i64)>) -> io::Result<()> {
         if self.outputs.is_empty() {
             // An empty segment marks the checkpoints that follow as ones with rewritten segments.
             self.roll(self.inputs[0].0.base)?;
         }
         self.close()?;
-        let folder = self.partition.folder();
-        File::open(folder)?.sync_all()?;
-        let rewritten = Some(Rewritten { generation: self.generation, clean_until, tombstones });
+        let directory = self.partition.directory();
+        File::open(directory)?.sync_all()?;
+        let rewritten = Some(RewriteInfo { generation: self.generation, clean_until, tombstones });
         self.exclusively(|| {
-            let open = |kept: &Kept| Segment::open(folder, Kept { rewritten, ..*kept }).map(Arc::new);
+            let open = |meta: &SegmentMeta| {
+                Segment::open(directory, SegmentMeta { rewritten, ..*meta }).map(Arc::new)
+            };
             let segments = self.outputs.iter().map(open).collect::<io::Result<_>>()?;
             let (last, _) = &self.inputs[self.inputs.len() - 1];
-            self.store.condemn(self.partition.replace(last, segments).ok_or_else(superseded)?);
+            self.store.mark_obsolete(self.partition.replace(last, segments).ok_or_else(superseded)?);
             Ok(())
         })?;
         self.outputs.clear();
@@ -227,12 +229,12 @@ impl Drop for Rewrite {
         let _exclusive = self.store.exclude_rewrites();
         for output in &self.outputs {
             // The next start removes what is left.
-            let _ = fs::remove_file(self.partition.folder().join(output.name()));
+            let _ = fs::remove_file(self.partition.directory().join(output.name()));
         }
     }
 }
 
-/// Takes the first batch from some, if it is whole.
+/// Splits off the first batch, if it is complete.
 pub(super) fn next_batch(batches: &mut Bytes) -> Option<(Batch, Bytes)> {
     let batch = Batch::read(batches).ok().filter(|batch| batch.bytes <= batches.len())?;
     Some((batch, batches.split_to(batch.bytes)))

@@ -1,5 +1,5 @@
-//! One file of batches. It is open only while it is read or written, so the number of segments is not bound
-//! to the limit on open files.
+//! A segment: one file of batches. It is open only during a read or write, so the limit on open files does
+//! not bound the number of segments.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -17,30 +17,30 @@ use super::retention::{self, milliseconds, now_ms};
 use crate::core::settings::MAX_BATCH_BYTES;
 use crate::wire::batch::{Batch, HEADER_BYTES, is_compacted};
 
-/// The bytes between two marks, which are also read at once in search of batches.
-const MARK_BYTES: u64 = 64 << 10;
+/// The spacing of the sparse index, and the read size of a scan.
+const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
 
-/// The bytes that are verified at once in search of damage.
+/// The read size of a verification.
 const VERIFY_BYTES: usize = 1 << 20;
 
-/// A file, as a checkpoint has it.
+/// A segment's entry in a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Kept {
-    /// The offset of its first record, which is its name.
+pub struct SegmentMeta {
+    /// The base offset, which is also its file name.
     pub base: i64,
     /// Its size.
     pub bytes: u64,
-    /// The time of its newest record.
+    /// The highest timestamp.
     pub newest_ms: i64,
-    /// `None` if it holds the batches as they were produced. A checkpoint has this apart from the rest.
+    /// `None` if it holds the batches as they were produced. Checkpoints store this field separately.
     #[serde(skip)]
-    pub rewritten: Option<Rewritten>,
+    pub rewritten: Option<RewriteInfo>,
 }
 
 /// The origin of a segment that compaction or a repair has written. It is never appended to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Rewritten {
-    /// A random part of its name, so that a name stands for the same bytes on every broker.
+pub struct RewriteInfo {
+    /// A random part of the file name, so that a name identifies the same bytes on every broker.
     pub generation: u64,
     /// Before this offset, the partition has one record of each key.
     pub clean_until: i64,
@@ -48,7 +48,7 @@ pub struct Rewritten {
     pub tombstones: Option<(i64, i64)>,
 }
 
-impl Kept {
+impl SegmentMeta {
     pub(super) fn name(&self) -> String {
         name(self.base, self.rewritten.map(|rewritten| rewritten.generation))
     }
@@ -56,8 +56,8 @@ impl Kept {
 
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Found {
-    /// Whole batches whose checksums are right. Empty if even the first is longer than what was asked for.
+pub struct ReadResult {
+    /// Whole batches with valid checksums. Empty if the first batch exceeds the requested size.
     pub batches: Bytes,
     /// The length of the first batch; 0 if there is none.
     pub first_bytes: usize,
@@ -72,7 +72,7 @@ pub(super) struct Roll {
     pub(super) span_ms: i64,
 }
 
-/// Where a batch begins: the offset that it has to have, and the byte in the file.
+/// The start of a batch: its expected base offset and its file position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Position {
     pub(super) offset: i64,
@@ -89,7 +89,7 @@ impl Position {
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) base: i64,
-    pub(super) rewritten: Option<Rewritten>,
+    pub(super) rewritten: Option<RewriteInfo>,
     path: PathBuf,
     bytes: AtomicU64,
     /// The highest timestamp of its first batch, and of all batches.
@@ -103,8 +103,8 @@ pub(super) struct Segment {
     is_sealed: AtomicBool,
     /// Whether a read has failed since it was last examined for damage.
     is_suspect: AtomicBool,
-    /// The bytes at which some batches begin, by their offsets.
-    marks: Mutex<BTreeMap<i64, u64>>,
+    /// The sparse index, from base offsets to file positions.
+    index: Mutex<BTreeMap<i64, u64>>,
 }
 
 pub(super) fn name(base: i64, generation: Option<u64>) -> String {
@@ -116,58 +116,65 @@ pub(super) fn name(base: i64, generation: Option<u64>) -> String {
 
 impl Segment {
     /// Begins a new file for this batch.
-    pub(super) fn create(folder: &Path, first: &Batch) -> io::Result<Self> {
-        let path = folder.join(name(first.base, None));
+    pub(super) fn create(directory: &Path, first: &Batch) -> io::Result<Self> {
+        let path = directory.join(name(first.base, None));
         File::create(&path)?;
-        let (kept, now) =
-            (Kept { base: first.base, bytes: 0, newest_ms: i64::MIN, rewritten: None }, SystemTime::now());
-        Ok(Self::of(path, kept, first.newest_ms, (now, now)))
+        let (meta, now) = (
+            SegmentMeta { base: first.base, bytes: 0, newest_ms: i64::MIN, rewritten: None },
+            SystemTime::now(),
+        );
+        Ok(Self::of(path, meta, first.newest_ms, (now, now)))
     }
 
-    /// Opens a file, and removes what a checkpoint does not have. One that is missing or too short is suspect.
-    pub(super) fn open(folder: &Path, kept: Kept) -> io::Result<Self> {
-        let path = folder.join(kept.name());
+    /// Opens a file, and truncates it to its checkpointed size. A missing or short file is marked as suspect.
+    pub(super) fn open(directory: &Path, meta: SegmentMeta) -> io::Result<Self> {
+        let path = directory.join(meta.name());
         let context = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let mut options = OpenOptions::new();
         let file =
             options.read(true).write(true).create(true).truncate(false).open(&path).map_err(context)?;
         let metadata = file.metadata()?;
-        // Retention may go by the modification time, which even a truncation to the same length would renew.
-        if metadata.len() > kept.bytes {
-            file.set_len(kept.bytes)?;
+        // Retention may use the modification time, which even a truncation to the same length would update.
+        if metadata.len() > meta.bytes {
+            file.set_len(meta.bytes)?;
         }
         let mut header = [0; HEADER_BYTES];
         let first = file.read_exact_at(&mut header, 0).ok().and_then(|()| Batch::read(&header).ok());
         let written = metadata.modified()?;
         let times = (metadata.created().unwrap_or(written), written);
-        let segment = Self::of(path, kept, first.map_or(-1, |first| first.newest_ms), times);
-        if metadata.len() < kept.bytes {
+        let segment = Self::of(path, meta, first.map_or(-1, |first| first.newest_ms), times);
+        if metadata.len() < meta.bytes {
             segment.suspect();
-            // An append would leave a hole, and the next start would take the file for whole.
+            // An append would leave a hole, and the next start would consider the file complete.
             segment.seal();
         }
         Ok(segment)
     }
 
-    /// A file of a checkpoint, only to be read. It is left as it is.
-    pub(super) fn view(path: PathBuf, kept: Kept) -> Self {
-        Self::of(path, kept, -1, (SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH))
+    /// A read-only view of a checkpoint's file.
+    pub(super) fn view(path: PathBuf, meta: SegmentMeta) -> Self {
+        Self::of(path, meta, -1, (SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH))
     }
 
-    fn of(path: PathBuf, kept: Kept, first_ms: i64, (created, written): (SystemTime, SystemTime)) -> Self {
+    fn of(
+        path: PathBuf,
+        meta: SegmentMeta,
+        first_ms: i64,
+        (created, written): (SystemTime, SystemTime),
+    ) -> Self {
         Self {
-            base: kept.base,
-            rewritten: kept.rewritten,
-            is_sealed: AtomicBool::new(kept.rewritten.is_some()),
+            base: meta.base,
+            rewritten: meta.rewritten,
+            is_sealed: AtomicBool::new(meta.rewritten.is_some()),
             path,
-            bytes: AtomicU64::new(kept.bytes),
+            bytes: AtomicU64::new(meta.bytes),
             first_ms,
-            newest_ms: AtomicI64::new(kept.newest_ms),
+            newest_ms: AtomicI64::new(meta.newest_ms),
             created_ms: milliseconds(created),
             written_ms: AtomicI64::new(milliseconds(written)),
             is_synced: AtomicBool::new(true),
             is_suspect: AtomicBool::new(false),
-            marks: Mutex::default(),
+            index: Mutex::default(),
         }
     }
 
@@ -175,9 +182,9 @@ impl Segment {
         &self.path
     }
 
-    pub(super) fn kept(&self) -> Kept {
+    pub(super) fn meta(&self) -> SegmentMeta {
         let (bytes, newest_ms) = (self.bytes(), self.newest_ms.load(Ordering::Relaxed));
-        Kept { base: self.base, bytes, newest_ms, rewritten: self.rewritten }
+        SegmentMeta { base: self.base, bytes, newest_ms, rewritten: self.rewritten }
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -190,7 +197,7 @@ impl Segment {
     }
 
     pub(super) fn retained_from_ms(&self) -> i64 {
-        retention::age_origin_ms(self.kept().newest_ms, self.written_ms())
+        retention::age_origin_ms(self.meta().newest_ms, self.written_ms())
     }
 
     /// The time from which the age of its first batch counts.
@@ -206,7 +213,7 @@ impl Segment {
         self.is_sealed.load(Ordering::Relaxed)
     }
 
-    /// Whether this batch belongs into a new segment.
+    /// Whether this batch requires a new segment.
     pub(super) fn is_full(&self, batch: &Batch, roll: Roll) -> bool {
         let span_ms = retention::span_ms(self.first_ms, self.created_ms, batch.newest_ms, now_ms());
         let is_full = self.bytes() + batch.bytes as u64 > roll.bytes || span_ms > roll.span_ms;
@@ -221,9 +228,9 @@ impl Segment {
         self.newest_ms.fetch_max(batch.newest_ms, Ordering::Relaxed);
         self.written_ms.store(now_ms(), Ordering::Relaxed);
         self.bytes.store(at + bytes.len() as u64, Ordering::Release);
-        let mut marks = self.marks();
-        if at >= marks.last_key_value().map_or(0, |(_, at)| *at) + MARK_BYTES {
-            marks.insert(batch.base, at);
+        let mut index = self.index();
+        if at >= index.last_key_value().map_or(0, |(_, at)| *at) + INDEX_INTERVAL_BYTES {
+            index.insert(batch.base, at);
         }
         Ok(())
     }
@@ -240,26 +247,26 @@ impl Segment {
         synced.inspect_err(|_| self.is_synced.store(false, Ordering::Release))
     }
 
-    /// A file that has vanished is created again: what it lacks is damage like any other.
+    /// A missing file is recreated, and its lost content is treated as damage.
     fn writable(&self) -> io::Result<File> {
         OpenOptions::new().write(true).create(true).truncate(false).open(&self.path)
     }
 
-    fn marks(&self) -> MutexGuard<'_, BTreeMap<i64, u64>> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn index(&self) -> MutexGuard<'_, BTreeMap<i64, u64>> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Batches of at most so many bytes, from the one with this offset on.
-    pub(super) fn read(&self, offset: i64, max_bytes: usize) -> io::Result<Found> {
+    /// Reads up to `max_bytes` of batches, from the one that contains `offset`.
+    pub(super) fn read(&self, offset: i64, max_bytes: usize) -> io::Result<ReadResult> {
         self.reading(|file| {
             let mut found = None;
             self.scan(file, offset, |batch, position| {
                 found = (batch.end() > offset).then_some((position, batch.bytes));
                 found.is_none()
             })?;
-            let Some((position, first_bytes)) = found else { return Ok(Found::default()) };
+            let Some((position, first_bytes)) = found else { return Ok(ReadResult::default()) };
             let mut found =
-                Found { batches: Bytes::new(), first_bytes, available: self.bytes() - position.at };
+                ReadResult { batches: Bytes::new(), first_bytes, available: self.bytes() - position.at };
             if first_bytes <= max_bytes {
                 found.batches = self.verified(file, position, max_bytes)?.0;
             }
@@ -290,28 +297,28 @@ impl Segment {
         result.inspect_err(|_| self.suspect())
     }
 
-    /// Calls `each` for every batch from a mark at or before this offset on, until that returns false.
+    /// Calls `each` for every batch from the last index entry at or before `offset`, until it returns false.
     fn scan(
         &self,
         file: &File,
         offset: i64,
         mut each: impl FnMut(&Batch, Position) -> bool,
     ) -> io::Result<()> {
-        let mark = self.marks().range(..=offset).next_back().map(|(&offset, &at)| Position { offset, at });
-        let mut position = mark.unwrap_or_else(|| self.start());
+        let entry = self.index().range(..=offset).next_back().map(|(&offset, &at)| Position { offset, at });
+        let mut position = entry.unwrap_or_else(|| self.start());
         let (end, mut begin, mut buffer) = (self.bytes(), position.at, Vec::new());
-        let mut marked = position.at;
+        let mut indexed = position.at;
         while position.at < end {
             let mut within = usize::try_from(position.at - begin).unwrap_or(usize::MAX);
             if buffer.len() < within.saturating_add(HEADER_BYTES) {
                 (begin, within) = (position.at, 0);
-                buffer = vec![0; usize::try_from(MARK_BYTES.min(end - begin)).unwrap_or_default()];
+                buffer = vec![0; usize::try_from(INDEX_INTERVAL_BYTES.min(end - begin)).unwrap_or_default()];
                 file.read_exact_at(&mut buffer, begin)?;
             }
             let batch = self.header(&buffer[within..], position)?;
-            if position.at >= marked + MARK_BYTES {
-                self.marks().insert(position.offset, position.at);
-                marked = position.at;
+            if position.at >= indexed + INDEX_INTERVAL_BYTES {
+                self.index().insert(position.offset, position.at);
+                indexed = position.at;
             }
             if !each(&batch, position) {
                 return Ok(());
@@ -335,8 +342,8 @@ impl Segment {
         Batch::read(bytes).ok().filter(fits).ok_or_else(|| self.damaged(position))
     }
 
-    /// The undamaged batches within so many bytes from a position, and the position after them. It is an
-    /// error if there is none.
+    /// The valid batches within `max_bytes` of a position, and the position after them. Fails if there is
+    /// none.
     fn verified(&self, file: &File, from: Position, max_bytes: usize) -> io::Result<(Bytes, Position)> {
         let mut bytes = vec![0; self.left(from).min(max_bytes)];
         file.read_exact_at(&mut bytes, from.at)?;
@@ -368,8 +375,8 @@ impl Segment {
         self.is_suspect.swap(false, Ordering::Relaxed)
     }
 
-    /// Verifies the batches from a position up to a byte at least, and returns the position after them. The
-    /// error names the first that cannot be read.
+    /// Verifies the batches from a position up to at least byte `until`, and returns the position after them.
+    /// The error has the position of the first unreadable batch.
     pub(super) fn verify(
         &self,
         mut position: Position,
@@ -399,8 +406,8 @@ impl Segment {
     }
 }
 
-/// The length of the whole, consecutive batches with right checksums at the beginning, and the position after
-/// them; `None` if there is none.
+/// The length of the prefix of complete, consecutive batches with valid checksums, and the position after it;
+/// `None` if it is empty.
 fn undamaged(
     bytes: &[u8],
     mut position: Position,

@@ -1,4 +1,4 @@
-//! Files of records: crashes, searches, retention, and the way to another broker.
+//! Segments: crashes, lookups, retention, repair and checkpoint transfers.
 
 mod compaction;
 
@@ -10,28 +10,28 @@ use quorumkv_protocol::peer::SnapshotPosition;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
 use super::*;
-use crate::core::log::Part;
+use crate::core::log::PartitionBatch;
 use crate::storage::checkpoint::{Checkpoint, Checkpoints};
 use crate::wire::batch::single;
-use crate::wire::batch::{placed, sealed};
+use crate::wire::batch::{with_base_offset, with_checksum};
 use crate::wire::codec::Uuid;
 
 pub(crate) const ID: PartitionId = PartitionId { topic: Uuid(1), index: 0 };
 
 /// A broker's data.
-pub(crate) struct Data {
+pub(crate) struct TestStore {
     state: State,
     pub(crate) store: Arc<Store>,
-    home: tempfile::TempDir,
+    data_dir: tempfile::TempDir,
 }
 
-impl Data {
+impl TestStore {
     pub(crate) fn new() -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        let state = State::first(Configuration::UNKNOWN);
+        let data_dir = tempfile::tempdir().expect("a directory");
+        let state = State::new(Configuration::UNKNOWN);
         let store =
-            Arc::new(Store::open(&home.path().join("records"), &state, Vec::new()).expect("it opens"));
-        let mut data = Self { state, store, home };
+            Arc::new(Store::open(&data_dir.path().join("records"), &state, Vec::new()).expect("it opens"));
+        let mut data = Self { state, store, data_dir };
         let settings = vec![("segment.bytes".to_owned(), "1048576".to_owned())];
         data.apply(&Change::CreateTopic { name: "t".to_owned(), id: ID.topic, partitions: 1, settings });
         data
@@ -44,25 +44,25 @@ impl Data {
         self.state.applied = EntryId::new(Epoch::new(1, NodeId::new(1)), version);
     }
 
-    /// Records of 100 KiB, with their numbers as times.
+    /// Appends records of 100 KiB, with their offsets as timestamps.
     pub(crate) fn append(&mut self, numbers: Range<i64>) {
         for number in numbers {
-            let batch = placed(&single(b"", &vec![b'x'; 100 << 10], number), number, 1);
-            self.apply(&Change::Append(vec![Part { partition: ID, batch }]));
+            let batch = with_base_offset(&single(b"", &vec![b'x'; 100 << 10], number), number, 1);
+            self.apply(&Change::Append(vec![PartitionBatch { partition: ID, batch }]));
         }
     }
 
     /// Appends a short record with this timestamp.
     fn append_at(&mut self, time_ms: i64) {
         let end = self.state.partition(ID).expect("it exists").end;
-        self.apply(&Change::Append(vec![Part {
+        self.apply(&Change::Append(vec![PartitionBatch {
             partition: ID,
-            batch: placed(&single(b"", b"v", time_ms), end, 1),
+            batch: with_base_offset(&single(b"", b"v", time_ms), end, 1),
         }]));
     }
 
     fn first_file(&self) -> PathBuf {
-        self.store.root().join(folder(ID)).join(segment::name(0, None))
+        self.store.root().join(directory(ID)).join(segment::name(0, None))
     }
 
     /// Damages a byte of the first file.
@@ -73,7 +73,7 @@ impl Data {
     }
 
     fn checkpoint(&self) {
-        let made = Checkpoints::new(self.home.path().to_owned(), Arc::clone(&self.store), EntryId::ZERO);
+        let made = Checkpoints::new(self.data_dir.path().to_owned(), Arc::clone(&self.store), EntryId::ZERO);
         made.close(&self.state).expect("it is made");
     }
 
@@ -83,33 +83,34 @@ impl Data {
     }
 }
 
-fn reopened(home: &Path) -> (State, Store) {
-    let Checkpoint { state, files } = Checkpoint::read(home).expect("it can be read").expect("there is one");
-    let store = Store::open(&home.join("records"), &state, files).expect("it opens");
+fn reopened(data_dir: &Path) -> (State, Store) {
+    let Checkpoint { state, files } =
+        Checkpoint::read(data_dir).expect("it can be read").expect("there is one");
+    let store = Store::open(&data_dir.join("records"), &state, files).expect("it opens");
     (state, store)
 }
 
 #[test]
-fn what_a_checkpoint_does_not_have_is_gone_after_a_crash() {
-    let mut data = Data::new();
+fn a_restart_truncates_segments_to_the_checkpoint() {
+    let mut data = TestStore::new();
     data.append(0..25);
     data.checkpoint();
     data.append(25..45);
-    let (state, store) = reopened(data.home.path());
+    let (state, store) = reopened(data.data_dir.path());
     assert_eq!(state.partition(ID).map(|partition| partition.end), Some(25));
     assert_eq!(store.read(ID, 25, 10).expect("it can be read"), Bytes::new());
     assert!(!store.read(ID, 24, 10).expect("it can be read").is_empty());
 }
 
 #[test]
-fn records_are_found_by_offset_and_by_time_and_old_ones_go_with_their_files() {
-    let mut data = Data::new();
+fn records_are_found_by_offset_and_time_and_expire_by_segment() {
+    let mut data = TestStore::new();
     data.append(0..45);
     assert_eq!(
         [0, 9, 10, 44, 45].map(|offset| data.first(offset)),
         [Some(0), Some(9), Some(10), Some(44), None]
     );
-    let at = |data: &Data, time| data.store.offset_at(ID, time, 0).expect("it can be read");
+    let at = |data: &TestStore, time| data.store.offset_at(ID, time, 0).expect("it can be read");
     assert_eq!(
         [Some(17), Some(45), None].map(|time| at(&data, time)),
         [Some((17, 17)), None, Some((44, 44))]
@@ -125,29 +126,32 @@ fn records_are_found_by_offset_and_by_time_and_old_ones_go_with_their_files() {
     data.apply(&Change::Trim(expired));
     assert_eq!(data.first(start), Some(start));
     data.checkpoint();
-    let (_, store) = reopened(data.home.path());
+    let (_, store) = reopened(data.data_dir.path());
     assert_eq!(store.read(ID, 44, 10).ok().map(|found| found.is_empty()), Some(false));
-    assert_eq!(fs::read_dir(data.home.path().join("records").join(folder(ID))).expect("a folder").count(), 3);
+    assert_eq!(
+        fs::read_dir(data.data_dir.path().join("records").join(directory(ID))).expect("a directory").count(),
+        3
+    );
 }
 
 #[test]
-fn another_broker_gets_all_files_piece_by_piece_even_if_that_is_interrupted() {
-    let mut data = Data::new();
+fn an_interrupted_transfer_restarts_and_copies_all_files() {
+    let mut data = TestStore::new();
     data.append(0..45);
     data.checkpoint();
     let other = tempfile::tempdir().expect("a directory");
-    let pieces = transfer::all(data.home.path(), &data.store).expect("it can be read");
-    assert!(pieces.len() > 5, "{} pieces", pieces.len());
-    let snapshot = pieces[0].position.snapshot;
-    // The first try ends halfway.
-    for piece in &pieces[..3] {
-        transfer::store(other.path(), piece).expect("it is stored");
+    let chunks = transfer::all(data.data_dir.path(), &data.store).expect("it can be read");
+    assert!(chunks.len() > 5, "{} pieces", chunks.len());
+    let snapshot = chunks[0].position.snapshot;
+    // The first attempt stops halfway.
+    for chunk in &chunks[..3] {
+        transfer::write_chunk(other.path(), chunk).expect("it is stored");
     }
-    let mut late = pieces[3].clone();
+    let mut late = chunks[3].clone();
     late.position.cursor = [&late.position.cursor[..11], &[9]].concat().into();
-    assert!(transfer::store(other.path(), &late).is_err(), "a gap is noticed");
-    for piece in &pieces {
-        transfer::store(other.path(), piece).expect("it is stored");
+    assert!(transfer::write_chunk(other.path(), &late).is_err(), "a gap is noticed");
+    for chunk in &chunks {
+        transfer::write_chunk(other.path(), chunk).expect("it is stored");
     }
     transfer::complete(other.path(), snapshot).expect("all is there");
     assert!(transfer::adopt(other.path()).expect("it takes its place"));
@@ -161,11 +165,11 @@ fn another_broker_gets_all_files_piece_by_piece_even_if_that_is_interrupted() {
 
 #[test]
 fn foreign_entries_outlive_a_restart_a_transfer_and_the_deletion_of_their_topic() {
-    let (mut data, mut other) = (Data::new(), Data::new());
+    let (mut data, mut other) = (TestStore::new(), TestStore::new());
     data.append(0..2);
     data.checkpoint();
-    let home = data.home.path().to_owned();
-    let (records, partition) = (home.join("records"), home.join("records").join(folder(ID)));
+    let data_dir = data.data_dir.path().to_owned();
+    let (records, partition) = (data_dir.join("records"), data_dir.join("records").join(directory(ID)));
     let segment = partition.join(segment::name(0, None));
     let strays = [
         records.join(".DS_Store"),
@@ -174,36 +178,38 @@ fn foreign_entries_outlive_a_restart_a_transfer_and_the_deletion_of_their_topic(
         segment.with_extension("log~"),
     ];
     for stray in &strays {
-        fs::create_dir_all(stray.parent().expect("a folder")).expect("it is made");
+        fs::create_dir_all(stray.parent().expect("a directory")).expect("it is made");
         fs::write(stray, "foreign").expect("it is written");
     }
     let all_exist = || strays.iter().all(|stray| stray.exists());
-    assert_eq!(reopened(&home).0, data.state);
+    assert_eq!(reopened(&data_dir).0, data.state);
     assert!(all_exist(), "after a restart");
 
     other.append(0..3);
     other.checkpoint();
-    let pieces = transfer::all(other.home.path(), &other.store).expect("it can be read");
-    for piece in &pieces {
-        transfer::store(&home, piece).expect("it is stored");
+    let chunks = transfer::all(other.data_dir.path(), &other.store).expect("it can be read");
+    for chunk in &chunks {
+        transfer::write_chunk(&data_dir, chunk).expect("it is stored");
     }
-    transfer::complete(&home, pieces[0].position.snapshot).expect("all is there");
-    assert!(transfer::adopt(&home).expect("it takes its place"));
-    assert_eq!(reopened(&home).0, other.state);
+    transfer::complete(&data_dir, chunks[0].position.snapshot).expect("all is there");
+    assert!(transfer::adopt(&data_dir).expect("it takes its place"));
+    assert_eq!(reopened(&data_dir).0, other.state);
     assert!(all_exist() && segment.exists(), "after a transfer");
 
-    Store::open(&records, &State::first(Configuration::UNKNOWN), Vec::new()).expect("it opens");
+    Store::open(&records, &State::new(Configuration::UNKNOWN), Vec::new()).expect("it opens");
     assert!(all_exist() && !segment.exists(), "after the deletion");
 }
 
 #[test]
-fn a_batch_with_fewer_records_than_it_says_hides_no_others() {
-    let mut data = Data::new();
+fn a_batch_with_a_wrong_count_hides_no_other_records() {
+    let mut data = TestStore::new();
     let mut lying = single(b"", b"v", 0).to_vec();
-    // The number of the last record.
+    // The last offset delta.
     lying[26] = 1;
-    for batch in [placed(&sealed(lying), 0, 1), placed(&single(b"", b"v", 0), 2, 1)] {
-        data.apply(&Change::Append(vec![Part { partition: ID, batch }]));
+    for batch in
+        [with_base_offset(&with_checksum(lying), 0, 1), with_base_offset(&single(b"", b"v", 0), 2, 1)]
+    {
+        data.apply(&Change::Append(vec![PartitionBatch { partition: ID, batch }]));
     }
     let offsets: Vec<i64> = data.store.records(ID, 0..3).iter().map(|record| record.offset).collect();
     assert_eq!(offsets, [0, 2]);
@@ -211,12 +217,12 @@ fn a_batch_with_fewer_records_than_it_says_hides_no_others() {
 
 #[test]
 fn a_damaged_length_leaves_the_batches_before_it_readable() {
-    let mut data = Data::new();
+    let mut data = TestStore::new();
     data.append(0..1);
-    let mut damaged = placed(&single(b"", b"v", 1), 1, 1).to_vec();
+    let mut damaged = with_base_offset(&single(b"", b"v", 1), 1, 1).to_vec();
     // The highest byte of the length.
     damaged[8] = 0x7f;
-    data.apply(&Change::Append(vec![Part { partition: ID, batch: damaged.into() }]));
+    data.apply(&Change::Append(vec![PartitionBatch { partition: ID, batch: damaged.into() }]));
     assert_eq!(data.first(0), Some(0));
     let error = data.store.offset_at(ID, Some(1), 0).expect_err("the batch is longer than its file");
     assert!(error.to_string().contains("is damaged: no whole batch begins at byte"), "{error}");
@@ -226,10 +232,10 @@ fn a_damaged_length_leaves_the_batches_before_it_readable() {
 fn records_without_a_plausible_timestamp_are_retained_from_their_append() {
     const DAY_MS: i64 = 86_400_000;
     for time_ms in [-1, i64::MIN, i64::MAX, now_ms() + 400 * DAY_MS] {
-        let mut data = Data::new();
+        let mut data = TestStore::new();
         data.append_at(time_ms);
         data.checkpoint();
-        for store in [&*data.store, &reopened(data.home.path()).1] {
+        for store in [&*data.store, &reopened(data.data_dir.path()).1] {
             let expired = [6, 8].map(|days| store.expired(&data.state, now_ms() + days * DAY_MS));
             assert_eq!(expired, [Vec::new(), vec![(ID, 1)]], "{time_ms}");
         }
@@ -238,32 +244,32 @@ fn records_without_a_plausible_timestamp_are_retained_from_their_append() {
 
 #[test]
 fn a_slow_topic_rolls_by_time_and_expires() {
-    let mut data = Data::new();
+    let mut data = TestStore::new();
     let settings = [("retention.ms", "3000"), ("segment.ms", "1000")];
     let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
     data.apply(&Change::Configure { id: ID.topic, settings });
     for number in 0..20 {
         data.append_at(number * 500);
-        // A restart forgets nothing that decides about the next roll.
+        // A restart preserves everything that determines the next roll.
         data.checkpoint();
-        data.store = Arc::new(reopened(data.home.path()).1);
+        data.store = Arc::new(reopened(data.data_dir.path()).1);
     }
     assert_eq!(data.store.expired(&data.state, 10_000), [(ID, 12)]);
 }
 
 #[test]
 fn no_segment_stays_open() {
-    let mut data = Data::new();
+    let mut data = TestStore::new();
     data.append(0..25);
     assert_eq!([0, 24].map(|offset| data.first(offset)), [Some(0), Some(24)]);
     let open = fs::read_dir("/dev/fd").expect("the open files").flatten();
     let mut targets = open.filter_map(|entry| fs::read_link(entry.path()).ok());
-    assert_eq!(targets.find(|target| target.starts_with(data.home.path())), None);
+    assert_eq!(targets.find(|target| target.starts_with(data.data_dir.path())), None);
 }
 
 #[test]
 fn damage_in_any_byte_is_never_delivered_and_is_repaired_from_a_copy() {
-    let (mut data, mut other) = (Data::new(), Data::new());
+    let (mut data, mut other) = (TestStore::new(), TestStore::new());
     for time_ms in 0..3 {
         data.append_at(time_ms);
         other.append_at(time_ms);
@@ -288,24 +294,27 @@ fn damage_in_any_byte_is_never_delivered_and_is_repaired_from_a_copy() {
 
 #[test]
 fn a_lagging_broker_copies_only_what_it_lacks() {
-    let (mut source, mut lagging) = (Data::new(), Data::new());
+    let (mut source, mut lagging) = (TestStore::new(), TestStore::new());
     source.append(0..45);
     source.checkpoint();
     lagging.append(0..35);
-    let (home, snapshot) = (lagging.home.path(), source.state.applied);
+    let (data_dir, snapshot) = (lagging.data_dir.path(), source.state.applied);
     let (mut next, mut copied) = (Some(Bytes::new()), 0);
     while let Some(cursor) = next {
-        let piece =
-            transfer::piece(source.home.path(), &source.store, Some(&SnapshotPosition { snapshot, cursor }));
-        let piece = piece.expect("it is read").expect("there is a checkpoint");
-        copied += piece.data.len();
-        next = transfer::store(home, &piece).expect("it is stored");
+        let chunk = transfer::read_chunk(
+            source.data_dir.path(),
+            &source.store,
+            Some(&SnapshotPosition { snapshot, cursor }),
+        );
+        let chunk = chunk.expect("it is read").expect("there is a checkpoint");
+        copied += chunk.data.len();
+        next = transfer::write_chunk(data_dir, &chunk).expect("it is stored");
     }
     assert_eq!(copied / (100 << 10), 10);
     assert_eq!(lagging.first(34), Some(34), "it serves what it has meanwhile");
-    transfer::complete(home, snapshot).expect("all is there");
-    assert!(transfer::adopt(home).expect("it takes its place"));
-    let (_, store) = reopened(home);
+    transfer::complete(data_dir, snapshot).expect("all is there");
+    assert!(transfer::adopt(data_dir).expect("it takes its place"));
+    let (_, store) = reopened(data_dir);
     for offset in 0..45 {
         assert_eq!(store.read(ID, offset, 1).expect("read"), source.store.read(ID, offset, 1).expect("read"));
     }
@@ -313,7 +322,7 @@ fn a_lagging_broker_copies_only_what_it_lacks() {
 
 #[test]
 fn a_file_that_is_missing_or_short_at_the_start_is_repaired_from_a_copy() {
-    let (mut data, mut other) = (Data::new(), Data::new());
+    let (mut data, mut other) = (TestStore::new(), TestStore::new());
     data.append(0..12);
     other.append(0..12);
     data.checkpoint();
@@ -323,7 +332,7 @@ fn a_file_that_is_missing_or_short_at_the_start_is_repaired_from_a_copy() {
         length
             .map_or_else(|| fs::remove_file(&file), |length| fs::write(&file, &sound[..length]))
             .expect("it is damaged");
-        let (_, store) = reopened(data.home.path());
+        let (_, store) = reopened(data.data_dir.path());
         store.take_suspects().pop().expect("the start has noticed it").retry(&store);
         let mut suspect = store.take_suspects().pop().expect("it is tried again");
         while let Some((offset, _)) = suspect.next_damage() {
@@ -337,30 +346,31 @@ fn a_file_that_is_missing_or_short_at_the_start_is_repaired_from_a_copy() {
 
 #[test]
 fn an_append_does_not_hide_a_short_file_from_the_next_start() {
-    let mut data = Data::new();
+    let mut data = TestStore::new();
     data.append(0..3);
     data.checkpoint();
     let sound = fs::read(data.first_file()).expect("it is read");
     fs::write(data.first_file(), &sound[..150_000]).expect("it is cut");
-    data.store = Arc::new(reopened(data.home.path()).1);
+    data.store = Arc::new(reopened(data.data_dir.path()).1);
     data.append(3..4);
     data.checkpoint();
-    let mut suspect = reopened(data.home.path()).1.take_suspects().pop().expect("the start has noticed it");
+    let mut suspect =
+        reopened(data.data_dir.path()).1.take_suspects().pop().expect("the start has noticed it");
     assert!(suspect.path() == data.first_file() && suspect.next_damage().is_some());
 }
 
 #[test]
 fn damage_is_not_sent_to_a_broker_that_catches_up_and_its_repair_is_retried() {
-    let mut data = Data::new();
+    let mut data = TestStore::new();
     data.apply(&Change::Configure { id: ID.topic, settings: Vec::new() });
     data.append(0..45);
     data.checkpoint();
-    let pieces = || transfer::all(data.home.path(), &data.store).map(|pieces| pieces.len());
-    // In the first piece of the file, in the batch that spans both, and in the second.
+    let chunks = || transfer::all(data.data_dir.path(), &data.store).map(|chunks| chunks.len());
+    // In the first chunk of the file, in the batch that spans both, and in the second.
     for at in [100, (4 << 20) + 1, 4_500_000] {
-        assert_eq!(pieces().expect("it is sound"), 3);
+        assert_eq!(chunks().expect("it is sound"), 3);
         data.flip(at);
-        assert_eq!(pieces().expect_err("it is damaged").kind(), io::ErrorKind::InvalidData);
+        assert_eq!(chunks().expect_err("it is damaged").kind(), io::ErrorKind::InvalidData);
         data.store.take_suspects().pop().expect("it was noted").retry(&data.store);
         assert_eq!(data.store.take_suspects().len(), 1);
         data.flip(at);

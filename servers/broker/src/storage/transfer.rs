@@ -1,10 +1,11 @@
-//! A broker that lacks too much gets a checkpoint of another one, with all files that it names.
+//! Checkpoint transfer: a broker that lags beyond the retained log copies a peer's checkpoint and its
+//! segments.
 //!
-//! It comes in pieces: first the checkpoint itself, then one file after the other. The pieces are stored
-//! beside the data until all are on disk, and then take its place.
+//! They are sent in chunks: first the checkpoint, then each file in turn. The receiver stages them beside its
+//! data, and swaps them in once all are durable.
 //!
-//! The receiver names the piece that it wants next, and skips what it has: a file with the same name holds
-//! the same bytes on every broker. It makes a hard link to such a file, and asks for the rest.
+//! The receiver chooses the next chunk, and skips what it has: files with the same name hold the same bytes
+//! on every broker. It hard-links such a file, and requests only the rest.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -18,17 +19,17 @@ use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::{Store, file_name, move_foreign};
 
-/// The bytes of one piece.
-const PIECE: u64 = 4 << 20;
+/// The size of a chunk.
+const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The bytes of a cursor before its tag.
-const PLACE_BYTES: usize = 12;
+const POSITION_BYTES: usize = 12;
 
-/// Where the data comes together, and where it stands when it is complete.
+/// The staging directory, and its name once the transfer is complete.
 const INCOMING: &str = "incoming";
 const COMPLETE: &str = "complete";
 
-/// The folder of the records, and the file of the checkpoint.
+/// The directory of the records, and the file of the checkpoint.
 const RECORDS: &str = "records";
 const CHECKPOINT: &str = "checkpoint";
 
@@ -36,18 +37,18 @@ fn malformed(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_owned())
 }
 
-/// A place within what is sent: the number of the file, the checkpoint being 0, and the place in it. A tag may
+/// Decodes a cursor: the file number, 0 being the checkpoint, and the position in that file. A tag may
 /// follow.
-fn place(mut cursor: &[u8]) -> io::Result<(u32, u64)> {
+fn decode_cursor(mut cursor: &[u8]) -> io::Result<(u32, u64)> {
     match cursor.len() {
         0 => Ok((0, 0)),
-        PLACE_BYTES.. => Ok((cursor.get_u32(), cursor.get_u64())),
-        _ => Err(malformed("a place in a checkpoint makes no sense")),
+        POSITION_BYTES.. => Ok((cursor.get_u32(), cursor.get_u64())),
+        _ => Err(malformed("invalid checkpoint cursor")),
     }
 }
 
 fn cursor_at(file: u32, at: u64, tag: &[u8]) -> Bytes {
-    let mut cursor = BytesMut::with_capacity(PLACE_BYTES + tag.len());
+    let mut cursor = BytesMut::with_capacity(POSITION_BYTES + tag.len());
     cursor.put_u32(file);
     cursor.put_u64(at);
     cursor.put_slice(tag);
@@ -55,52 +56,55 @@ fn cursor_at(file: u32, at: u64, tag: &[u8]) -> Bytes {
 }
 
 fn tag_of(cursor: &[u8]) -> &[u8] {
-    cursor.get(PLACE_BYTES..).unwrap_or_default()
+    cursor.get(POSITION_BYTES..).unwrap_or_default()
 }
 
 /// The files of a checkpoint, with their sizes.
 fn files(checkpoint: &Checkpoint) -> Vec<(PathBuf, u64)> {
-    let of = |(id, kept): &(_, Vec<crate::storage::Kept>)| {
+    let of = |(id, meta): &(_, Vec<crate::storage::SegmentMeta>)| {
         let id = *id;
-        kept.iter().map(move |kept| (file_name(id, kept), kept.bytes)).collect::<Vec<_>>()
+        meta.iter().map(move |meta| (file_name(id, meta), meta.bytes)).collect::<Vec<_>>()
     };
     checkpoint.files.iter().flat_map(of).collect()
 }
 
-/// Reads the piece of the newest checkpoint of a directory that begins here. Without a place, or with one of
-/// an older checkpoint, it is the first. `None` if there is no checkpoint. Damaged records are an error of the
-/// kind `InvalidData`. Blocks.
-pub(crate) fn piece(
-    home: &Path,
+/// Reads the chunk of the latest checkpoint at `resume`, or the first chunk if `resume` is absent or refers
+/// to an older checkpoint. `None` if there is no checkpoint. Damaged records are an `InvalidData` error.
+/// Blocks.
+pub(crate) fn read_chunk(
+    data_dir: &Path,
     store: &Store,
     resume: Option<&SnapshotPosition>,
 ) -> io::Result<Option<SnapshotChunk>> {
-    let Some((checkpoint, whole)) = Checkpoint::read_with_bytes(home)? else { return Ok(None) };
+    let Some((checkpoint, whole)) = Checkpoint::read_with_bytes(data_dir)? else { return Ok(None) };
     let snapshot = checkpoint.state.applied;
     // After a rewrite there may be another checkpoint of the same entry. Their checksums tell them apart.
     let tag = if checkpoint.has_rewritten() { &whole[whole.len() - 4..] } else { &[] };
     let resume = resume.filter(|resume| resume.snapshot == snapshot && tag_of(&resume.cursor) == tag);
     let cursor = resume.map(|resume| resume.cursor.clone()).unwrap_or_default();
-    let (mut file, mut at) = place(&cursor)?;
+    let (mut file, mut at) = decode_cursor(&cursor)?;
     let files = files(&checkpoint);
     let size = |file: u32| match file.checked_sub(1) {
         None => Some(whole.len() as u64),
         Some(index) => files.get(index as usize).map(|(_, bytes)| *bytes),
     };
     let bytes = size(file).ok_or_else(|| malformed("there is no such file"))?;
-    let end = bytes.min(at + PIECE);
+    let end = bytes.min(at + CHUNK_BYTES);
     let mut data = vec![0; usize::try_from(end.saturating_sub(at)).unwrap_or_default()];
     match file.checked_sub(1) {
         None => {
             let begin = usize::try_from(at).unwrap_or(usize::MAX);
-            let part = whole.get(begin..begin + data.len()).ok_or_else(|| malformed("it is shorter"))?;
+            let part = whole
+                .get(begin..begin + data.len())
+                .ok_or_else(|| malformed("the cursor is beyond the checkpoint"))?;
             data.copy_from_slice(part);
         }
         Some(index) => {
-            let mut all = checkpoint.files.iter().flat_map(|(id, all)| all.iter().map(|kept| (*id, *kept)));
-            let (id, kept) = all.nth(index as usize).ok_or_else(|| malformed("there is no such file"))?;
-            store.verify(id, kept, at..end)?;
-            File::open(home.join(RECORDS).join(&files[index as usize].0))?.read_exact_at(&mut data, at)?;
+            let mut all = checkpoint.files.iter().flat_map(|(id, all)| all.iter().map(|meta| (*id, *meta)));
+            let (id, meta) = all.nth(index as usize).ok_or_else(|| malformed("there is no such file"))?;
+            store.verify(id, meta, at..end)?;
+            File::open(data_dir.join(RECORDS).join(&files[index as usize].0))?
+                .read_exact_at(&mut data, at)?;
         }
     }
     at = end;
@@ -117,10 +121,10 @@ pub(crate) fn piece(
     Ok(Some(SnapshotChunk { position, next, data: data.into(), checksum }))
 }
 
-/// Stores a piece, and returns the place of the next one that this broker lacks. Blocks.
-pub(crate) fn store(home: &Path, chunk: &SnapshotChunk) -> io::Result<Option<Bytes>> {
-    let incoming = home.join(INCOMING);
-    let (file, at) = place(&chunk.position.cursor)?;
+/// Stores a chunk, and returns the cursor of the next one that this broker lacks. Blocks.
+pub(crate) fn write_chunk(data_dir: &Path, chunk: &SnapshotChunk) -> io::Result<Option<Bytes>> {
+    let incoming = data_dir.join(INCOMING);
+    let (file, at) = decode_cursor(&chunk.position.cursor)?;
     if chunk.position.cursor.is_empty() {
         if incoming.exists() {
             fs::remove_dir_all(&incoming)?;
@@ -140,34 +144,34 @@ pub(crate) fn store(home: &Path, chunk: &SnapshotChunk) -> io::Result<Option<Byt
             incoming.join(RECORDS).join(name)
         }
     };
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
     }
     let out = OpenOptions::new().create(true).truncate(false).write(true).open(&path)?;
     if out.metadata()?.len() < at {
-        return Err(malformed("a piece does not follow the one before it"));
+        return Err(malformed("a chunk is out of order"));
     }
     out.write_all_at(&chunk.data, at)?;
-    match chunk.next.as_deref().map(place).transpose()? {
+    match chunk.next.as_deref().map(decode_cursor).transpose()? {
         Some((next @ 1.., 0)) => {
             let tag = tag_of(chunk.next.as_deref().unwrap_or_default());
-            let missing = first_missing(home, &files.map_or_else(listed, Ok)?, next)?;
+            let missing = first_missing(data_dir, &files.map_or_else(listed, Ok)?, next)?;
             Ok(missing.map(|(file, at)| cursor_at(file, at, tag)))
         }
         _ => Ok(chunk.next.clone()),
     }
 }
 
-/// Links the files that this broker has, from the one with this number on, up to the first that it does not
-/// have whole. Returns the place of the first byte that it lacks.
-fn first_missing(home: &Path, files: &[(PathBuf, u64)], from: u32) -> io::Result<Option<(u32, u64)>> {
+/// Hard-links the local files from number `from`, up to the first incomplete one. Returns the position of the
+/// first missing byte.
+fn first_missing(data_dir: &Path, files: &[(PathBuf, u64)], from: u32) -> io::Result<Option<(u32, u64)>> {
     for (file, (name, bytes)) in (1..).zip(files).skip(from as usize - 1) {
-        let linked = home.join(INCOMING).join(RECORDS).join(name);
-        if let Some(folder) = linked.parent() {
-            fs::create_dir_all(folder)?;
+        let linked = data_dir.join(INCOMING).join(RECORDS).join(name);
+        if let Some(directory) = linked.parent() {
+            fs::create_dir_all(directory)?;
         }
         // The file is copied if this broker has none, or if its file system has no hard links.
-        let _ = fs::hard_link(home.join(RECORDS).join(name), &linked);
+        let _ = fs::hard_link(data_dir.join(RECORDS).join(name), &linked);
         let present = fs::metadata(&linked).map_or(0, |metadata| metadata.len());
         if present < *bytes {
             return Ok(Some((file, present)));
@@ -176,47 +180,46 @@ fn first_missing(home: &Path, files: &[(PathBuf, u64)], from: u32) -> io::Result
     Ok(None)
 }
 
-/// Everything has come: makes it durable, and gives it the name under which it counts. Blocks.
-pub(crate) fn complete(home: &Path, snapshot: EntryId) -> io::Result<()> {
-    let incoming = home.join(INCOMING);
+/// Makes a fully received checkpoint durable, and commits it with a rename. Blocks.
+pub(crate) fn complete(data_dir: &Path, snapshot: EntryId) -> io::Result<()> {
+    let incoming = data_dir.join(INCOMING);
     let checkpoint = Checkpoint::read(&incoming)?.ok_or_else(|| malformed("the checkpoint is missing"))?;
     if checkpoint.state.applied != snapshot {
-        return Err(malformed("the checkpoint is another one"));
+        return Err(malformed("the checkpoint covers a different entry"));
     }
     for (name, bytes) in files(&checkpoint) {
         let path = incoming.join(RECORDS).join(&name);
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory)?;
         }
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path)?;
-        // A linked file may be longer, and is cut when the records are opened.
+        // A linked file may be longer, and is truncated when the store is opened.
         if file.metadata()?.len() < bytes {
-            return Err(malformed("a file of the checkpoint is shorter than it says"));
+            return Err(malformed("a file of the checkpoint is truncated"));
         }
         file.sync_all()?;
     }
-    for folder in fs::read_dir(incoming.join(RECORDS))? {
-        File::open(folder?.path())?.sync_all()?;
+    for directory in fs::read_dir(incoming.join(RECORDS))? {
+        File::open(directory?.path())?.sync_all()?;
     }
     File::open(incoming.join(CHECKPOINT))?.sync_all()?;
     File::open(incoming.join(RECORDS))?.sync_all()?;
     File::open(&incoming)?.sync_all()?;
-    fs::rename(&incoming, home.join(COMPLETE))?;
-    File::open(home)?.sync_all()
+    fs::rename(&incoming, data_dir.join(COMPLETE))?;
+    File::open(data_dir)?.sync_all()
 }
 
-/// Puts what is complete in the place of what was there, also after this was interrupted. Returns whether
-/// there was anything. Blocks.
-pub(crate) fn adopt(home: &Path) -> io::Result<bool> {
-    let complete = home.join(COMPLETE);
+/// Swaps in a completed transfer, or resumes an interrupted swap. Returns whether there was one. Blocks.
+pub(crate) fn adopt(data_dir: &Path) -> io::Result<bool> {
+    let complete = data_dir.join(COMPLETE);
     if !complete.exists() {
-        // The files of an interrupted transfer would take their space for ever.
-        if home.join(INCOMING).exists() {
-            fs::remove_dir_all(home.join(INCOMING))?;
+        // The files of an interrupted transfer would otherwise never be deleted.
+        if data_dir.join(INCOMING).exists() {
+            fs::remove_dir_all(data_dir.join(INCOMING))?;
         }
         return Ok(false);
     }
-    let records = home.join(RECORDS);
+    let records = data_dir.join(RECORDS);
     if complete.join(RECORDS).exists() {
         if records.exists() {
             move_foreign(&records, &complete.join(RECORDS))?;
@@ -225,20 +228,20 @@ pub(crate) fn adopt(home: &Path) -> io::Result<bool> {
         fs::rename(complete.join(RECORDS), &records)?;
     }
     if complete.join(CHECKPOINT).exists() {
-        fs::rename(complete.join(CHECKPOINT), home.join(CHECKPOINT))?;
+        fs::rename(complete.join(CHECKPOINT), data_dir.join(CHECKPOINT))?;
     }
-    File::open(home)?.sync_all()?;
+    File::open(data_dir)?.sync_all()?;
     fs::remove_dir_all(&complete)?;
     Ok(true)
 }
 
-/// All pieces, one after the other.
+/// All chunks, in order.
 #[cfg(test)]
-pub(crate) fn all(home: &Path, store: &Store) -> io::Result<Vec<SnapshotChunk>> {
-    let mut chunks: Vec<SnapshotChunk> = piece(home, store, None)?.into_iter().collect();
+pub(crate) fn all(data_dir: &Path, store: &Store) -> io::Result<Vec<SnapshotChunk>> {
+    let mut chunks: Vec<SnapshotChunk> = read_chunk(data_dir, store, None)?.into_iter().collect();
     while let Some(next) = chunks.last().and_then(|last| last.next.clone()) {
         let snapshot = chunks[0].position.snapshot;
-        chunks.extend(piece(home, store, Some(&SnapshotPosition { snapshot, cursor: next }))?);
+        chunks.extend(read_chunk(data_dir, store, Some(&SnapshotPosition { snapshot, cursor: next }))?);
     }
     Ok(chunks)
 }

@@ -1,12 +1,12 @@
-//! The headers of batches of records, which a producer sends, a broker stores, and a consumer gets.
+//! The record batch format, which is the same on the wire and on disk.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
-/// The bytes before the records.
+/// The size of the batch header.
 pub const HEADER_BYTES: usize = 61;
 
-/// The bytes that stand before what the length counts.
+/// The base offset and length fields, which the length does not count.
 const PREFIX_BYTES: usize = 12;
 
 /// The checksum covers the bytes from here on.
@@ -26,18 +26,18 @@ const CONTROL: i16 = 1 << 5;
 
 /// Why a batch is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum BadBatch {
-    /// It is shorter or longer than it says, or not the only one.
+pub enum BatchError {
+    /// Its size differs from its length field, or there are several batches.
     #[error("a partition's records are not exactly one batch")]
     Length,
     /// An older format.
     #[error("the batch has the format {0}, and only 2 is supported")]
     Magic(i8),
-    /// The checksum does not fit the bytes.
+    /// The checksum does not match.
     #[error("the batch has a wrong checksum")]
     Checksum,
-    /// Its numbers contradict each other, or it is one that only brokers write.
-    #[error("the batch contradicts itself: {0}")]
+    /// Its header is inconsistent, or only brokers may write such a batch.
+    #[error("invalid batch header: {0}")]
     Record(&'static str),
 }
 
@@ -55,41 +55,41 @@ pub enum TimestampType {
 pub struct Batch {
     /// The offset of its first record.
     pub base: i64,
-    /// All its bytes.
+    /// The total size.
     pub bytes: usize,
-    /// The number of the last record, from 0 on.
+    /// The offset delta of the last record.
     pub last_delta: i32,
-    /// The time that the records count theirs from, in milliseconds since 1970.
+    /// The base timestamp, in Unix milliseconds.
     pub first_ms: i64,
-    /// The time of the newest record, in milliseconds since 1970.
+    /// The highest timestamp, in Unix milliseconds.
     pub newest_ms: i64,
-    /// The id of its producer; −1 if that producer does not number its batches.
+    /// The producer id; −1 unless the producer is idempotent.
     pub producer: i64,
     /// The epoch of the producer.
     pub epoch: i16,
-    /// The producer's number for the first record.
+    /// The sequence number of the first record.
     pub sequence: i32,
     attributes: i16,
     count: i32,
 }
 
 impl Batch {
-    /// Reads the beginning of a batch.
+    /// Decodes the header of a batch.
     ///
     /// # Errors
-    /// [`BadBatch`].
-    pub fn read(mut bytes: &[u8]) -> Result<Self, BadBatch> {
+    /// [`BatchError`].
+    pub fn read(mut bytes: &[u8]) -> Result<Self, BatchError> {
         if bytes.len() < HEADER_BYTES {
-            return Err(BadBatch::Length);
+            return Err(BatchError::Length);
         }
         let (base, length, _leader_epoch) = (bytes.get_i64(), bytes.get_i32(), bytes.get_i32());
         let magic = bytes.get_i8();
         if magic != MAGIC {
-            return Err(BadBatch::Magic(magic));
+            return Err(BatchError::Magic(magic));
         }
-        let length = usize::try_from(length).map_err(|_| BadBatch::Length)?;
+        let length = usize::try_from(length).map_err(|_| BatchError::Length)?;
         if length < HEADER_BYTES - PREFIX_BYTES {
-            return Err(BadBatch::Length);
+            return Err(BatchError::Length);
         }
         let _checksum = bytes.get_u32();
         let (attributes, last_delta) = (bytes.get_i16(), bytes.get_i32());
@@ -114,41 +114,41 @@ impl Batch {
     /// Checks that the bytes are one whole batch with the right checksum.
     ///
     /// # Errors
-    /// [`BadBatch`].
-    pub fn verify(bytes: &[u8]) -> Result<Self, BadBatch> {
+    /// [`BatchError`].
+    pub fn verify(bytes: &[u8]) -> Result<Self, BatchError> {
         let batch = Self::read(bytes)?;
         if batch.bytes != bytes.len() {
-            return Err(BadBatch::Length);
+            return Err(BatchError::Length);
         }
         let checksum =
             u32::from_be_bytes(bytes[CHECKED_FROM - 4..CHECKED_FROM].try_into().expect("four bytes"));
         if crc32c::crc32c(&bytes[CHECKED_FROM..]) != checksum {
-            return Err(BadBatch::Checksum);
+            return Err(BatchError::Checksum);
         }
         Ok(batch)
     }
 
-    /// Checks what a client wants to append: one whole batch, undamaged, whose numbers fit each other. No
-    /// record is read.
+    /// Validates a produced batch: complete, with a valid checksum and a consistent header. No record is
+    /// decoded.
     ///
     /// # Errors
-    /// [`BadBatch`].
-    pub fn check(bytes: &[u8]) -> Result<Self, BadBatch> {
+    /// [`BatchError`].
+    pub fn check(bytes: &[u8]) -> Result<Self, BatchError> {
         let batch = Self::verify(bytes)?;
         let problem = if batch.count < 1 || batch.last_delta.checked_add(1) != Some(batch.count) {
             "its count and its last offset disagree"
         } else if batch.attributes & CONTROL != 0 {
             "only brokers write control batches"
         } else if batch.attributes & TRANSACTIONAL != 0 {
-            "this broker has no transactions"
+            "this broker does not support transactions"
         } else if batch.producer >= 0 && (batch.sequence < 0 || batch.epoch < 0) {
-            "its producer has an identity and no sequence"
+            "it has a producer id but no sequence"
         } else if batch.attributes & COMPRESSION > 4 {
-            "its compression is not known"
+            "its compression is unknown"
         } else {
             return Ok(batch);
         };
-        Err(BadBatch::Record(problem))
+        Err(BatchError::Record(problem))
     }
 
     /// The number of its records. After compaction it may have fewer records than offsets.
@@ -157,13 +157,13 @@ impl Batch {
         self.count
     }
 
-    /// The same from another offset on.
+    /// This header with another base offset.
     #[must_use]
     pub const fn at(self, base: i64) -> Self {
         Self { base, ..self }
     }
 
-    /// The same as its producer made it: from offset 0 on, with the records' own timestamps.
+    /// This header as the producer wrote it: with base offset 0 and create times.
     #[must_use]
     pub const fn as_created(self) -> Self {
         Self { base: 0, attributes: self.attributes & !LOG_APPEND_TIME, ..self }
@@ -175,7 +175,7 @@ impl Batch {
         self.base.saturating_add(i64::from(self.last_delta) + 1)
     }
 
-    /// The producer's number for the last record. After the highest comes 0.
+    /// The sequence number of the last record. Sequences wrap to 0.
     #[must_use]
     pub const fn last_sequence(&self) -> i32 {
         advance(self.sequence, self.last_delta)
@@ -187,20 +187,20 @@ impl Batch {
         self.attributes & COMPRESSION == 4
     }
 
-    /// How its records are compressed, as a number.
+    /// Kafka's id of the compression codec.
     #[must_use]
     pub const fn compression(&self) -> i16 {
         self.attributes & COMPRESSION
     }
 
-    /// Whether its records have the time at which it was appended.
+    /// Whether the timestamp type is `LogAppendTime`.
     #[must_use]
     pub const fn has_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME != 0
     }
 }
 
-/// A producer's number some records later.
+/// Advances a sequence number, wrapping to 0.
 #[must_use]
 pub const fn advance(sequence: i32, by: i32) -> i32 {
     match sequence.checked_add(by) {
@@ -209,55 +209,55 @@ pub const fn advance(sequence: i32, by: i32) -> i32 {
     }
 }
 
-/// The same batch with its place in the partition, which is outside of what the producer's checksum covers.
+/// A copy with this base offset and leader epoch. The checksum covers neither.
 #[must_use]
-pub fn placed(batch: &Bytes, base: i64, leader_epoch: i32) -> Bytes {
-    let mut placed = BytesMut::with_capacity(batch.len());
-    placed.extend_from_slice(&base.to_be_bytes());
-    placed.extend_from_slice(&batch[8..12]);
-    placed.extend_from_slice(&leader_epoch.to_be_bytes());
-    placed.extend_from_slice(&batch[16..]);
-    placed.freeze()
+pub fn with_base_offset(batch: &Bytes, base: i64, leader_epoch: i32) -> Bytes {
+    let mut copy = BytesMut::with_capacity(batch.len());
+    copy.extend_from_slice(&base.to_be_bytes());
+    copy.extend_from_slice(&batch[8..12]);
+    copy.extend_from_slice(&leader_epoch.to_be_bytes());
+    copy.extend_from_slice(&batch[16..]);
+    copy.freeze()
 }
 
-/// The same batch as a producer sends it that numbers its records.
+/// A copy with the id, epoch and sequence of an idempotent producer.
 #[must_use]
-pub fn numbered(batch: &Bytes, producer: i64, epoch: i16, sequence: i32) -> Bytes {
-    let mut numbered = batch.to_vec();
-    numbered[43..51].copy_from_slice(&producer.to_be_bytes());
-    numbered[51..53].copy_from_slice(&epoch.to_be_bytes());
-    numbered[53..57].copy_from_slice(&sequence.to_be_bytes());
-    sealed(numbered)
+pub fn with_producer(batch: &Bytes, producer: i64, epoch: i16, sequence: i32) -> Bytes {
+    let mut copy = batch.to_vec();
+    copy[43..51].copy_from_slice(&producer.to_be_bytes());
+    copy[51..53].copy_from_slice(&epoch.to_be_bytes());
+    copy[53..57].copy_from_slice(&sequence.to_be_bytes());
+    with_checksum(copy)
 }
 
-/// The same batch with this type of timestamps, and this highest one.
+/// A copy with this timestamp type and highest timestamp.
 #[must_use]
-pub fn stamped(batch: &Bytes, kind: TimestampType, newest_ms: i64) -> Bytes {
-    let mut stamped = batch.to_vec();
+pub fn with_timestamp(batch: &Bytes, kind: TimestampType, newest_ms: i64) -> Bytes {
+    let mut copy = batch.to_vec();
     let bit = if kind == TimestampType::LogAppend { LOG_APPEND_TIME } else { 0 };
-    set_attributes(&mut stamped, LOG_APPEND_TIME, bit);
-    stamped[35..43].copy_from_slice(&newest_ms.to_be_bytes());
-    sealed(stamped)
+    set_attributes(&mut copy, LOG_APPEND_TIME, bit);
+    copy[35..43].copy_from_slice(&newest_ms.to_be_bytes());
+    with_checksum(copy)
 }
 
-/// The header of a batch with other records, which have this compression.
+/// A copy of the header with other records, in this compression.
 #[must_use]
-pub fn refilled(batch: &Bytes, compression: i16, records: &[u8]) -> Bytes {
-    let mut refilled = [&batch[..HEADER_BYTES], records].concat();
-    let length = i32::try_from(refilled.len() - PREFIX_BYTES).unwrap_or(i32::MAX);
-    refilled[8..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    set_attributes(&mut refilled, COMPRESSION, compression);
-    sealed(refilled)
+pub fn with_records(batch: &Bytes, compression: i16, records: &[u8]) -> Bytes {
+    let mut copy = [&batch[..HEADER_BYTES], records].concat();
+    let length = i32::try_from(copy.len() - PREFIX_BYTES).unwrap_or(i32::MAX);
+    copy[8..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+    set_attributes(&mut copy, COMPRESSION, compression);
+    with_checksum(copy)
 }
 
-/// The same batch after compaction: from `base` on, with so many records. It loses its leader epoch, by which
-/// [`is_compacted`] tells it from the batch that was produced.
+/// A copy for compaction, with a new base offset and count. Its leader epoch is cleared, which is how
+/// [`is_compacted`] distinguishes it from a produced batch.
 #[must_use]
 pub fn compacted(batch: &Bytes, base: i64, last_delta: i32, count: i32) -> Bytes {
-    let mut compacted = Vec::from(placed(batch, base, NO_EPOCH));
+    let mut compacted = Vec::from(with_base_offset(batch, base, NO_EPOCH));
     compacted[23..27].copy_from_slice(&last_delta.to_be_bytes());
     compacted[57..61].copy_from_slice(&count.to_be_bytes());
-    sealed(compacted)
+    with_checksum(compacted)
 }
 
 /// Whether compaction has changed the stored batch that begins here.
@@ -266,14 +266,14 @@ pub fn is_compacted(batch: &[u8]) -> bool {
     batch.get(12..16) == Some(&NO_EPOCH.to_be_bytes()[..])
 }
 
-/// The batch with the checksum of its bytes.
-pub(crate) fn sealed(mut batch: Vec<u8>) -> Bytes {
+/// Recomputes the checksum.
+pub(crate) fn with_checksum(mut batch: Vec<u8>) -> Bytes {
     let checksum = crc32c::crc32c(&batch[CHECKED_FROM..]);
     batch[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
     batch.into()
 }
 
-/// One record as a batch.
+/// Encodes a batch with a single record.
 #[must_use]
 pub fn single(key: &[u8], value: &[u8], time_ms: i64) -> Bytes {
     let mut record = BytesMut::new();

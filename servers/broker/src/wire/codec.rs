@@ -1,8 +1,7 @@
-//! Values as Kafka's protocol has them.
+//! The primitive types of Kafka's protocol.
 //!
-//! A message has the same form in its requests' and answers' versions but for the fields that each version
-//! knows. From some version on a message is *flexible*: lengths are short, and each struct may end with
-//! fields that have numbers instead of places.
+//! The versions of a message differ only in the fields that they include. From some version on a message is
+//! *flexible*: lengths are varints, and each struct may end with tagged fields.
 
 use std::ops::RangeBounds;
 
@@ -10,48 +9,48 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Memory that a message may take beside its frame, and for each byte of that. A topic's name of one letter
-/// takes 4 bytes there, and 40 as a value.
+/// The decoding budget: a fixed amount, plus an amount per byte of the frame. A one-letter topic name takes 4
+/// bytes on the wire, and 40 decoded.
 const BUDGET: usize = 64 << 10;
 const BUDGET_PER_BYTE: usize = 16;
 
-/// The most memory that a message may take beside its frame. Only records make real messages long, and they
-/// stay in the frame.
+/// The cap on the decoding budget. Only records make real messages large, and they stay in the frame.
 const MAX_BUDGET: usize = 64 << 20;
 
-/// The most elements of all arrays in a request. An element of a few bytes can cost hundreds in the answer.
+/// Maximum number of elements in all arrays of a request. An element of a few bytes can cost hundreds in the
+/// response.
 const MAX_REQUEST_ELEMENTS: usize = 250_000;
 
-/// Bytes from this length on are sent from where they are.
+/// Byte strings of at least this length are sent without copying.
 const MIN_ZERO_COPY_BYTES: usize = 4 << 10;
 
-/// The memory that the repair of text that is not UTF-8 may take for each byte.
+/// The budget charged per byte for replacing invalid UTF-8.
 const REPAIR_PER_BYTE: usize = 8;
 
-/// The longest text: in messages that are not flexible there is no longer one.
+/// Maximum string length, which is the limit of non-flexible versions.
 const MAX_TEXT: usize = i16::MAX as usize;
 
-/// The bytes are no message.
+/// Why a message cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum Malformed {
-    /// It ends too early.
+pub enum CodecError {
+    /// The message is truncated.
     #[error("the message ends within a value")]
     Short,
-    /// Something follows it.
+    /// Bytes follow the message.
     #[error("{0} bytes follow the message")]
     Long(usize),
-    /// A length below 0, or a null where there is none.
-    #[error("a length makes no sense")]
+    /// A negative length, or a null in a non-nullable field.
+    #[error("invalid length")]
     Length,
-    /// It would take too much memory.
+    /// Decoding would exceed the memory budget.
     #[error("the message has more elements than its length allows")]
     Budget,
-    /// A request names too many things.
+    /// A request has too many elements.
     #[error("the request has more than {MAX_REQUEST_ELEMENTS} elements")]
     Elements,
 }
 
-/// A topic's identity. That of no topic is zero.
+/// A topic id. Zero means none.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Uuid(pub u128);
 
@@ -60,7 +59,7 @@ pub struct Uuid(pub u128);
 pub struct Float(u64);
 
 impl Float {
-    /// This number.
+    /// Wraps a number.
     #[must_use]
     pub const fn new(value: f64) -> Self {
         Self(value.to_bits())
@@ -84,14 +83,14 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A message in this version.
+    /// A reader of a message in this version.
     #[must_use]
     pub fn new(bytes: Bytes, version: i16, is_flexible: bool) -> Self {
         let budget = bytes.len().saturating_mul(BUDGET_PER_BYTE).saturating_add(BUDGET).min(MAX_BUDGET);
         Self { bytes, version, is_flexible, budget, elements_left: usize::MAX }
     }
 
-    /// A request in this version.
+    /// A reader of a request, with the limit on elements.
     pub(super) fn of_request(bytes: Bytes, version: i16, is_flexible: bool) -> Self {
         Self { elements_left: MAX_REQUEST_ELEMENTS, ..Self::new(bytes, version, is_flexible) }
     }
@@ -100,8 +99,8 @@ impl Reader {
     ///
     /// # Errors
     /// [`Malformed::Long`].
-    pub const fn end(&self) -> Result<(), Malformed> {
-        if self.bytes.is_empty() { Ok(()) } else { Err(Malformed::Long(self.bytes.len())) }
+    pub const fn end(&self) -> Result<(), CodecError> {
+        if self.bytes.is_empty() { Ok(()) } else { Err(CodecError::Long(self.bytes.len())) }
     }
 
     /// The bytes that are not read yet.
@@ -110,44 +109,47 @@ impl Reader {
         self.bytes
     }
 
-    fn take(&mut self, length: usize) -> Result<Bytes, Malformed> {
-        if self.bytes.len() < length { Err(Malformed::Short) } else { Ok(self.bytes.split_to(length)) }
+    fn take(&mut self, length: usize) -> Result<Bytes, CodecError> {
+        if self.bytes.len() < length { Err(CodecError::Short) } else { Ok(self.bytes.split_to(length)) }
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), Malformed> {
-        self.budget = self.budget.checked_sub(bytes).ok_or(Malformed::Budget)?;
+    fn charge(&mut self, bytes: usize) -> Result<(), CodecError> {
+        self.budget = self.budget.checked_sub(bytes).ok_or(CodecError::Budget)?;
         Ok(())
     }
 
-    fn short(&mut self) -> Result<u32, Malformed> {
+    fn varint(&mut self) -> Result<u32, CodecError> {
         let mut value = 0_u32;
         for shift in (0..35).step_by(7) {
             let byte = u8::read(self)?;
-            value |= u32::from(byte & 0x7f).checked_shl(shift).ok_or(Malformed::Length)?;
+            value |= u32::from(byte & 0x7f).checked_shl(shift).ok_or(CodecError::Length)?;
             if byte < 0x80 {
                 return Ok(value);
             }
         }
-        Err(Malformed::Length)
+        Err(CodecError::Length)
     }
 
-    /// The length of a text, which takes two bytes in messages that are not flexible, or of anything else,
-    /// which takes four.
-    fn length(&mut self, is_text: bool) -> Result<Option<usize>, Malformed> {
+    /// Reads a length. In non-flexible versions it has two bytes for a string, and four otherwise.
+    fn length(&mut self, is_text: bool) -> Result<Option<usize>, CodecError> {
         let length = if self.is_flexible {
-            i64::from(self.short()?) - 1
+            i64::from(self.varint()?) - 1
         } else if is_text {
             i64::from(i16::read(self)?)
         } else {
             i64::from(i32::read(self)?)
         };
-        if length == -1 { Ok(None) } else { usize::try_from(length).map(Some).map_err(|_| Malformed::Length) }
+        if length == -1 {
+            Ok(None)
+        } else {
+            usize::try_from(length).map(Some).map_err(|_| CodecError::Length)
+        }
     }
 
-    fn elements<T: Value>(&mut self) -> Result<Option<Vec<T>>, Malformed> {
+    fn elements<T: Value>(&mut self) -> Result<Option<Vec<T>>, CodecError> {
         let Some(count) = self.length(false)? else { return Ok(None) };
         self.charge(count.saturating_mul(size_of::<T>().max(1)))?;
-        self.elements_left = self.elements_left.checked_sub(count).ok_or(Malformed::Elements)?;
+        self.elements_left = self.elements_left.checked_sub(count).ok_or(CodecError::Elements)?;
         let mut elements = Vec::with_capacity(count);
         for _ in 0..count {
             elements.push(T::read(self)?);
@@ -155,17 +157,17 @@ impl Reader {
         Ok(Some(elements))
     }
 
-    /// The numbered fields at the end of a struct. Those that nobody knows are skipped.
+    /// Reads the tagged fields at the end of a struct. Unknown tags are skipped.
     pub(super) fn tags(
         &mut self,
-        mut each: impl FnMut(u32, &mut Self) -> Result<(), Malformed>,
-    ) -> Result<(), Malformed> {
+        mut each: impl FnMut(u32, &mut Self) -> Result<(), CodecError>,
+    ) -> Result<(), CodecError> {
         if !self.is_flexible {
             return Ok(());
         }
-        for _ in 0..self.short()? {
-            let tag = self.short()?;
-            let length = self.short()? as usize;
+        for _ in 0..self.varint()? {
+            let tag = self.varint()?;
+            let length = self.varint()? as usize;
             let bytes = self.take(length)?;
             let mut inner = Self { bytes, budget: self.budget, ..*self };
             each(tag, &mut inner)?;
@@ -174,7 +176,7 @@ impl Reader {
         Ok(())
     }
 
-    pub(super) fn knows(&self, versions: &impl RangeBounds<i16>) -> bool {
+    pub(super) fn has_version(&self, versions: &impl RangeBounds<i16>) -> bool {
         versions.contains(&self.version)
     }
 }
@@ -182,7 +184,7 @@ impl Reader {
 /// Writes one message.
 #[derive(Debug)]
 pub struct Writer {
-    /// The parts that are complete. Long bytes stand by themselves, so that nobody copies them.
+    /// The completed parts. Large byte strings are separate parts, to avoid copying them.
     parts: Vec<Bytes>,
     last: BytesMut,
     version: i16,
@@ -190,7 +192,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A message in this version.
+    /// A writer of a message in this version.
     #[must_use]
     pub fn new(version: i16, is_flexible: bool) -> Self {
         Self { parts: Vec::new(), last: BytesMut::with_capacity(256), version, is_flexible }
@@ -205,7 +207,7 @@ impl Writer {
         self.parts
     }
 
-    fn short(&mut self, mut value: u32) {
+    fn varint(&mut self, mut value: u32) {
         while value >= 0x80 {
             self.last.put_u8(u8::try_from(value & 0x7f).expect("7 bits") | 0x80);
             value >>= 7;
@@ -216,7 +218,7 @@ impl Writer {
     fn length(&mut self, length: Option<usize>, is_text: bool) {
         let fits = "what is sent is shorter than 2 GiB, and a text than 32 KiB";
         if self.is_flexible {
-            self.short(length.map_or(0, |length| u32::try_from(length + 1).expect(fits)));
+            self.varint(length.map_or(0, |length| u32::try_from(length + 1).expect(fits)));
         } else if is_text {
             self.last.put_i16(length.map_or(-1, |length| i16::try_from(length).expect(fits)));
         } else {
@@ -224,7 +226,7 @@ impl Writer {
         }
     }
 
-    /// An error message that quotes a client may be too long for the protocol, and is cut.
+    /// An error message that quotes client input may exceed the string limit, and is truncated.
     fn text(&mut self, text: Option<&str>) {
         let text = text.map(|text| &text[..text.floor_char_boundary(MAX_TEXT)]);
         self.length(text.map(str::len), true);
@@ -249,40 +251,40 @@ impl Writer {
         }
     }
 
-    /// The numbered fields at the end of a struct.
+    /// Writes the tagged fields at the end of a struct.
     pub(super) fn tags(&mut self, tags: &[(u32, &dyn Tagged)]) {
         if !self.is_flexible {
             return;
         }
-        self.short(u32::try_from(tags.len()).expect("they are few"));
+        self.varint(u32::try_from(tags.len()).expect("they are few"));
         for (tag, value) in tags {
             let mut inner = Self::new(self.version, true);
             value.write_tagged(&mut inner);
             let parts = inner.finish();
-            self.short(*tag);
-            self.short(u32::try_from(parts.iter().map(Bytes::len).sum::<usize>()).expect("it is short"));
+            self.varint(*tag);
+            self.varint(u32::try_from(parts.iter().map(Bytes::len).sum::<usize>()).expect("it is short"));
             parts.iter().for_each(|part| self.last.put_slice(part));
         }
     }
 
-    pub(super) fn knows(&self, versions: &impl RangeBounds<i16>) -> bool {
+    pub(super) fn has_version(&self, versions: &impl RangeBounds<i16>) -> bool {
         versions.contains(&self.version)
     }
 }
 
-/// A part of a message.
+/// A type that can be a field of a message.
 pub trait Value: Sized {
-    /// Reads one.
+    /// Decodes a value.
     ///
     /// # Errors
     /// [`Malformed`].
-    fn read(input: &mut Reader) -> Result<Self, Malformed>;
+    fn read(input: &mut Reader) -> Result<Self, CodecError>;
 
-    /// Writes it.
+    /// Encodes the value.
     fn write(&self, out: &mut Writer);
 }
 
-/// A value behind a number.
+/// The value of a tagged field.
 pub(super) trait Tagged {
     fn write_tagged(&self, out: &mut Writer);
 }
@@ -296,7 +298,7 @@ impl<T: Value> Tagged for T {
 macro_rules! numbers {
     ($($number:ty, $read:ident, $write:ident;)*) => {$(
         impl Value for $number {
-            fn read(input: &mut Reader) -> Result<Self, Malformed> {
+            fn read(input: &mut Reader) -> Result<Self, CodecError> {
                 Ok(input.take(size_of::<Self>())?.$read())
             }
 
@@ -319,7 +321,7 @@ numbers! {
 }
 
 impl Value for bool {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         Ok(u8::read(input)? != 0)
     }
 
@@ -329,7 +331,7 @@ impl Value for bool {
 }
 
 impl Value for Float {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         u64::read(input).map(Self)
     }
 
@@ -339,7 +341,7 @@ impl Value for Float {
 }
 
 impl Value for Uuid {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         u128::read(input).map(Self)
     }
 
@@ -349,20 +351,20 @@ impl Value for Uuid {
 }
 
 impl Value for Option<String> {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         let Some(length) = input.length(true)? else { return Ok(None) };
         if length > MAX_TEXT {
-            return Err(Malformed::Length);
+            return Err(CodecError::Length);
         }
         let bytes = input.take(length)?;
         input.charge(length)?;
         if let Ok(text) = std::str::from_utf8(&bytes) {
             return Ok(Some(text.to_owned()));
         }
-        // Kafka replaces what is not UTF-8, too.
+        // Kafka also replaces invalid UTF-8.
         input.charge(length * REPAIR_PER_BYTE)?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        if text.len() > MAX_TEXT { Err(Malformed::Length) } else { Ok(Some(text)) }
+        if text.len() > MAX_TEXT { Err(CodecError::Length) } else { Ok(Some(text)) }
     }
 
     fn write(&self, out: &mut Writer) {
@@ -371,7 +373,7 @@ impl Value for Option<String> {
 }
 
 impl Value for Option<Bytes> {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         let length = input.length(false)?;
         length.map(|length| input.take(length)).transpose()
     }
@@ -382,7 +384,7 @@ impl Value for Option<Bytes> {
 }
 
 impl<T: Value> Value for Option<Vec<T>> {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         input.elements()
     }
 
@@ -392,8 +394,8 @@ impl<T: Value> Value for Option<Vec<T>> {
 }
 
 impl Value for String {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
-        Option::read(input)?.ok_or(Malformed::Length)
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
+        Option::read(input)?.ok_or(CodecError::Length)
     }
 
     fn write(&self, out: &mut Writer) {
@@ -402,8 +404,8 @@ impl Value for String {
 }
 
 impl Value for Bytes {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
-        Option::read(input)?.ok_or(Malformed::Length)
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
+        Option::read(input)?.ok_or(CodecError::Length)
     }
 
     fn write(&self, out: &mut Writer) {
@@ -412,8 +414,8 @@ impl Value for Bytes {
 }
 
 impl<T: Value> Value for Vec<T> {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
-        input.elements()?.ok_or(Malformed::Length)
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
+        input.elements()?.ok_or(CodecError::Length)
     }
 
     fn write(&self, out: &mut Writer) {

@@ -1,8 +1,8 @@
-//! The errors that clients know by their numbers.
+//! Kafka's error codes.
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
-        /// An error of Kafka's protocol, as far as this broker gives it.
+        /// The error codes that this broker returns.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -14,9 +14,9 @@ macro_rules! errors {
 errors! {
     /// An error without a code of its own.
     UnknownServerError = -1;
-    /// All is well.
+    /// No error.
     None = 0;
-    /// The partition does not reach there.
+    /// The offset is outside the partition's range.
     OffsetOutOfRange = 1;
     /// The records are damaged.
     CorruptMessage = 2;
@@ -26,19 +26,17 @@ errors! {
     LeaderNotAvailable = 5;
     /// Another broker leads the partition.
     NotLeaderOrFollower = 6;
-    /// Whether it was done is not known.
+    /// The request timed out, and its outcome is unknown.
     RequestTimedOut = 7;
     /// The batch is longer than the topic permits.
     MessageTooLarge = 10;
-    /// A commit has too much text.
+    /// The metadata of an offset commit is too long.
     OffsetMetadataTooLarge = 12;
-    /// The coordinator has just begun.
-    CoordinatorLoadInProgress = 14;
     /// There is no coordinator at the moment.
     CoordinatorNotAvailable = 15;
     /// Another broker is the coordinator.
     NotCoordinator = 16;
-    /// No topic can have this name.
+    /// The topic name is invalid.
     InvalidTopic = 17;
     /// Fewer brokers are in sync than `min.insync.replicas` demands.
     NotEnoughReplicas = 19;
@@ -50,41 +48,39 @@ errors! {
     IllegalGeneration = 22;
     /// The members have no protocol in common.
     InconsistentGroupProtocol = 23;
-    /// No group can have this name.
+    /// The group id is invalid.
     InvalidGroupId = 24;
     /// The group does not know the member.
     UnknownMemberId = 25;
     /// A session timeout that is not permitted.
     InvalidSessionTimeout = 26;
-    /// The group is dividing its partitions anew.
+    /// The group is rebalancing.
     RebalanceInProgress = 27;
-    /// The client may not do that.
-    ClusterAuthorizationFailed = 31;
     /// A timestamp is outside of what the topic permits.
     InvalidTimestamp = 32;
-    /// The version is not known.
+    /// The API version is not supported.
     UnsupportedVersion = 35;
-    /// There is such a topic already.
+    /// The topic already exists.
     TopicAlreadyExists = 36;
     /// Too few partitions, or too many.
     InvalidPartitions = 37;
-    /// More copies than there are brokers.
+    /// The replication factor exceeds the number of brokers.
     InvalidReplicationFactor = 38;
-    /// The replicas cannot be placed like that.
+    /// The replica assignment is invalid.
     InvalidReplicaAssignment = 39;
-    /// A setting has no such value.
+    /// A setting is invalid.
     InvalidConfig = 40;
-    /// Another broker decides about topics.
+    /// Another broker is the controller.
     NotController = 41;
-    /// The request makes no sense.
+    /// The request is invalid.
     InvalidRequest = 42;
     /// The settings of the topic do not permit that.
     PolicyViolation = 44;
     /// Records that a producer has sent before are missing.
     OutOfOrderSequenceNumber = 45;
-    /// A newer producer has the same identity.
+    /// The producer id has a newer epoch.
     InvalidProducerEpoch = 47;
-    /// The client may not have transactions.
+    /// The client may not use transactions.
     TransactionalIdAuthorizationFailed = 53;
     /// There is no authorizer.
     SecurityDisabled = 54;
@@ -94,15 +90,15 @@ errors! {
     NonEmptyGroup = 68;
     /// There is no such group.
     GroupIdNotFound = 69;
-    /// The session of fetches is not known.
+    /// The fetch session is unknown.
     FetchSessionIdNotFound = 70;
-    /// The records are compressed in a way that is newer than the request.
+    /// The request version does not support the compression.
     UnsupportedCompressionType = 76;
-    /// This broker does not have that yet.
+    /// This broker has not caught up to the offset.
     OffsetNotAvailable = 78;
-    /// The client has to join again, as the member that it is told to be.
+    /// The client must rejoin with the member id in the response.
     MemberIdRequired = 79;
-    /// The group has as many members as it can have.
+    /// The group is full.
     GroupMaxSizeReached = 81;
     /// A newer member has the same instance id.
     FencedInstanceId = 82;
@@ -112,7 +108,7 @@ errors! {
     NoReassignmentInProgress = 85;
     /// Members of the group consume the topic.
     GroupSubscribedToTopic = 86;
-    /// The records make no sense.
+    /// The records failed validation.
     InvalidRecord = 87;
     /// There is no topic with this id.
     UnknownTopicId = 100;
@@ -125,7 +121,7 @@ errors! {
 }
 
 impl ErrorCode {
-    /// Its number.
+    /// The numeric code.
     #[must_use]
     pub const fn number(self) -> i16 {
         self as i16

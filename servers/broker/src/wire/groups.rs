@@ -1,4 +1,4 @@
-//! Consumer groups and what they have read.
+//! Messages about consumer groups and their offsets.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! The messages that clients send first: the versions that a broker speaks, and the brokers of each topic.
+//! The messages with which clients bootstrap: API versions, metadata and coordinator discovery.
 
 use super::codec::Uuid;
 use super::schema::messages;

@@ -33,7 +33,7 @@ use self::admin::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OffsetDeleteRequest,
     OffsetDeleteResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
-use self::codec::{Malformed, Reader, Value, Writer};
+use self::codec::{CodecError, Reader, Value, Writer};
 pub use self::errors::ErrorCode;
 use self::groups::{
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
@@ -60,25 +60,25 @@ use self::topics::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
 };
 
-/// The client id in the requests of brokers and their tools.
+/// The client id that brokers and the subcommands send.
 pub(crate) const CLIENT_ID: &str = "brokerd";
 
-/// Why a frame is not answered. The connection is closed then, as Kafka does.
+/// Why a frame gets no response. The connection is then closed, as in Kafka.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum Unanswerable {
-    /// It is no message, or not of the kind that it says.
+pub enum RequestError {
+    /// The frame cannot be decoded.
     #[error("a request is malformed: {0}")]
-    Malformed(#[from] Malformed),
-    /// There is no such request here.
-    #[error("this broker has no request with the key {key}")]
+    Malformed(#[from] CodecError),
+    /// The API key is not supported.
+    #[error("unsupported API key {key}")]
     Key {
-        /// Its number.
+        /// The API key.
         key: i16,
     },
-    /// The request exists, in other versions.
-    #[error("the request {key:?} is not known in version {version}, but from {} to {}", .key.versions().start(), .key.versions().end())]
+    /// The API version is not supported.
+    #[error("unsupported version {version} of {key:?}; supported are {} to {}", .key.versions().start(), .key.versions().end())]
     Version {
-        /// Which.
+        /// The API key.
         key: Key,
         /// The version that was sent.
         version: i16,
@@ -88,29 +88,29 @@ pub enum Unanswerable {
 /// The header of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Header {
-    /// The kind of the request.
+    /// The API key.
     pub key: Key,
-    /// The form of question and answer.
+    /// The API version of the request and its response.
     pub version: i16,
-    /// Names the request on its connection.
+    /// The correlation id.
     pub correlation: i32,
-    /// The client's name for itself.
+    /// The client id.
     pub client: Option<String>,
 }
 
 macro_rules! requests {
     ($($(#[$doc:meta])* $name:ident($request:ident, $response:ident) = $key:literal, $versions:expr, flexible $flexible:literal;)*) => {
-        /// The kinds of requests.
+        /// The supported API keys.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum Key {
             $($(#[$doc])* $name,)*
         }
 
         impl Key {
-            /// All of them.
+            /// All keys.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Its number.
+            /// The numeric key.
             #[must_use]
             pub const fn number(self) -> i16 {
                 match self {
@@ -118,7 +118,7 @@ macro_rules! requests {
                 }
             }
 
-            /// The versions that are understood.
+            /// The supported versions.
             #[must_use]
             pub const fn versions(self) -> RangeInclusive<i16> {
                 match self {
@@ -148,13 +148,13 @@ macro_rules! requests {
         }
 
         impl Request {
-            fn read(key: Key, input: &mut Reader) -> Result<Self, Malformed> {
+            fn read(key: Key, input: &mut Reader) -> Result<Self, CodecError> {
                 match key {
                     $(Key::$name => Value::read(input).map(Self::$name),)*
                 }
             }
 
-            /// Which kind this is.
+            /// The API key.
             #[must_use]
             pub const fn key(&self) -> Key {
                 match self {
@@ -171,7 +171,7 @@ macro_rules! requests {
 
         #[cfg(test)]
         impl Key {
-            /// A request and an answer of this kind with random fields.
+            /// A request and a response of this kind with random fields.
             pub(crate) fn random(self, rng: &mut fastrand::Rng, version: i16) -> (Request, Response) {
                 use self::random::Random;
                 match self {
@@ -184,7 +184,7 @@ macro_rules! requests {
         }
 
         impl Response {
-            fn read(key: Key, input: &mut Reader) -> Result<Self, Malformed> {
+            fn read(key: Key, input: &mut Reader) -> Result<Self, CodecError> {
                 match key {
                     $(Key::$name => Value::read(input).map(Self::$name),)*
                 }
@@ -204,39 +204,39 @@ requests! {
     Produce(ProduceRequest, ProduceResponse) = 0, 3..=13, flexible 9;
     /// Reads records.
     Fetch(FetchRequest, FetchResponse) = 1, 4..=18, flexible 12;
-    /// Finds the beginning and the end of a partition, and what was written at some time.
+    /// Finds the start or end offset of a partition, or the offset of a timestamp.
     ListOffsets(ListOffsetsRequest, ListOffsetsResponse) = 2, 1..=10, flexible 6;
-    /// Names the brokers and the topics.
+    /// Lists the brokers and the topics.
     Metadata(MetadataRequest, MetadataResponse) = 3, 0..=13, flexible 9;
-    /// Notes up to where a group has read.
+    /// Commits the offsets of a group.
     OffsetCommit(OffsetCommitRequest, OffsetCommitResponse) = 8, 0..=9, flexible 8;
-    /// Tells that.
+    /// Returns the committed offsets of a group.
     OffsetFetch(OffsetFetchRequest, OffsetFetchResponse) = 9, 0..=9, flexible 6;
-    /// Names the broker that a group belongs to.
+    /// Finds the coordinator of a group.
     FindCoordinator(FindCoordinatorRequest, FindCoordinatorResponse) = 10, 0..=6, flexible 3;
-    /// A consumer joins its group.
+    /// Joins a group.
     JoinGroup(JoinGroupRequest, JoinGroupResponse) = 11, 0..=9, flexible 6;
-    /// It is alive.
+    /// Keeps a member's session alive.
     Heartbeat(HeartbeatRequest, HeartbeatResponse) = 12, 0..=4, flexible 4;
-    /// It leaves.
+    /// Leaves a group.
     LeaveGroup(LeaveGroupRequest, LeaveGroupResponse) = 13, 0..=5, flexible 4;
-    /// It learns what it is to read.
+    /// Distributes the assignments of a generation.
     SyncGroup(SyncGroupRequest, SyncGroupResponse) = 14, 0..=5, flexible 4;
-    /// Tells of groups.
+    /// Describes groups.
     DescribeGroups(DescribeGroupsRequest, DescribeGroupsResponse) = 15, 0..=6, flexible 5;
-    /// Names them.
+    /// Lists groups.
     ListGroups(ListGroupsRequest, ListGroupsResponse) = 16, 0..=5, flexible 3;
-    /// Tells what this broker understands.
+    /// Lists the supported APIs and versions.
     ApiVersions(ApiVersionsRequest, ApiVersionsResponse) = 18, 0..=4, flexible 3;
-    /// Makes topics.
+    /// Creates topics.
     CreateTopics(CreateTopicsRequest, CreateTopicsResponse) = 19, 0..=7, flexible 5;
-    /// Removes them.
+    /// Deletes topics.
     DeleteTopics(DeleteTopicsRequest, DeleteTopicsResponse) = 20, 0..=6, flexible 4;
     /// Removes the oldest records.
     DeleteRecords(DeleteRecordsRequest, DeleteRecordsResponse) = 21, 0..=2, flexible 2;
-    /// Gives a producer an identity, by which its repetitions are known.
+    /// Issues the id of an idempotent producer.
     InitProducerId(InitProducerIdRequest, InitProducerIdResponse) = 22, 0..=5, flexible 2;
-    /// Tells a consumer up to where the records of a leader's epoch are valid.
+    /// Returns the end offset of a leader epoch.
     OffsetForLeaderEpoch(OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse) = 23, 0..=4, flexible 4;
     /// Lists ACLs.
     DescribeAcls(AclFilter, DescribeAclsResponse) = 29, 0..=3, flexible 2;
@@ -244,23 +244,23 @@ requests! {
     CreateAcls(CreateAclsRequest, CreateAclsResponse) = 30, 0..=3, flexible 2;
     /// Deletes ACLs.
     DeleteAcls(DeleteAclsRequest, DeleteAclsResponse) = 31, 0..=3, flexible 2;
-    /// Tells the settings of topics and brokers.
+    /// Describes the settings of topics and brokers.
     DescribeConfigs(DescribeConfigsRequest, DescribeConfigsResponse) = 32, 0..=4, flexible 4;
     /// Replaces all settings of topics.
     AlterConfigs(AlterConfigsRequest, AlterConfigsResponse) = 33, 0..=2, flexible 2;
-    /// Tells the sizes of partitions, and the free space.
+    /// Reports partition sizes and free space.
     DescribeLogDirs(DescribeLogDirsRequest, DescribeLogDirsResponse) = 35, 0..=4, flexible 2;
     /// Gives a topic more partitions.
     CreatePartitions(CreatePartitionsRequest, CreatePartitionsResponse) = 37, 0..=3, flexible 2;
-    /// Forgets groups.
+    /// Deletes groups.
     DeleteGroups(DeleteGroupsRequest, DeleteGroupsResponse) = 42, 0..=2, flexible 2;
-    /// Asks for the preferred leaders of partitions.
+    /// Elects the preferred leaders of partitions.
     ElectLeaders(ElectLeadersRequest, ElectLeadersResponse) = 43, 0..=2, flexible 2;
     /// Changes settings of topics.
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest, AlterConfigsResponse) = 44, 0..=1, flexible 1;
     /// Moves replicas.
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse) = 45, 0..=1, flexible 0;
-    /// Names the partitions whose replicas are being moved.
+    /// Lists the reassignments in progress.
     ListPartitionReassignments(ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse) = 46, 0..=0, flexible 0;
     /// Deletes committed offsets of a group. It has no flexible version.
     OffsetDelete(OffsetDeleteRequest, OffsetDeleteResponse) = 47, 0..=0, flexible 1;
@@ -270,26 +270,26 @@ requests! {
     AlterClientQuotas(AlterClientQuotasRequest, AlterClientQuotasResponse) = 49, 0..=1, flexible 1;
     /// Describes the replicated log: its leader, its voters and its end.
     DescribeQuorum(DescribeQuorumRequest, DescribeQuorumResponse) = 55, 0..=2, flexible 0;
-    /// Names the brokers.
+    /// Lists the brokers.
     DescribeCluster(DescribeClusterRequest, DescribeClusterResponse) = 60, 0..=2, flexible 0;
     /// Lists the idempotent producers of partitions.
     DescribeProducers(DescribeProducersRequest, DescribeProducersResponse) = 61, 0..=0, flexible 0;
     /// Removes a broker that has stopped from the cluster.
     UnregisterBroker(UnregisterBrokerRequest, UnregisterBrokerResponse) = 64, 0..=0, flexible 0;
-    /// Names the resources that have settings.
+    /// Lists the resources that have settings.
     ListConfigResources(ListConfigResourcesRequest, ListConfigResourcesResponse) = 74, 0..=1, flexible 0;
     /// Describes topics, page by page.
     DescribeTopicPartitions(DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse) = 75, 0..=0, flexible 0;
 }
 
 impl Key {
-    /// The kind with this number.
+    /// The key with this number, if supported.
     #[must_use]
     pub fn of(number: i16) -> Option<Self> {
         Self::ALL.iter().copied().find(|key| key.number() == number)
     }
 
-    /// As a broker offers it.
+    /// The entry for this key in an `ApiVersions` response.
     #[must_use]
     pub fn offer(self) -> ApiVersion {
         // librdkafka compresses with gzip only if it sees version 0, which Kafka 4 offers and refuses as
@@ -300,23 +300,23 @@ impl Key {
 }
 
 impl Request {
-    /// Reads a frame, without its length.
+    /// Decodes a frame, without its length prefix.
     ///
-    /// A client that asks for `ApiVersions` in a version of the future gets the header alone, so that it can
-    /// be told which there are.
+    /// An `ApiVersions` request of an unsupported version yields only the header, so that the client can be
+    /// sent the supported versions.
     ///
     /// # Errors
-    /// [`Unanswerable`].
-    pub fn decode(frame: Bytes) -> Result<(Header, Option<Self>), Unanswerable> {
+    /// [`RequestError`].
+    pub fn decode(frame: Bytes) -> Result<(Header, Option<Self>), RequestError> {
         let mut input = Reader::new(frame, 0, false);
         let (number, version) = (i16::read(&mut input)?, i16::read(&mut input)?);
         let (correlation, client) = (i32::read(&mut input)?, Option::read(&mut input)?);
-        let key = Key::of(number).ok_or(Unanswerable::Key { key: number })?;
+        let key = Key::of(number).ok_or(RequestError::Key { key: number })?;
         let header = Header { key, version, correlation, client };
         if !key.versions().contains(&version) {
             return match key {
                 Key::ApiVersions => Ok((header, None)),
-                _ => Err(Unanswerable::Version { key, version }),
+                _ => Err(RequestError::Version { key, version }),
             };
         }
         let mut input = Reader::of_request(input.rest(), version, key.is_flexible(version));
@@ -325,7 +325,7 @@ impl Request {
         Ok((header, Some(Self::read(key, &mut input)?)))
     }
 
-    /// A frame with this request, with its length.
+    /// Encodes a frame, with its length prefix.
     #[must_use]
     pub fn encode(&self, version: i16, correlation: i32, client: &str) -> Vec<Bytes> {
         let key = self.key();
@@ -342,12 +342,12 @@ impl Request {
 }
 
 impl Response {
-    /// A frame that answers a request, with its length.
+    /// Encodes a frame, with its length prefix.
     #[must_use]
     pub fn encode(&self, header: &Header) -> Vec<Bytes> {
         let mut out = Writer::new(header.version, header.key.is_flexible(header.version));
         header.correlation.write(&mut out);
-        // Clients read the answer to `ApiVersions` before they know which versions there are.
+        // Clients read the response to `ApiVersions` before they know which versions there are.
         if header.key != Key::ApiVersions {
             out.tags(&[]);
         }
@@ -355,11 +355,11 @@ impl Response {
         frame(out.finish())
     }
 
-    /// Reads the answer to a request, without its length.
+    /// Decodes a frame, without its length prefix.
     ///
     /// # Errors
     /// [`Malformed`].
-    pub fn decode(frame: Bytes, key: Key, version: i16) -> Result<(i32, Self), Malformed> {
+    pub fn decode(frame: Bytes, key: Key, version: i16) -> Result<(i32, Self), CodecError> {
         let mut input = Reader::new(frame, version, key.is_flexible(version));
         let correlation = i32::read(&mut input)?;
         if key != Key::ApiVersions {
@@ -371,7 +371,7 @@ impl Response {
     }
 }
 
-/// A host and a port as one address.
+/// Formats `HOST:PORT`, with brackets around an IPv6 address.
 pub(crate) fn address(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

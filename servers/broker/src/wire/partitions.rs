@@ -1,6 +1,6 @@
 //! Requests about the state and the placement of partitions.
 
-use super::codec::{Malformed, Reader, Uuid, Value, Writer};
+use super::codec::{CodecError, Reader, Uuid, Value, Writer};
 use super::schema::messages;
 
 messages! {
@@ -152,7 +152,7 @@ messages! {
 
 /// A nullable struct begins with a byte that is negative for null.
 impl Value for Option<Cursor> {
-    fn read(input: &mut Reader) -> Result<Self, Malformed> {
+    fn read(input: &mut Reader) -> Result<Self, CodecError> {
         if i8::read(input)? < 0 { Ok(None) } else { Cursor::read(input).map(Some) }
     }
 

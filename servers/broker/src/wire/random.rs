@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use super::codec::{Float, Uuid};
 
-/// A value that can be made at random. Fields that a version does not have are as usual.
+/// A type with random values. Fields that a version lacks keep their defaults.
 pub(super) trait Random {
     fn random(rng: &mut Rng, version: i16) -> Self;
 }
@@ -59,7 +59,7 @@ impl Random for String {
 
 impl Random for Bytes {
     fn random(rng: &mut Rng, _: i16) -> Self {
-        // Some are longer than what is copied.
+        // Some exceed the zero-copy threshold.
         let most = [10, 9_000][rng.usize(..2)];
         (0..rng.usize(..most)).map(|_| rng.u8(..)).collect()
     }
@@ -71,7 +71,7 @@ impl<T: Random> Random for Vec<T> {
     }
 }
 
-/// Not all versions have a null, so there is none here.
+/// Not every version permits null, so none is generated.
 impl<T: Random> Random for Option<T> {
     fn random(rng: &mut Rng, version: i16) -> Self {
         Some(T::random(rng, version))

@@ -10,9 +10,8 @@ macro_rules! default {
 }
 pub(super) use default;
 
-/// Defines messages and their parts: each field with the versions that have it, and what it is in others. A
-/// field with a `+` has a number instead of a place. Names, places, versions and defaults are those of
-/// Kafka's schemas.
+/// Defines messages and their structs: each field with the versions that have it, and its default. A `+`
+/// marks a tagged field. Names, order, versions and defaults are those of Kafka's schemas.
 macro_rules! messages {
     ($($name:ident {
         $($field:ident: $kind:ty [$versions:expr] $(= $default:expr)?;)*
@@ -37,15 +36,15 @@ macro_rules! messages {
         impl $crate::wire::codec::Value for $name {
             fn read(
                 input: &mut $crate::wire::codec::Reader,
-            ) -> Result<Self, $crate::wire::codec::Malformed> {
+            ) -> Result<Self, $crate::wire::codec::CodecError> {
                 #[allow(unused_mut, reason = "some have no fields")]
                 let mut read = Self::default();
-                $(if input.knows(&($versions)) {
+                $(if input.has_version(&($versions)) {
                     read.$field = $crate::wire::codec::Value::read(input)?;
                 })*
                 #[allow(unused_variables, reason = "some have no such fields")]
                 input.tags(|tag, input| {
-                    $(if tag == $tag && input.knows(&($tagged_versions)) {
+                    $(if tag == $tag && input.has_version(&($tagged_versions)) {
                         read.$tagged = $crate::wire::codec::Value::read(input)?;
                     })*
                     Ok(())
@@ -54,12 +53,12 @@ macro_rules! messages {
             }
 
             fn write(&self, out: &mut $crate::wire::codec::Writer) {
-                $(if out.knows(&($versions)) {
+                $(if out.has_version(&($versions)) {
                     $crate::wire::codec::Value::write(&self.$field, out);
                 })*
                 #[allow(unused_mut, reason = "some have no such fields")]
                 let mut tags: Vec<(u32, &dyn $crate::wire::codec::Tagged)> = Vec::new();
-                $(if self.$tagged != Self::default().$tagged && out.knows(&($tagged_versions)) {
+                $(if self.$tagged != Self::default().$tagged && out.has_version(&($tagged_versions)) {
                     tags.push(($tag, &self.$tagged));
                 })*
                 out.tags(&tags);

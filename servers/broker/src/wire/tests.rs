@@ -1,4 +1,4 @@
-//! The crate `kafka-protocol`, which is made from Kafka's schemas, reads and writes the same bytes.
+//! Cross-checks the codec against the crate `kafka-protocol`, which is generated from Kafka's schemas.
 
 use bytes::BytesMut;
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseHeader, ResponseKind};
@@ -35,11 +35,11 @@ fn a_request_has_a_bounded_number_of_elements() {
         let request = OffsetFetchRequest { topics: Some(vec![topic; 2]), ..Default::default() };
         Request::decode(whole(&Request::OffsetFetch(request).encode(5, 7, "me")).slice(4..)).err()
     };
-    assert_eq!([decode(124_999), decode(125_000)], [None, Some(Malformed::Elements.into())]);
+    assert_eq!([decode(124_999), decode(125_000)], [None, Some(CodecError::Elements.into())]);
 }
 
 #[test]
-fn requests_of_all_versions_are_what_others_read() {
+fn requests_of_all_versions_match_the_reference_codec() {
     let mut rng = fastrand::Rng::with_seed(1);
     for &key in Key::ALL {
         for version in versions_of_kafka_4(key) {
@@ -67,7 +67,7 @@ fn requests_of_all_versions_are_what_others_read() {
 }
 
 #[test]
-fn answers_of_all_versions_are_what_others_read() {
+fn responses_of_all_versions_match_the_reference_codec() {
     let mut rng = fastrand::Rng::with_seed(2);
     for &key in Key::ALL {
         for version in versions_of_kafka_4(key) {
@@ -94,11 +94,11 @@ fn answers_of_all_versions_are_what_others_read() {
 }
 
 #[test]
-fn frames_that_lie_take_no_memory() {
-    // Metadata version 1 with two thousand million topics.
+fn false_lengths_allocate_no_memory() {
+    // Metadata version 1 with two billion topics.
     let mut frame = vec![0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff];
     frame.extend([0x7f, 0xff, 0xff, 0xff]);
-    assert_eq!(Request::decode(frame.into()), Err(Unanswerable::Malformed(Malformed::Budget)));
+    assert_eq!(Request::decode(frame.into()), Err(RequestError::Malformed(CodecError::Budget)));
     let mut rng = fastrand::Rng::with_seed(3);
     for _ in 0..200_000 {
         let key = Key::ALL[rng.usize(..Key::ALL.len())];
@@ -107,13 +107,13 @@ fn frames_that_lie_take_no_memory() {
         frame[..2].copy_from_slice(&key.number().to_be_bytes());
         frame[2..4].copy_from_slice(&version.to_be_bytes());
         frame.extend((0..rng.usize(..80)).map(|_| if rng.bool() { 0 } else { rng.u8(..) }));
-        // Decoding ends, with or without an error.
+        // Decoding must terminate, with or without an error.
         let _ = Request::decode(frame.into());
     }
 }
 
 #[test]
-fn what_is_not_served_is_told_apart() {
+fn unsupported_keys_and_versions_are_distinguished() {
     let ask = |key: i16, version: i16| {
         let mut frame = Vec::new();
         frame.extend(key.to_be_bytes());
@@ -121,9 +121,9 @@ fn what_is_not_served_is_told_apart() {
         frame.extend([0, 0, 0, 5, 0xff, 0xff]);
         Request::decode(frame.into())
     };
-    assert_eq!(ask(999, 0), Err(Unanswerable::Key { key: 999 }));
-    assert_eq!(ask(0, 2), Err(Unanswerable::Version { key: Key::Produce, version: 2 }));
-    // A client of the future learns from the answer which versions there are.
+    assert_eq!(ask(999, 0), Err(RequestError::Key { key: 999 }));
+    assert_eq!(ask(0, 2), Err(RequestError::Version { key: Key::Produce, version: 2 }));
+    // A newer client learns the supported versions from the response.
     let (header, request) = ask(18, 99).expect("that is answered");
     assert_eq!((header.version, header.correlation, request), (99, 5, None));
     assert_eq!(Key::Produce.offer().min_version, 0);

@@ -11,7 +11,7 @@ use quorumkv_tests::brokerd::Cluster;
 
 const VERSION: i16 = 7;
 
-/// Asks a broker for a topic, and returns the error code.
+/// Creates a topic through a broker, and returns the error code.
 fn create_topic(address: &str, name: String) -> Result<i16> {
     let topic = CreatableTopic { name, num_partitions: 1, replication_factor: -1, ..Default::default() };
     let request = Request::CreateTopics(CreateTopicsRequest { topics: vec![topic], ..Default::default() });

@@ -1,4 +1,4 @@
-//! Goals that are sent to any broker stand on the page of every broker, in one order.
+//! Goals sent to any broker appear on every broker's console, in the same order.
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::brokerd::Cluster;
@@ -6,7 +6,7 @@ use quorumkv_tests::brokerd::goals::{all_list, match_of, play};
 
 /// A hundred goals to the leader, to the others, and to any broker, in clusters of every size.
 #[test]
-fn it_makes_no_difference_which_brokers_get_the_goals() -> Result<()> {
+fn goals_sent_to_any_broker_reach_all() -> Result<()> {
     for size in [3, 5, 7, 9] {
         let cluster = Cluster::start(size)?;
         let addresses: Vec<String> = (0..size).map(|at| cluster.address(at)).collect();
@@ -22,7 +22,7 @@ fn it_makes_no_difference_which_brokers_get_the_goals() -> Result<()> {
 }
 
 #[test]
-fn every_page_lists_the_same_goals_whoever_is_killed() -> Result<()> {
+fn every_console_lists_the_same_goals_after_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(5)?;
     match_of(&cluster, 0, 100)?;
     all_list(&cluster, &[0, 1, 2, 3, 4], 100)?;
@@ -35,9 +35,9 @@ fn every_page_lists_the_same_goals_whoever_is_killed() -> Result<()> {
     all_list(&cluster, &[0, 1, 2, 3, 4], 120)
 }
 
-/// Each has made a checkpoint at its end, and begins with that.
+/// Each broker writes a checkpoint at shutdown, and restarts from it.
 #[test]
-fn a_cluster_that_was_stopped_goes_on_with_everything() -> Result<()> {
+fn a_restarted_cluster_keeps_all_records() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     match_of(&cluster, 0, 30)?;
     all_list(&cluster, &[0, 1, 2], 30)?;

@@ -35,12 +35,12 @@ fn answer_to(cluster: &Cluster, bytes: &[u8]) -> Result<Vec<u8>> {
 }
 
 #[test]
-fn nonsense_ends_its_own_connection_and_nothing_else() -> Result<()> {
+fn a_malformed_request_closes_only_its_own_connection() -> Result<()> {
     let cluster = Cluster::start(3)?;
     match_of(&cluster, 0, 5)?;
     let before = cluster.memory(0)?;
     let request = |key: i16, version: i16, rest: &[u8]| -> Result<Vec<u8>> {
-        // The key, its version, a correlation id, and no name of the client.
+        // The API key, the version, a correlation id, and a null client id.
         let head = [&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7, 0xff, 0xff]].concat();
         let length = i32::try_from(head.len() + rest.len())?;
         Ok([&length.to_be_bytes()[..], &head, rest].concat())
@@ -53,7 +53,7 @@ fn nonsense_ends_its_own_connection_and_nothing_else() -> Result<()> {
         let answer = answer_to(&cluster, &bytes)?;
         ensure!(answer.is_empty(), "{bytes:?} is answered: {answer:?}");
     }
-    // Versions of the future are answered with those that there are.
+    // An unsupported version gets the list of supported ones.
     let (mut stream, mut answer) = (TcpStream::connect(cluster.address(0))?, [0; 10]);
     stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     stream.write_all(&request(18, 99, &[])?)?;

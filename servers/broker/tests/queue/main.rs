@@ -1,5 +1,5 @@
-//! Clusters of real processes: killed brokers, the page, and malformed requests. Kafka's own clients are in
-//! `tests/external`.
+//! Clusters of real processes: killed brokers, the console, and malformed requests. Kafka's own clients are
+//! in `tests/external`.
 
 mod forwarding;
 mod goals;

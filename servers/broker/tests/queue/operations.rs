@@ -1,4 +1,4 @@
-//! A damaged disk, and a broker that is retired.
+//! A damaged disk, and the removal of a broker.
 
 use std::fs;
 use std::process::Command;

@@ -3,7 +3,7 @@
 use quorumkv_broker::wire::topics::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use quorumkv_broker::wire::{Request, Response};
 
-use super::clients::About;
+use super::clients::Subject;
 use super::history::TOPIC;
 use super::world::World;
 
@@ -11,37 +11,37 @@ use super::world::World;
 pub(super) const SETTINGS: [&str; 2] = ["flush.ms", "segment.jitter.ms"];
 
 const ALTER_CONFIGS: i16 = 1;
-const OF_TOPIC: i8 = 2;
+const TOPIC_RESOURCE: i8 = 2;
 
 impl World {
     pub(super) fn administer(&mut self, name: usize, setting: &'static str) {
         // All are active in the same short spans, so that their changes overlap.
         let is_active = self.now % 1_000_000 < 150_000;
-        if self.clients_rest || !is_active || !self.clients[name].asked.is_empty() {
+        if self.clients_stopped || !is_active || !self.clients[name].in_flight.is_empty() {
             return;
         }
-        if !self.known_leader().is_some_and(|leader| self.reach(name, leader)) {
+        if !self.known_leader().is_some_and(|leader| self.connect(name, leader)) {
             return;
         }
         let value = self.now;
         let config =
             AlterableConfig { name: setting.to_owned(), config_operation: 0, value: Some(value.to_string()) };
         let resource = AlterConfigsResource {
-            resource_type: OF_TOPIC,
+            resource_type: TOPIC_RESOURCE,
             resource_name: TOPIC.to_owned(),
             configs: vec![config],
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        self.ask(
+        self.send_request(
             name,
-            About::Setting(setting, value),
+            Subject::Setting(setting, value),
             ALTER_CONFIGS,
             Request::IncrementalAlterConfigs(request),
         );
     }
 
     /// Returns whether the setting was changed.
-    pub(super) fn change_is_answered(&mut self, setting: &str, value: u64, response: &Response) -> bool {
+    pub(super) fn on_alter_response(&mut self, setting: &str, value: u64, response: &Response) -> bool {
         let Response::IncrementalAlterConfigs(response) = response else {
             panic!("a change is answered by {response:?}")
         };

@@ -10,10 +10,10 @@ use super::members::Member;
 use super::producers::Producer;
 use super::world::{Event, World};
 
-/// How long a client waits for an answer before it tries another connection.
+/// How long a client waits for a response before it reconnects.
 const ANSWER_TIMEOUT: u64 = 1_500_000;
 
-/// After faults have ended, a client has to be served within this time.
+/// After faults have ended, a client must be served within this time.
 const SERVED_WITHIN: u64 = 4_000_000;
 
 /// The role of a client.
@@ -26,60 +26,60 @@ pub(super) enum Role {
 }
 
 /// A connection to a broker.
-pub(super) struct Line {
+pub(super) struct Connection {
     pub(super) broker: NodeId,
     incarnation: u64,
     name: u64,
-    /// When the last request arrives: the next cannot arrive before.
+    /// The arrival time of the last request, which the next cannot overtake.
     arrival: u64,
 }
 
 /// The subject of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum About {
-    /// The topic is to be made.
+pub(super) enum Subject {
+    /// The creation of the topic.
     Topic,
-    /// The record with this number.
+    /// The record with this sequence number.
     Record(i32),
     Query(Query),
-    /// Its membership of the group.
+    /// Group membership.
     Group,
-    /// A setting is to have this value.
+    /// A change of a setting to this value.
     Setting(&'static str, u64),
 }
 
-/// Names a request of a client.
+/// Identifies a client's request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Call {
     client: usize,
-    line: u64,
+    connection: u64,
     number: u64,
 }
 
 pub(super) struct Client {
     pub(super) name: usize,
     pub(super) role: Role,
-    pub(super) line: Option<Line>,
-    /// The unanswered requests, and since when they wait.
-    pub(super) asked: BTreeMap<u64, (About, u64)>,
+    pub(super) connection: Option<Connection>,
+    /// The requests in flight, with their send times.
+    pub(super) in_flight: BTreeMap<u64, (Subject, u64)>,
     served: u64,
 }
 
 impl Client {
     pub(super) const fn new(name: usize, role: Role) -> Self {
-        Self { name, role, line: None, asked: BTreeMap::new(), served: 0 }
+        Self { name, role, connection: None, in_flight: BTreeMap::new(), served: 0 }
     }
 
     pub(super) fn expect_service(&self, now: u64) {
         assert!(self.served + SERVED_WITHIN > now, "client {} is not served, though all is well", self.name);
     }
 
-    /// Gives up the connection. The outcome of unanswered requests is unknown.
-    pub(super) fn leave(&mut self) {
-        self.line = None;
-        self.asked.clear();
+    /// Closes the connection. The outcome of the requests in flight is unknown.
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+        self.in_flight.clear();
         if let Role::Producer(producer) = &mut self.role {
-            producer.send_again();
+            producer.retry_pending();
         }
     }
 }
@@ -89,83 +89,85 @@ impl World {
         let (now, next) = (self.now, self.rng.u64(1_000..40_000));
         self.schedule(next, Event::ClientStep(name));
         let client = &self.clients[name];
-        let is_over = |line: &Line| !self.lives(line.broker, line.incarnation);
-        let waits_long = client.asked.values().any(|(_, since)| since + ANSWER_TIMEOUT < now);
-        if waits_long || client.line.as_ref().is_some_and(is_over) {
-            self.clients[name].leave();
+        let is_over = |connection: &Connection| !self.lives(connection.broker, connection.incarnation);
+        let waits_long = client.in_flight.values().any(|(_, since)| since + ANSWER_TIMEOUT < now);
+        if waits_long || client.connection.as_ref().is_some_and(is_over) {
+            self.clients[name].disconnect();
         }
         match &self.clients[name].role {
             Role::Producer(_) => self.produce(name),
             Role::Consumer(_) => self.consume(name),
-            Role::Member(_) => self.take_part(name),
+            Role::Member(_) => self.step_member(name),
             Role::Admin(setting) => self.administer(name, setting),
         }
     }
 
-    /// The broker that leads, as a random one sees it.
+    /// The leader, according to a random broker.
     pub(super) fn known_leader(&mut self) -> Option<NodeId> {
-        let asked = self.any_broker();
-        let number = self.servers[&asked].process.as_ref()?.core.leader()?.id;
+        let node = self.any_broker();
+        let number = self.servers[&node].process.as_ref()?.core.leader()?.id;
         self.machines.get(&u8::try_from(number).ok()?).copied()
     }
 
-    /// Sees to it that a client is connected to this broker. False if that does not run.
-    pub(super) fn reach(&mut self, name: usize, broker: NodeId) -> bool {
-        if self.clients[name].line.as_ref().is_some_and(|line| line.broker == broker) {
+    /// Connects a client to this broker, unless it already is. False if the broker is down.
+    pub(super) fn connect(&mut self, name: usize, broker: NodeId) -> bool {
+        if self.clients[name].connection.as_ref().is_some_and(|connection| connection.broker == broker) {
             return true;
         }
-        self.clients[name].leave();
+        self.clients[name].disconnect();
         let server = &self.servers[&broker];
         if server.process.is_none() {
             return false;
         }
         self.names += 1;
         let (incarnation, arrival) = (server.incarnation, 0);
-        self.clients[name].line = Some(Line { broker, incarnation, name: self.names, arrival });
+        self.clients[name].connection = Some(Connection { broker, incarnation, name: self.names, arrival });
         true
     }
 
-    pub(super) fn ask(&mut self, name: usize, about: About, version: i16, request: Request) {
+    pub(super) fn send_request(&mut self, name: usize, subject: Subject, version: i16, request: Request) {
         self.names += 1;
         let stalls = if !self.healed && self.rng.u32(0..200) == 0 { self.rng.u64(0..2_000_000) } else { 0 };
         let (now, delay) = (self.now, self.rng.u64(50..2_000) + stalls);
         let number = self.names;
         let client = &mut self.clients[name];
-        let Some(line) = &mut client.line else { return };
-        client.asked.insert(number, (about, now));
-        line.arrival = (now + delay).max(line.arrival + 1);
-        let (broker, incarnation, delay) = (line.broker, line.incarnation, line.arrival - now);
-        let call = Call { client: name, line: line.name, number };
+        let Some(connection) = &mut client.connection else { return };
+        client.in_flight.insert(number, (subject, now));
+        connection.arrival = (now + delay).max(connection.arrival + 1);
+        let (broker, incarnation, delay) =
+            (connection.broker, connection.incarnation, connection.arrival - now);
+        let call = Call { client: name, connection: connection.name, number };
         self.schedule(delay, Event::ToBroker(broker, incarnation, call, version, Box::new(request)));
     }
 
-    /// Whether a broker still gets what a client has sent. A producer's last requests may arrive after it has
-    /// left.
+    /// Whether a request still reaches its broker. A producer's last requests may arrive after it has
+    /// disconnected.
     pub(super) fn arrives(&self, call: Call) -> bool {
         let client = &self.clients[call.client];
-        let is_there = client.line.as_ref().is_some_and(|line| line.name == call.line);
+        let is_there =
+            client.connection.as_ref().is_some_and(|connection| connection.name == call.connection);
         is_there || matches!(client.role, Role::Producer(_))
     }
 
-    /// An answer is on its way; `None` if the broker closes the connection.
+    /// Sends a response; `None` closes the connection.
     pub(super) fn answer(&mut self, call: Call, response: Option<Response>) {
         let delay = self.rng.u64(50..2_000);
         self.schedule(delay, Event::ToClient(call, response.map(Box::new)));
     }
 
-    pub(super) fn told(&mut self, call: Call, response: Option<Response>) {
+    pub(super) fn on_response(&mut self, call: Call, response: Option<Response>) {
         let client = &mut self.clients[call.client];
-        if client.line.as_ref().is_none_or(|line| line.name != call.line) {
+        if client.connection.as_ref().is_none_or(|connection| connection.name != call.connection) {
             return;
         }
-        let Some(response) = response else { return client.leave() };
-        let (about, _) = client.asked.remove(&call.number).expect("each request is answered once");
-        let is_served = match about {
-            About::Topic => true,
-            About::Record(number) => self.record_is_answered(call.client, number, response),
-            About::Query(query) => self.query_is_answered(call.client, query, response),
-            About::Group => self.member_is_answered(call.client, response),
-            About::Setting(setting, value) => self.change_is_answered(setting, value, &response),
+        let Some(response) = response else { return client.disconnect() };
+        let (subject, _) = client.in_flight.remove(&call.number).expect("each request is answered once");
+        let is_served = match subject {
+            Subject::Topic => true,
+            Subject::Record(number) => self.on_produce_response(call.client, number, response),
+            Subject::Query(query) => self.on_query_response(call.client, query, response),
+            Subject::Group => self.on_group_response(call.client, response),
+            Subject::Setting(setting, value) => self.on_alter_response(setting, value, &response),
         };
         if is_served {
             self.clients[call.client].served = self.now;

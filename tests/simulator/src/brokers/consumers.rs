@@ -1,5 +1,4 @@
-//! Consumers: they read at any broker, say how far they are, and go on from there when they have forgotten
-//! it.
+//! Consumers: they fetch from any broker, commit their offsets, and resume from the committed offsets.
 
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_broker::wire::groups::{
@@ -11,7 +10,7 @@ use quorumkv_broker::wire::records::{
 };
 use quorumkv_broker::wire::{ErrorCode, Request, Response};
 
-use super::clients::{About, Role};
+use super::clients::{Role, Subject};
 use super::history::TOPIC;
 use super::world::World;
 
@@ -20,28 +19,28 @@ const COMMIT: i16 = 6;
 const COMMITTED: i16 = 5;
 const LIST_OFFSETS: i16 = 5;
 
-/// The time that stands for the end of a partition.
+/// The special timestamp for the end offset.
 const END: i64 = -1;
 
 /// A consumer's request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Query {
-    /// The records from an offset on.
+    /// A fetch from this offset.
     Records(i64),
-    /// It has read up to here.
+    /// A commit of this offset.
     Commit(i64),
-    /// Where it goes on.
+    /// A query of the committed offset.
     Committed,
-    /// Where the partition ends: not before this.
+    /// A query of the end offset, which must be at least this.
     End(i64),
 }
 
 pub(super) struct Consumer {
     partition: i32,
     offset: i64,
-    /// The offset that it has committed for certain.
+    /// The last acknowledged commit.
     committed: i64,
-    /// The offsets that it may have committed after that.
+    /// Later commits with unknown outcomes.
     perhaps: Vec<i64>,
 }
 
@@ -60,12 +59,12 @@ impl World {
     }
 
     pub(super) fn consume(&mut self, name: usize) {
-        if self.clients_rest || !self.clients[name].asked.is_empty() {
+        if self.clients_stopped || !self.clients[name].in_flight.is_empty() {
             return;
         }
         let choice = self.rng.u32(0..12);
         let broker = if choice < 8 { Some(self.any_broker()) } else { self.known_leader() };
-        if !broker.is_some_and(|broker| self.reach(name, broker)) {
+        if !broker.is_some_and(|broker| self.connect(name, broker)) {
             return;
         }
         let (min_bytes, max_wait_ms) = ([1, 1, 200][self.rng.usize(0..3)], self.rng.i32(0..600));
@@ -112,11 +111,11 @@ impl World {
                 (Query::Records(offset), FETCH, Request::Fetch(request))
             }
         };
-        self.ask(name, About::Query(query), version, request);
+        self.send_request(name, Subject::Query(query), version, request);
     }
 
     /// Returns whether the broker could answer.
-    pub(super) fn query_is_answered(&mut self, name: usize, query: Query, response: Response) -> bool {
+    pub(super) fn on_query_response(&mut self, name: usize, query: Query, response: Response) -> bool {
         match (query, response) {
             (Query::Records(offset), Response::Fetch(response)) => {
                 let found = &response.responses[0].partitions[0];
@@ -126,20 +125,25 @@ impl World {
                     return true;
                 }
                 // A broker that lags may lack the topic, or the offset.
-                let passes = [ErrorCode::UnknownTopicOrPartition, ErrorCode::OffsetNotAvailable];
+                let is_retriable = [ErrorCode::UnknownTopicOrPartition, ErrorCode::OffsetNotAvailable];
                 if found.error_code != 0 {
-                    let passes = passes.iter().any(|passing| passing.number() == found.error_code);
-                    assert!(passes, "client {name} cannot read at {offset}: error {}", found.error_code);
+                    let is_retriable =
+                        is_retriable.iter().any(|passing| passing.number() == found.error_code);
+                    assert!(
+                        is_retriable,
+                        "client {name} cannot read at {offset}: error {}",
+                        found.error_code
+                    );
                     return false;
                 }
-                self.records_come(name, offset, found.records.as_deref().unwrap_or_default());
+                self.check_records(name, offset, found.records.as_deref().unwrap_or_default());
             }
             (Query::Commit(offset), Response::OffsetCommit(response)) => {
                 let code = response.topics[0].partitions[0].error_code;
                 if code != 0 {
-                    let passes = [ErrorCode::NotCoordinator, ErrorCode::UnknownTopicOrPartition];
-                    let passes = passes.iter().any(|passing| passing.number() == code);
-                    assert!(passes, "client {name} cannot commit {offset}: error {code}");
+                    let is_retriable = [ErrorCode::NotCoordinator, ErrorCode::UnknownTopicOrPartition];
+                    let is_retriable = is_retriable.iter().any(|passing| passing.number() == code);
+                    assert!(is_retriable, "client {name} cannot commit {offset}: error {code}");
                     return false;
                 }
                 let consumer = self.consumer(name);
@@ -162,7 +166,7 @@ impl World {
                     found == *committed || perhaps.contains(&found),
                     "client {name} has committed {committed}, perhaps {perhaps:?}, and goes on at {found}"
                 );
-                // Its earlier commits cannot come back.
+                // Earlier commits can no longer take effect.
                 let known = consumer.perhaps.iter().position(|&offset| offset == found);
                 consumer.perhaps.drain(..known.map_or(0, |at| at + 1));
                 (consumer.committed, consumer.offset) = (found, found.max(0));
@@ -179,7 +183,7 @@ impl World {
         true
     }
 
-    fn records_come(&mut self, name: usize, mut offset: i64, mut records: &[u8]) {
+    fn check_records(&mut self, name: usize, mut offset: i64, mut records: &[u8]) {
         let partition = self.consumer(name).partition;
         while !records.is_empty() {
             let batch = Batch::read(records).expect("only whole batches come");

@@ -7,7 +7,7 @@ use super::servers::Server;
 use super::world::{Event, World, identity, number};
 use crate::wires::Wires;
 
-/// The most brokers that come to be.
+/// Maximum number of brokers.
 const MAX_BROKERS: u8 = 5;
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
                     self.sever(pair);
                 }
             }
-            9 if self.can_do_without_a_disk() => {
+            9 if self.tolerates_disk_loss() => {
                 self.summary.disks_lost += 1;
                 self.crash(id);
                 self.new_broker(number(id));
@@ -42,7 +42,7 @@ impl World {
             }
             _ => {
                 let client = self.rng.usize(0..self.clients.len());
-                self.clients[client].leave();
+                self.clients[client].disconnect();
             }
         }
         let next = self.rng.u64(50_000..2_000_000);
@@ -55,8 +55,7 @@ impl World {
         self.schedule(back, Event::Start(id));
     }
 
-    /// Nothing gets through between this broker and some others, in one direction or both. Clients still
-    /// reach it.
+    /// Partitions this broker from some others, in one direction or both. Clients still reach it.
     fn cut_off(&mut self, id: NodeId) {
         let mut pairs = Vec::new();
         let both = self.rng.bool();
@@ -93,8 +92,8 @@ impl World {
         self.start(node);
     }
 
-    /// Whether every configuration that may yet count keeps a majority with disks.
-    fn can_do_without_a_disk(&self) -> bool {
+    /// Whether every configuration that may still take effect keeps a majority after the loss of a disk.
+    fn tolerates_disk_loss(&self) -> bool {
         let there = self.ids();
         let bears = |members: &Configuration| {
             members.voters.len() > 2 && members.members().all(|member| there.contains(&member.node))

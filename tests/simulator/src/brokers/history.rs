@@ -1,10 +1,10 @@
-//! The history that the log of a cluster records, in its order.
+//! The committed history of the cluster, in log order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorumkv_broker::core::log::{Change, Part, PartitionId};
+use quorumkv_broker::core::log::{Change, PartitionBatch, PartitionId};
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
@@ -13,17 +13,17 @@ use quorumkv_protocol::{EntryId, NodeId, Version};
 use super::admins::SETTINGS;
 use super::members::GROUP;
 
-/// The topic that everybody reads and writes.
+/// The topic of all clients.
 pub(super) const TOPIC: &str = "t";
 
-/// How many partitions it has.
+/// Its partition count.
 pub(super) const PARTITIONS: i32 = 2;
 
-/// The records of partitions. Each stands at the place that its offset says.
+/// The records of each partition, indexed by offset.
 pub(super) type Records = BTreeMap<PartitionId, Vec<Bytes>>;
 
 /// Appends records, as the files of a broker do.
-pub(super) fn append(records: &mut Records, parts: &[Part]) {
+pub(super) fn append(records: &mut Records, parts: &[PartitionBatch]) {
     for part in parts {
         let batch = Batch::read(&part.batch).expect("only batches that were checked are logged");
         let partition = records.entry(part.partition).or_default();
@@ -33,16 +33,16 @@ pub(super) fn append(records: &mut Records, parts: &[Part]) {
     }
 }
 
-/// All that was committed.
+/// Everything committed so far.
 pub(super) struct History {
     entries: BTreeMap<Version, Arc<Entry<Change>>>,
     records: Records,
-    /// The last number of each producer that has an identity.
+    /// The last sequence number of each idempotent producer.
     numbers: BTreeMap<i64, i32>,
     pub(super) members: Configuration,
-    /// Up to where producers know that records stand, by partitions.
+    /// The end offset of the acknowledged records, by partition.
     pub(super) acknowledged: BTreeMap<i32, i64>,
-    /// For each record, by partitions: its entry, and when that was committed in milliseconds.
+    /// For each record, by partition: its entry, and its commit time in milliseconds.
     origins: BTreeMap<i32, Vec<(EntryId, i64)>>,
     /// The first offsets of the partitions.
     pub(super) starts: BTreeMap<i32, i64>,
@@ -133,7 +133,7 @@ impl History {
         self.origins.get(&partition)?.get(usize::try_from(offset).ok()?).copied()
     }
 
-    /// Every numbered record stands there once, after those before it.
+    /// The records of an idempotent producer are stored exactly once, in order.
     fn numbered(&mut self, record: &[u8]) {
         let batch = Batch::read(record).expect("it was read before");
         if batch.producer >= 0 {

@@ -1,7 +1,7 @@
 //! Members of one group, some of them static: they join, get assignments, send heartbeats, commit and restart.
 //!
-//! What a member is told has to be in the log, and a new leader has to continue with the members that the log
-//! has.
+//! Every assignment and acknowledged commit must be in the log, and a new leader must keep the logged
+//! members.
 
 use bytes::Bytes;
 use quorumkv_broker::wire::groups::{
@@ -10,7 +10,7 @@ use quorumkv_broker::wire::groups::{
 };
 use quorumkv_broker::wire::{ErrorCode, Request, Response};
 
-use super::clients::{About, Role};
+use super::clients::{Role, Subject};
 use super::history::TOPIC;
 use super::world::World;
 
@@ -40,13 +40,13 @@ pub(super) struct Member {
     generation: i32,
     phase: Phase,
     /// When its last request was sent, and the offset in it if that was a commit.
-    asked_at: u64,
+    sent_at: u64,
     offset: i64,
 }
 
 impl Member {
     pub(super) const fn new(instance: Option<String>) -> Self {
-        Self { instance, id: String::new(), generation: -1, phase: Phase::Joining, asked_at: 0, offset: 0 }
+        Self { instance, id: String::new(), generation: -1, phase: Phase::Joining, sent_at: 0, offset: 0 }
     }
 
     /// Whether the note of the group has this member in its generation.
@@ -138,11 +138,11 @@ impl World {
         member
     }
 
-    pub(super) fn take_part(&mut self, name: usize) {
-        if self.clients_rest || !self.clients[name].asked.is_empty() || self.rng.u32(0..4) > 0 {
+    pub(super) fn step_member(&mut self, name: usize) {
+        if self.clients_stopped || !self.clients[name].in_flight.is_empty() || self.rng.u32(0..4) > 0 {
             return;
         }
-        if !self.known_leader().is_some_and(|leader| self.reach(name, leader)) {
+        if !self.known_leader().is_some_and(|leader| self.connect(name, leader)) {
             return;
         }
         let (restarts, commits) = (!self.healed && self.rng.u32(0..40) == 0, self.rng.u32(0..4) == 0);
@@ -151,15 +151,18 @@ impl World {
         if restarts && member.instance.is_some() {
             *member = Member::new(member.instance.take());
         }
-        (member.asked_at, member.offset) = (now, offset);
+        (member.sent_at, member.offset) = (now, offset);
         let (version, request) = member.request(commits);
-        self.ask(name, About::Group, version, request);
+        self.send_request(name, Subject::Group, version, request);
     }
 
     /// Returns whether the member is in the group.
-    pub(super) fn member_is_answered(&mut self, name: usize, response: Response) -> bool {
+    pub(super) fn on_group_response(&mut self, name: usize, response: Response) -> bool {
         let (client, history) = (&mut self.clients[name], &self.history);
-        let coordinator = client.line.as_ref().and_then(|line| self.servers[&line.broker].process.as_ref());
+        let coordinator = client
+            .connection
+            .as_ref()
+            .and_then(|connection| self.servers[&connection.broker].process.as_ref());
         let Role::Member(member) = &mut client.role else { unreachable!("only members are asked for") };
         let code = match response {
             Response::JoinGroup(response) if response.error_code == 0 => {
@@ -200,7 +203,7 @@ impl World {
         let is_inherited =
             coordinator.and_then(|process| process.elected.as_ref()).is_some_and(|(at, note)| {
                 let is_early =
-                    *at <= member.asked_at && self.now < at + 900 * u64::from(REBALANCE_MS.unsigned_abs());
+                    *at <= member.sent_at && self.now < at + 900 * u64::from(REBALANCE_MS.unsigned_abs());
                 is_early && matches!(member.phase, Phase::Stable) && member.is_in(note)
             });
         assert!(!(is_inherited && is_rejected), "a new leader rejects {} with error {code}", member.id);

@@ -1,11 +1,10 @@
-//! Whole clusters of brokers under random faults, with producers and consumers that watch what they are told.
+//! Simulates broker clusters under random faults, with producers and consumers that check every response.
 //!
-//! Each broker is a replica and a broker's core, with the same glue between them as in the real server. Some
-//! lose their disks, and new ones come. The guarantees to clients are checked all the while: a record that
-//! was acknowledged stands where its producer was told, once if the producer numbers its records, and in
-//! their order; consumers are shown these records at every broker and no others, and are never sent back; and
-//! what a group has committed is where it goes on. The modules on members, administrators, replicas and
-//! retention each state their own invariants.
+//! Each broker is a replica and a core, with the same glue between them as in the real server. Some lose
+//! their disks, and new ones join. The client guarantees are checked throughout: an acknowledged record is at
+//! its acknowledged offset, exactly once and in order if the producer is idempotent; consumers read exactly
+//! these records at every broker, and never have to reset; and a group resumes from its committed offset. The
+//! modules on members, administrators, replicas and retention each state their own invariants.
 
 mod admins;
 mod clients;
@@ -25,14 +24,14 @@ use std::ops::Range;
 use crate::run::{Failure, caught, run_all};
 use world::World;
 
-/// How much happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Summary {
     /// Records that were acknowledged.
     pub produced: u64,
-    /// Records that were sent again and stood there already.
+    /// Acknowledged records that were retried.
     pub repeated: u64,
-    /// Records that consumers were shown.
+    /// Records consumed.
     pub consumed: u64,
     /// Offsets that groups have committed.
     pub commits: u64,
@@ -42,15 +41,15 @@ pub struct Summary {
     pub inherited: u64,
     /// Changes of settings that were acknowledged.
     pub settings: u64,
-    /// Leaders.
+    /// Leaders elected.
     pub leaders: u64,
     /// Brokers that were killed.
     pub crashes: u64,
-    /// Brokers that got another one's records.
+    /// Checkpoints installed from a peer.
     pub snapshots: u64,
     /// Disks that were lost.
     pub disks_lost: u64,
-    /// The last number of the random source: it is the same if everything before was.
+    /// The final output of the random source. It is equal only if the whole run was.
     pub fingerprint: u64,
 }
 
@@ -85,16 +84,16 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Runs a seed to its end. With `tell`, every step is printed.
+/// Runs one seed. With `trace`, every step is printed.
 ///
 /// # Errors
-/// The run has broken an invariant.
-pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
-    let mut world = World::new(seed, tell);
+/// The run violated an invariant.
+pub fn run(seed: u64, trace: bool) -> Result<Summary, Failure> {
+    let mut world = World::new(seed, trace);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })
 }
 
-/// Runs these seeds on so many threads, up to the first that fails.
+/// Runs these seeds on `jobs` threads, up to the first failure.
 ///
 /// # Errors
 /// See [`run`].

@@ -1,4 +1,4 @@
-//! Producers: they send records in a row, and again what they do not know the fate of.
+//! Producers: they pipeline records, and retry those whose outcome is unknown.
 
 use std::collections::VecDeque;
 
@@ -9,16 +9,16 @@ use quorumkv_broker::wire::records::{PartitionProduceData, ProduceRequest, Topic
 use quorumkv_broker::wire::topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use quorumkv_broker::wire::{ErrorCode, Request, Response};
 
-use super::clients::{About, Role};
+use super::clients::{Role, Subject};
 use super::history::{PARTITIONS, TOPIC};
 use super::retention::timestamp;
 use super::world::World;
 
-/// Records that are sent and not acknowledged, as in Kafka's clients.
+/// Maximum number of unacknowledged records, as in Kafka's clients.
 const MAX_IN_FLIGHT: usize = 5;
 
-/// Before this, a batch says where it stands.
-const PLACE_BYTES: usize = 16;
+/// The header prefix in which the broker sets the offset and the leader epoch.
+const BROKER_FIELD_BYTES: usize = 16;
 
 const PRODUCE: i16 = 9;
 const CREATE_TOPICS: i16 = 5;
@@ -32,7 +32,7 @@ struct Pending {
 }
 
 pub(super) struct Producer {
-    /// −1 if it does not number its records.
+    /// −1 unless the producer is idempotent.
     id: i64,
     partition: i32,
     next: i32,
@@ -45,7 +45,7 @@ impl Producer {
         Self { id, partition, next: 0, pending: VecDeque::new(), lacks_topic: true }
     }
 
-    pub(super) fn send_again(&mut self) {
+    pub(super) fn retry_pending(&mut self) {
         for pending in &mut self.pending {
             pending.was_sent_before |= pending.is_sent;
             pending.is_sent = false;
@@ -55,7 +55,7 @@ impl Producer {
     fn record(&self, client: usize, now: u64) -> Bytes {
         let text = format!("{client}-{}", self.next);
         let record = single(b"", text.as_bytes(), timestamp(self.next, now));
-        if self.id < 0 { record } else { batch::numbered(&record, self.id, 0, self.next) }
+        if self.id < 0 { record } else { batch::with_producer(&record, self.id, 0, self.next) }
     }
 }
 
@@ -68,9 +68,9 @@ impl World {
     }
 
     pub(super) fn produce(&mut self, name: usize) {
-        if self.clients[name].line.is_none() {
+        if self.clients[name].connection.is_none() {
             let Some(leader) = self.known_leader() else { return };
-            if !self.reach(name, leader) {
+            if !self.connect(name, leader) {
                 return;
             }
         }
@@ -87,9 +87,9 @@ impl World {
                 ..Default::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-            self.ask(name, About::Topic, CREATE_TOPICS, Request::CreateTopics(request));
+            self.send_request(name, Subject::Topic, CREATE_TOPICS, Request::CreateTopics(request));
         }
-        let more = if self.clients_rest { 0 } else { self.rng.usize(0..3) };
+        let more = if self.clients_stopped { 0 } else { self.rng.usize(0..3) };
         let now = self.now;
         let producer = self.producer(name);
         for _ in 0..more {
@@ -111,12 +111,12 @@ impl World {
             let topic = TopicProduceData { name: TOPIC.to_owned(), partition_data, ..Default::default() };
             let request =
                 ProduceRequest { acks: -1, timeout_ms: 1_000, topic_data: vec![topic], ..Default::default() };
-            self.ask(name, About::Record(number), PRODUCE, Request::Produce(request));
+            self.send_request(name, Subject::Record(number), PRODUCE, Request::Produce(request));
         }
     }
 
-    /// Returns whether the record was taken.
-    pub(super) fn record_is_answered(&mut self, name: usize, number: i32, response: Response) -> bool {
+    /// Returns whether the record was acknowledged.
+    pub(super) fn on_produce_response(&mut self, name: usize, number: i32, response: Response) -> bool {
         let Response::Produce(response) = response else { panic!("a record was answered by {response:?}") };
         let answer = &response.responses[0].partition_responses[0];
         let (offset, code) = (answer.base_offset, answer.error_code);
@@ -125,7 +125,7 @@ impl World {
         let place = producer.pending.iter().position(|pending| pending.number == number);
         let place = place.expect("a record is pending until it is acknowledged");
         if code != 0 {
-            let passes = [
+            let is_retriable = [
                 ErrorCode::NotLeaderOrFollower,
                 ErrorCode::UnknownTopicOrPartition,
                 ErrorCode::OutOfOrderSequenceNumber,
@@ -134,17 +134,17 @@ impl World {
                 ErrorCode::RequestTimedOut,
             ];
             let is_lost = code == ErrorCode::OutOfOrderSequenceNumber.number() && place == 0;
-            let passes = passes.iter().any(|passing| passing.number() == code) && !is_lost;
-            assert!(passes, "record {number} of client {name} is refused for ever: {code}");
+            let is_retriable = is_retriable.iter().any(|passing| passing.number() == code) && !is_lost;
+            assert!(is_retriable, "record {number} of client {name} is refused for ever: {code}");
             producer.lacks_topic = code == ErrorCode::UnknownTopicOrPartition.number();
-            self.clients[name].leave();
+            self.clients[name].disconnect();
             return false;
         }
         let sent = producer.pending.remove(place).expect("it was found");
         let partition = producer.partition;
         let stored = self.history.record(partition, offset);
         assert!(
-            stored.is_some_and(|stored| stored[PLACE_BYTES..] == sent.record[PLACE_BYTES..]),
+            stored.is_some_and(|stored| stored[BROKER_FIELD_BYTES..] == sent.record[BROKER_FIELD_BYTES..]),
             "record {number} of client {name} is acknowledged and does not stand at {offset}"
         );
         let end = self.history.acknowledged.entry(partition).or_default();

@@ -6,16 +6,16 @@ use quorumkv_protocol::NodeId;
 
 use super::world::{World, number};
 
-/// A follower whose messages have not reached the leader for so long is out of sync, in microseconds.
+/// A follower whose messages have not reached the leader for this many microseconds is out of sync.
 const SILENCE: u64 = 3_200_000;
 
 impl World {
-    /// Tells a leader how far its followers are, and checks what it makes of that.
+    /// Reports the followers' progress to a leader, and checks its in-sync set.
     pub(super) fn report_progress(&mut self, id: NodeId) {
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return self.silent_since.retain(|(_, leader), _| *leader != id);
         };
-        self.tell_core(id, Input::Progress(process.replica.progress()));
+        self.input_core(id, Input::Progress(process.replica.progress()));
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return;
         };
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// Once all is well, every broker reports all as in sync.
+    /// After healing, every broker reports all brokers as in sync.
     pub(super) fn expect_all_in_sync(&self) {
         let all: Vec<i32> = self.machines.keys().copied().map(i32::from).collect();
         for id in self.machines.values() {

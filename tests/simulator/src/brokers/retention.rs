@@ -1,5 +1,5 @@
-//! Retention by time, of records whose timestamps are right, missing, or far in the future. Each record stands
-//! for a segment, and ages by the rule of the real store.
+//! Time-based retention of records whose timestamps are valid, missing, or far in the future. Each record
+//! models a segment, and ages by the rule of the real store.
 
 use quorumkv_broker::core::Input;
 use quorumkv_broker::core::log::PartitionId;
@@ -12,7 +12,7 @@ use super::world::World;
 
 const RETENTION_MS: i64 = 8_000;
 
-/// How long an expired record may stay when all is well.
+/// How long an expired record may remain in a healthy cluster.
 const GRACE_MS: i64 = 3_000;
 
 pub(super) fn milliseconds(micros: u64) -> i64 {
@@ -52,7 +52,9 @@ impl History {
 impl World {
     /// The leader looks for expired records, as its server does.
     pub(super) fn expire(&mut self, id: NodeId) {
-        let Some(process) = self.servers[&id].process.as_ref().filter(|_| !self.clients_rest) else { return };
+        let Some(process) = self.servers[&id].process.as_ref().filter(|_| !self.clients_stopped) else {
+            return;
+        };
         let oldest_ms = milliseconds(self.now) - RETENTION_MS;
         let expired = |partition: &PartitionId| {
             let known = process.core.state().partition(*partition)?;
@@ -63,10 +65,10 @@ impl World {
             Some((*partition, (known.start..known.end).take_while(is_expired).last()? + 1))
         };
         let expired = process.records.keys().filter_map(expired).collect();
-        self.tell_core(id, Input::Expired(expired));
+        self.input_core(id, Input::Expired(expired));
     }
 
-    /// No timestamp keeps a record for ever.
+    /// No timestamp can prevent a record from expiring.
     pub(super) fn expect_expiry(&self) {
         for partition in 0..PARTITIONS {
             let first = self.history.times(partition, self.history.start(partition));

@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorumkv_broker::core::log::Change;
 use quorumkv_broker::core::state::{Group, State};
-use quorumkv_broker::core::{Answer, Asked, Broker, Core, Fetching, Input, Now, RequestId, Settings};
+use quorumkv_broker::core::{
+    Answer, Broker, ClientRequest, Core, FetchPlan, Input, Now, RequestId, Settings,
+};
 use quorumkv_broker::wire::{Request, Response};
 use quorumkv_protocol::entry::Body;
 use quorumkv_protocol::membership::Configuration;
@@ -28,13 +30,13 @@ use crate::links::Requests;
 use crate::model::disk::Disk;
 use crate::wires::{Wire, Wires};
 
-/// The token of changes of the members, as in the real server.
+/// The token of membership changes, as in the real server.
 pub(super) const CHANGE: Token = Token(u64::MAX);
 
 /// The replica's view of a broker.
-pub(super) struct Decided(Arc<Mutex<Configuration>>);
+pub(super) struct BrokerMachine(Arc<Mutex<Configuration>>);
 
-impl Machine for Decided {
+impl Machine for BrokerMachine {
     type Payload = Change;
     type Request = Infallible;
 
@@ -49,7 +51,7 @@ impl Machine for Decided {
 
 /// A checkpoint.
 #[derive(Clone)]
-pub(super) struct Saved {
+pub(super) struct Checkpoint {
     state: State,
     records: Records,
 }
@@ -58,8 +60,8 @@ pub(super) struct Saved {
 pub(super) struct Server {
     pub(super) number: u8,
     disk: Disk<Change>,
-    /// The checkpoints that it has, older first.
-    saved: [Saved; 2],
+    /// Its checkpoints, older first.
+    saved: [Checkpoint; 2],
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
     last_sync: u64,
@@ -67,24 +69,24 @@ pub(super) struct Server {
 
 /// A running broker.
 pub(super) struct Process {
-    pub(super) replica: Replica<Decided>,
+    pub(super) replica: Replica<BrokerMachine>,
     members: Arc<Mutex<Configuration>>,
     pub(super) core: Core,
     pub(super) records: Records,
-    /// Requests of other brokers that are not answered yet.
+    /// Pending requests from peers.
     pub(super) requests: Requests,
-    /// Those of clients.
+    /// Pending requests from clients.
     calls: BTreeMap<RequestId, Call>,
-    asked: u64,
-    /// The brokers and their leader, as it was last told.
-    told: (Vec<Broker>, Option<i32>),
+    last_request_id: u64,
+    /// The brokers and the leader, as last reported to the core.
+    reported: (Vec<Broker>, Option<i32>),
     /// When it was last elected, and the note of the group then.
     pub(super) elected: Option<(u64, String)>,
 }
 
 impl Server {
     pub(super) fn new(number: u8, first: Configuration) -> Self {
-        let saved = Saved { state: State::first(first), records: Records::new() };
+        let saved = Checkpoint { state: State::new(first), records: Records::new() };
         let saved = [saved.clone(), saved];
         Self { number, disk: Disk::new(), saved, process: None, incarnation: 0, last_sync: 0 }
     }
@@ -114,7 +116,7 @@ impl World {
         Timestamp::from_micros(self.now)
     }
 
-    /// Starts a broker with what it has on disk.
+    /// Starts a broker from its disk.
     pub(super) fn start(&mut self, id: NodeId) {
         let now = self.clock();
         let server = self.server(id);
@@ -123,7 +125,7 @@ impl World {
         }
         server.incarnation += 1;
         let incarnation = server.incarnation;
-        let Saved { state, records } = server.saved[1].clone();
+        let Checkpoint { state, records } = server.saved[1].clone();
         let recovered = server.disk.recover(state.applied);
         let members = Arc::new(Mutex::new(state.members.clone()));
         let settings = replica::Settings {
@@ -142,19 +144,19 @@ impl World {
             min_session_ms: 6_000,
         };
         server.process = Some(Process {
-            replica: Replica::new(id, &recovered, Decided(Arc::clone(&members)), settings),
+            replica: Replica::new(id, &recovered, BrokerMachine(Arc::clone(&members)), settings),
             members,
             core: Core::new(state, core, now),
             records,
             requests: Requests::default(),
             calls: BTreeMap::new(),
-            asked: 0,
-            told: (Vec::new(), None),
+            last_request_id: 0,
+            reported: (Vec::new(), None),
             elected: None,
         });
         self.note(|| format!("{id} starts"));
         self.schedule(0, Event::Tick(id, incarnation));
-        self.schedule(0, Event::Arrange(id, incarnation));
+        self.schedule(0, Event::Reconcile(id, incarnation));
         for other in self.others(id) {
             for pair in [(id, other), (other, id)] {
                 let delay = self.rng.u64(100..20_000);
@@ -182,66 +184,66 @@ impl World {
         }
     }
 
-    pub(super) fn tell_core(&mut self, id: NodeId, input: Input) {
+    pub(super) fn input_core(&mut self, id: NodeId, input: Input) {
         let now = self.clock();
         if let Some(process) = &mut self.server(id).process {
             process.core.handle(now, input);
-            self.carry_out(id);
+            self.execute_effects(id);
         }
     }
 
-    /// A client's request has arrived, or has to be looked at again.
-    pub(super) fn take_in(&mut self, id: NodeId, call: Call, version: i16, request: Request) {
+    /// Delivers a client's request.
+    pub(super) fn on_request(&mut self, id: NodeId, call: Call, version: i16, request: Request) {
         let entropy = self.rng.u128(..);
         let Some(process) = &mut self.server(id).process else { return };
-        process.asked += 1;
-        let request_id = RequestId(process.asked);
+        process.last_request_id += 1;
+        let request_id = RequestId(process.last_request_id);
         process.calls.insert(request_id, call);
         let (client, host) = ("client".into(), IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let asked = Asked { id: request_id, version, client, host, entropy, request };
-        self.tell_core(id, Input::Asked(Box::new(asked)));
+        let incoming = ClientRequest { id: request_id, version, client, host, entropy, request };
+        self.input_core(id, Input::Request(Box::new(incoming)));
     }
 
-    /// Carries out what core and replica want, until there is nothing more.
-    pub(super) fn carry_out(&mut self, id: NodeId) {
+    /// Executes the effects of the core and the replica until neither produces more.
+    pub(super) fn execute_effects(&mut self, id: NodeId) {
         let at = self.timestamp();
         loop {
             let entropy = self.rng.u64(..);
             let Some(process) = &mut self.server(id).process else { return };
             let effects = process.core.flush();
             for change in effects.log {
-                // A broker that has lost the lead drops it.
+                // A deposed leader drops the proposal.
                 let _ = process.replica.propose(at, change);
             }
-            if let Some(number) = effects.settle {
+            if let Some(number) = effects.read_index {
                 let (token, deadline) = (Token(number), at + Duration::from_secs(2));
                 process.replica.handle(at, replica::Input::Barrier { token, deadline });
             }
             let replica = process.replica.flush(entropy);
-            let mut is_told = false;
+            let mut has_new_input = false;
             for (request, answer) in effects.answers {
-                is_told |= self.carry_answer(id, request, answer);
+                has_new_input |= self.deliver_answer(id, request, answer);
             }
-            is_told |= self.carry_out_replicas(id, replica);
-            if !is_told {
+            has_new_input |= self.execute_replica_effects(id, replica);
+            if !has_new_input {
                 break;
             }
         }
-        self.tell_of_brokers(id);
+        self.report_brokers(id);
     }
 
-    /// Returns whether the core was told anything.
-    fn carry_answer(&mut self, id: NodeId, request: RequestId, answer: Answer) -> bool {
+    /// Returns whether the core received an input.
+    fn deliver_answer(&mut self, id: NodeId, request: RequestId, answer: Answer) -> bool {
         let now = self.clock();
         let Some(process) = &mut self.server(id).process else { return false };
         let call = process.calls.remove(&request).expect("a request is answered once");
         let response = match answer {
             Answer::Message(response) => Some(response),
             Answer::Close(_) => None,
-            // The leader does not answer, and the client looks for it by itself.
+            // Forwarding is not simulated: the client gets the fallback, and finds the leader itself.
             Answer::Forward(forwarding) => Some(forwarding.fallback),
-            Answer::Fetch(fetching) => {
-                let Fetching { mut response, reads, unfilled, .. } = *fetching;
+            Answer::Fetch(plan) => {
+                let FetchPlan { mut response, reads, delayed, .. } = *plan;
                 let mut bytes = 0;
                 for read in reads {
                     let all = process.records.get(&read.partition).map_or(&[][..], Vec::as_slice);
@@ -257,11 +259,13 @@ impl World {
                     let (topic, partition) = read.at;
                     response.responses[topic].partitions[partition].records = Some(found.freeze());
                 }
-                if let Some((_, asked)) = unfilled.filter(|(least, _)| bytes < *least) {
-                    process.asked += 1;
-                    let again = RequestId(process.asked);
+                if let Some((_, incoming)) = delayed.filter(|(least, _)| bytes < *least) {
+                    process.last_request_id += 1;
+                    let again = RequestId(process.last_request_id);
                     process.calls.insert(again, call);
-                    process.core.handle(now, Input::Unfilled(Box::new(Asked { id: again, ..*asked })));
+                    process
+                        .core
+                        .handle(now, Input::DelayedFetch(Box::new(ClientRequest { id: again, ..*incoming })));
                     return true;
                 }
                 Some(Response::Fetch(response))
@@ -275,7 +279,7 @@ impl World {
         false
     }
 
-    fn carry_out_replicas(&mut self, id: NodeId, effects: replica::Effects<Change>) -> bool {
+    fn execute_replica_effects(&mut self, id: NodeId, effects: replica::Effects<Change>) -> bool {
         let (now, at) = (self.clock(), self.timestamp());
         let incarnation = self.server(id).incarnation;
         for message in effects.sends {
@@ -289,7 +293,7 @@ impl World {
             let delay = server.last_sync - time;
             self.schedule(delay, Event::Durable(id, incarnation, batch));
         }
-        let mut is_told = !effects.apply.is_empty();
+        let mut has_new_input = !effects.apply.is_empty();
         for entry in effects.apply {
             self.history.committed(id, &entry, now.wall_ms);
             let Some(process) = &mut self.server(id).process else { return false };
@@ -304,8 +308,8 @@ impl World {
         for (token, reply) in effects.replies {
             let Some(process) = &mut self.server(id).process else { return false };
             if token != CHANGE {
-                process.core.handle(now, Input::Settled(token.0, matches!(reply, Reply::Ready)));
-                is_told = true;
+                process.core.handle(now, Input::ReadIndexResult(token.0, matches!(reply, Reply::Ready)));
+                has_new_input = true;
             }
         }
         for task in effects.tasks {
@@ -320,33 +324,33 @@ impl World {
                     process.elected = Some((now.monotonic_ms * 1000 + 1000, note.to_owned()));
                     process.core.handle(now, Input::Elected(epoch));
                     self.summary.leaders += 1;
-                    is_told = true;
+                    has_new_input = true;
                 }
                 replica::Notice::SteppedDown { .. } => {
-                    process.core.handle(now, Input::StoodDown);
-                    is_told = true;
+                    process.core.handle(now, Input::SteppedDown);
+                    has_new_input = true;
                 }
                 replica::Notice::Degraded(_) => {
                     process.replica.handle(at, replica::Input::StepDown);
-                    is_told = true;
+                    has_new_input = true;
                 }
                 replica::Notice::Removed { .. } => panic!("{id} was removed, and nobody wanted that"),
                 replica::Notice::ProtocolViolation { node, what } => panic!("{id} says of {node}: {what}"),
                 _ => {}
             }
         }
-        is_told
+        has_new_input
     }
 
-    /// Tells the core which brokers there are, and which of them leads.
-    fn tell_of_brokers(&mut self, id: NodeId) {
+    /// Reports the registered brokers and the leader to the core.
+    fn report_brokers(&mut self, id: NodeId) {
         let brokers = self.registered().into_iter().map(|(number, _)| broker(number)).collect();
         let Some(process) = &mut self.server(id).process else { return };
         let leader = process.replica.status().leader.filter(|&leader| leader != id);
-        let told = (brokers, leader.map(|leader| i32::from(super::world::number(leader))));
-        if process.told != told {
-            process.told = told.clone();
-            self.tell_core(id, Input::Brokers(told.0, told.1));
+        let reported = (brokers, leader.map(|leader| i32::from(super::world::number(leader))));
+        if process.reported != reported {
+            process.reported = reported.clone();
+            self.input_core(id, Input::Brokers(reported.0, reported.1));
         }
     }
 
@@ -394,7 +398,7 @@ impl World {
         self.schedule(delay, Event::Report(id, incarnation, Box::new(input)));
     }
 
-    /// Another broker's checkpoint takes the place of state and records.
+    /// Installs a peer's checkpoint.
     pub(super) fn install(&mut self, id: NodeId, snapshot: EntryId) {
         let saved = self.snapshots[&snapshot].clone();
         self.summary.snapshots += 1;
@@ -408,7 +412,7 @@ impl World {
         self.tell_replica(id, replica::Input::Installed { snapshot });
     }
 
-    /// Makes a checkpoint, and trims the log up to the one before.
+    /// Writes a checkpoint, and trims the log up to the previous one.
     pub(super) fn save(&mut self, id: NodeId) {
         let server = self.server(id);
         let Some(process) = &server.process else { return };
@@ -418,7 +422,7 @@ impl World {
         }
         let records = process.records.clone();
         server.saved.rotate_left(1);
-        server.saved[1] = Saved { state, records };
+        server.saved[1] = Checkpoint { state, records };
         let base = server.saved[0].state.applied;
         if base.version > Version::ZERO && server.disk.trim(base) {
             self.tell_replica(id, replica::Input::Trimmed(base));

@@ -1,4 +1,4 @@
-//! One run: brokers, clients and faults, in the order in which things happen.
+//! One run: the event loop over brokers, clients and faults.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,35 +21,35 @@ use super::consumers::Consumer;
 use super::history::{History, PARTITIONS};
 use super::members::Member as GroupMember;
 use super::producers::Producer;
-use super::servers::{CHANGE, Saved, Server};
+use super::servers::{CHANGE, Checkpoint, Server};
 use crate::links::Requests;
 use crate::network::{Network, Pair};
 use crate::queue::Queue;
 use crate::wires::{Wire, Wires};
 
-/// How long there are faults, in microseconds.
+/// Duration of the fault phase, in microseconds.
 const CHAOS: u64 = 20_000_000;
 
-/// How long after them clients go on, and have to be served again.
+/// Duration of the recovery phase, by the end of which all clients must be served.
 const RECOVERY: u64 = 10_000_000;
 
-/// How long after the last request all brokers agree.
+/// How long after the last request all brokers must have converged.
 const AGREE_WITHIN: u64 = 3_000_000;
 
-/// Between two looks at the time.
+/// The tick interval.
 const TICK: u64 = 20_000;
 
-/// How often the leader looks for brokers that are to be members.
+/// How often the leader reconciles the members.
 const MEMBERSHIP_INTERVAL: u64 = 1_000_000;
 
-/// The random part of an identity stands below the broker's number.
+/// The broker id is the highest byte of a node id.
 const NUMBER_SHIFT: u32 = 56;
 
-/// Something that will happen. Work that a broker had begun before it was killed carries its incarnation, and
-/// comes to nothing.
+/// A scheduled event. A broker's work carries its incarnation, and is discarded if the broker has crashed
+/// since.
 pub(super) enum Event {
     Tick(NodeId, u64),
-    Arrange(NodeId, u64),
+    Reconcile(NodeId, u64),
     Start(NodeId),
     Wire(Wire<Change>),
     Refused(NodeId, NodeId),
@@ -68,31 +68,31 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) now: u64,
     pub(super) summary: Summary,
-    /// All brokers that there have ever been, by their identities.
+    /// All brokers that ever existed, by node id.
     pub(super) servers: BTreeMap<NodeId, Server>,
-    /// Those that there are, by their numbers.
+    /// The current node of each broker id.
     pub(super) machines: BTreeMap<u8, NodeId>,
     /// Checkpoints that were offered to others.
-    pub(super) snapshots: BTreeMap<EntryId, Saved>,
+    pub(super) snapshots: BTreeMap<EntryId, Checkpoint>,
     pub(super) network: Network,
     pub(super) clients: Vec<Client>,
     /// Counts connections and requests of clients.
     pub(super) names: u64,
     pub(super) history: History,
-    /// Whether clients ask nothing more.
-    pub(super) clients_rest: bool,
+    /// Whether clients have stopped sending requests.
+    pub(super) clients_stopped: bool,
     pub(super) healed: bool,
     /// The topic's `min.insync.replicas`.
     pub(super) min_in_sync: usize,
-    /// Since when nothing gets through from a follower to its leader.
+    /// Since when each follower has been cut off from its leader.
     pub(super) silent_since: BTreeMap<Pair, u64>,
-    /// The members that the cluster began with.
+    /// The initial members.
     pub(super) first: Configuration,
     events: Queue<Event>,
-    is_told: bool,
+    trace: bool,
 }
 
-/// The number of the broker with this identity.
+/// The broker id that a node id contains.
 pub(super) fn number(node: NodeId) -> u8 {
     u8::try_from(node.get() >> NUMBER_SHIFT).expect("it is one byte")
 }
@@ -102,7 +102,7 @@ fn address(number: u8) -> String {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, is_told: bool) -> Self {
+    pub(super) fn new(seed: u64, trace: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
         let count = [3, 3, 5, 1][rng.usize(0..4)];
         let machines: BTreeMap<u8, NodeId> =
@@ -141,11 +141,11 @@ impl World {
             clients,
             names: 0,
             history: History::new(first.clone()),
-            clients_rest: false,
+            clients_stopped: false,
             healed: false,
             first,
             events: Queue::new(),
-            is_told,
+            trace,
         }
     }
 
@@ -166,7 +166,7 @@ impl World {
             client.expect_service(self.now);
         }
         self.expect_expiry();
-        self.clients_rest = true;
+        self.clients_stopped = true;
         self.run_until(CHAOS + RECOVERY + AGREE_WITHIN);
         self.expect_one_state();
         self.expect_all_in_sync();
@@ -177,23 +177,23 @@ impl World {
     fn run_until(&mut self, end: u64) {
         while let Some((time, event)) = self.events.pop_until(end) {
             self.now = time;
-            self.happen(event);
+            self.dispatch(event);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Tick(id, incarnation) if self.lives(id, incarnation) => {
                 self.tell_replica(id, replica::Input::Tick);
-                self.tell_core(id, Input::Tick);
+                self.input_core(id, Input::Tick);
                 self.report_progress(id);
                 self.schedule(TICK, Event::Tick(id, incarnation));
             }
-            Event::Arrange(id, incarnation) if self.lives(id, incarnation) => {
-                self.arrange(id);
+            Event::Reconcile(id, incarnation) if self.lives(id, incarnation) => {
+                self.reconcile_members(id);
                 self.expire(id);
-                self.schedule(MEMBERSHIP_INTERVAL, Event::Arrange(id, incarnation));
+                self.schedule(MEMBERSHIP_INTERVAL, Event::Reconcile(id, incarnation));
             }
             Event::Durable(id, incarnation, batch) if self.lives(id, incarnation) => self.durable(id, batch),
             Event::Report(id, incarnation, input) if self.lives(id, incarnation) => {
@@ -205,10 +205,10 @@ impl World {
             Event::ToBroker(id, incarnation, call, version, request)
                 if self.lives(id, incarnation) && self.arrives(call) =>
             {
-                self.take_in(id, call, version, *request);
+                self.on_request(id, call, version, *request);
             }
             Event::Tick(..)
-            | Event::Arrange(..)
+            | Event::Reconcile(..)
             | Event::Durable(..)
             | Event::Report(..)
             | Event::Install(..)
@@ -225,7 +225,7 @@ impl World {
                 }
             }
             Event::ClientStep(client) => self.client_step(client),
-            Event::ToClient(call, response) => self.told(call, response.map(|response| *response)),
+            Event::ToClient(call, response) => self.on_response(call, response.map(|response| *response)),
             Event::Fault => self.fault(),
             Event::Unblock(pairs) => {
                 for pair in pairs {
@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    /// Every broker has applied the same, to the last byte.
+    /// All brokers have identical state and records.
     fn expect_one_state(&self) {
         let ids = self.ids();
         let held = |id: &NodeId| self.servers[id].process.as_ref().expect("all run again");
@@ -252,8 +252,8 @@ impl World {
         }
     }
 
-    /// The leader has every broker that runs become a member, as its shell does.
-    fn arrange(&mut self, id: NodeId) {
+    /// On the leader, adds every running broker as a member, as the real server does.
+    fn reconcile_members(&mut self, id: NodeId) {
         let registered = self.registered();
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return;
@@ -278,7 +278,7 @@ impl World {
         self.tell_replica(id, replica::Input::Change { token: CHANGE, request, dry_run: false, deadline });
     }
 
-    /// The brokers that run.
+    /// The running brokers.
     pub(super) fn registered(&self) -> Vec<(u8, NodeId)> {
         let runs = |(_, id): &(&u8, &NodeId)| self.servers[id].process.is_some();
         self.machines.iter().filter(runs).map(|(&number, &id)| (number, id)).collect()
@@ -311,7 +311,7 @@ impl World {
     }
 
     pub(super) fn note(&self, line: impl FnOnce() -> String) {
-        if self.is_told {
+        if self.trace {
             // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
         }
@@ -349,7 +349,7 @@ impl Wires for World {
         let now = self.timestamp();
         if let Some(process) = &mut self.server(id).process {
             process.replica.handle(now, input);
-            self.carry_out(id);
+            self.execute_effects(id);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Groups as administrators see them.
+//! `DescribeGroups` and `ListGroups`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::wire::groups::{
     ListGroupsResponse, ListedGroup,
 };
 
-/// The bits of Kafka's operations on a group. Everybody may do all of them.
+/// The bit set of Kafka's ACL operations on a group. All are authorized.
 const GROUP_OPERATIONS: i32 = 0b1_0100_1000;
 
 /// The first version in which an unknown group is an error.
@@ -31,7 +31,7 @@ impl Core {
         request: &DescribeGroupsRequest,
         version: i16,
     ) -> DescribeGroupsResponse {
-        // A group that is named again and again must not multiply its members in the answer.
+        // A repeated group must not amplify the response.
         let mut seen = BTreeSet::new();
         let groups = request.groups.iter().filter(|name| seen.insert(*name)).map(|name| {
             match self.groups.active.get(name) {

@@ -6,23 +6,23 @@ use crate::core::Core;
 use crate::core::log::Change;
 use crate::core::state::{EXPIRY, Group};
 
-/// How often the leader looks for expired groups, as Kafka does, unless the retention is shorter.
+/// How often the leader checks for expired groups: as in Kafka, unless the retention is shorter.
 const CHECK_INTERVAL_MS: u64 = 600_000;
 
-/// The most groups that one tick deletes.
+/// Maximum number of groups deleted per tick.
 const MAX_EXPIRED: usize = 1_000;
 
 /// The leader's state for the expiry of groups.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     next_check: u64,
-    /// The groups with changes that are proposed and not applied: the number of the last proposal, and the
-    /// time in it.
+    /// Groups with proposed but unapplied changes: the number and the timestamp of the last proposal.
     pending: BTreeMap<String, (u64, i64)>,
 }
 
 impl Core {
-    /// Earlier releases did not log when members left, so no retention begins before the first leader of this one.
+    /// Earlier releases did not log when members left, so retention starts no earlier than the first election
+    /// under this release.
     pub(super) fn begin_expiry(&mut self) {
         if !self.state.groups.contains_key(EXPIRY) {
             self.propose(Group::noted(EXPIRY, String::new(), self.now.wall_ms));
@@ -30,15 +30,15 @@ impl Core {
         self.schedule_expiry();
     }
 
-    /// Also after an election, a whole interval passes before the next check. Members that the log does not
-    /// name (of a very large group, or of a leader of an older version) join again meanwhile.
+    /// A full interval also passes after an election. Members that are not in the log (of a very large group,
+    /// or of an older release's leader) rejoin meanwhile.
     fn schedule_expiry(&mut self) {
         let interval = self.settings.offsets_retention_ms.min(CHECK_INTERVAL_MS);
         self.groups.expiry.next_check = self.now.monotonic_ms + interval;
     }
 
-    /// The time from which a group's retention counts, for the change that is proposed next. A client may ask
-    /// for a longer retention than the broker's; the time is then in the future, and it never decreases.
+    /// The start of a group's retention, for the next proposal. If a client requests a longer retention than
+    /// the broker's, the time is in the future. It never decreases.
     pub(super) fn retention_start(&mut self, group: &str, requested_ms: i64) -> i64 {
         let extension = requested_ms.saturating_sub(self.retention_ms()).max(0);
         let pending = self.groups.expiry.pending.get(group).map(|(_, at_ms)| *at_ms);

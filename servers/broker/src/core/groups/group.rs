@@ -1,5 +1,5 @@
-//! One group, by Kafka's classic protocol: members join, one of them divides the partitions, and all learn
-//! their part.
+//! One group under Kafka's classic protocol: members join, the group leader assigns the partitions, and each
+//! member receives its assignment.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use crate::wire::groups::{
 };
 use crate::wire::{ErrorCode, Response};
 
-/// The longest session timeout, in milliseconds.
+/// Maximum session timeout, in milliseconds.
 const MAX_SESSION_MS: u64 = 1_800_000;
 
-/// The most members.
+/// Maximum number of members.
 const MAX_MEMBERS: usize = 1_000;
 
-/// The most protocols that a member may offer. Choosing one compares each with all.
+/// Maximum number of protocols per member. Selecting one takes quadratic time.
 const MAX_PROTOCOLS: usize = 100;
 
-/// The first version whose clients come twice: first for an identity.
+/// The first version whose clients join twice, first to obtain a member id.
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 
 /// The phase of a group.
@@ -30,69 +30,69 @@ pub(super) enum State {
     /// It has no members.
     #[default]
     Empty,
-    /// Members are to join again until then. A new group waits for others for a while, whatever happens.
-    Joining { until: u64, not_before: u64 },
-    /// They have joined, and wait for what the first of them decides.
-    Syncing { until: u64 },
-    /// Everybody knows its part.
+    /// Members must rejoin by `until`. A new group waits for more members at least until `not_before`.
+    PreparingRebalance { until: u64, not_before: u64 },
+    /// All members have joined, and wait for the group leader's assignment.
+    CompletingRebalance { until: u64 },
+    /// Every member has its assignment.
     Stable,
 }
 
-/// A group with members, or with some that were told to come again.
+/// A group that has members or pending members.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) state: State,
     /// The protocol type of the members, usually `consumer`.
     pub(super) kind: String,
     pub(super) generation: i32,
-    /// How the partitions are divided, as far as that is settled.
+    /// The selected assignment protocol.
     pub(super) protocol: Option<String>,
-    /// The member that divides them.
+    /// The group leader, which computes the assignment.
     pub(super) leader: Option<String>,
     pub(super) members: BTreeMap<String, Member>,
-    /// Identities that were given out and not used yet, and until when they can be.
-    pub(super) invited: BTreeMap<String, u64>,
+    /// Member ids that were issued but not yet used, with their deadlines.
+    pub(super) pending_members: BTreeMap<String, u64>,
     pub(super) joined: u64,
     pub(super) answers: Vec<(RequestId, Response)>,
-    /// Whether the log has to get the members before the answers are sent.
+    /// Whether the membership must be logged before the responses are sent.
     pub(super) is_unsaved: bool,
 }
 
 /// A member.
 #[derive(Debug, Default)]
 pub(super) struct Member {
-    /// Counts those that have come.
+    /// Its position in the join order.
     pub(super) order: u64,
-    /// The name that an operator gave it, by which it is known again.
+    /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) client: String,
     pub(super) host: String,
     pub(super) session_ms: u64,
     pub(super) rebalance_ms: u64,
-    /// How it can divide partitions, the best way first, and what others have to know for that.
+    /// Its assignment protocols with their metadata, in order of preference.
     pub(super) protocols: Vec<(String, Bytes)>,
     pub(super) assignment: Bytes,
     pub(super) seen: u64,
-    /// Its requests that wait for others.
+    /// Its pending `JoinGroup` and `SyncGroup` requests.
     pub(super) joining: Option<RequestId>,
     pub(super) syncing: Option<RequestId>,
 }
 
-/// A consumer that wants to join.
-pub(super) struct Joining {
+/// The context of a `JoinGroup` request.
+pub(super) struct JoinContext {
     pub(super) id: RequestId,
     pub(super) version: i16,
     pub(super) client: String,
     pub(super) host: String,
     pub(super) entropy: u128,
-    /// Whether its subscription fits into the memory of all groups.
+    /// Whether the subscription fits within the memory limit of all groups.
     pub(super) fits: bool,
-    /// The shortest session timeout that it may ask for, in milliseconds.
+    /// Minimum session timeout, in milliseconds.
     pub(super) min_session_ms: u64,
 }
 
-impl Joining {
-    /// A new identity.
+impl JoinContext {
+    /// Generates a member id.
     fn name(&self, instance: Option<&str>) -> String {
         let begin: String = instance.unwrap_or(&self.client).chars().take(200).collect();
         format!("{begin}-{:032x}", self.entropy)
@@ -100,7 +100,7 @@ impl Joining {
 }
 
 impl Group {
-    /// A member goes on under another identity. A client that still uses the old one learns that.
+    /// Gives a member a new id, and fences the requests pending under the old one.
     fn rename(&mut self, old: &str, new: String) -> String {
         if let Some(mut member) = self.members.remove(old) {
             let fenced = ErrorCode::FencedInstanceId;
@@ -114,8 +114,8 @@ impl Group {
         new
     }
 
-    /// The error for a client that names a member identity which is not valid.
-    fn stranger(&self, member: &str, instance: Option<&str>) -> Option<ErrorCode> {
+    /// The error for an unknown or fenced member id.
+    fn validate_member(&self, member: &str, instance: Option<&str>) -> Option<ErrorCode> {
         let named = instance.and_then(|instance| self.instance(instance));
         match named {
             Some(known) if known != member => Some(ErrorCode::FencedInstanceId),
@@ -124,12 +124,12 @@ impl Group {
         }
     }
 
-    /// Nobody is served here any more: what waits is sent to another broker.
+    /// Fails all pending requests with `NOT_COORDINATOR`.
     pub(super) fn end(mut self) -> impl Iterator<Item = (RequestId, Response)> {
         for member in self.members.values_mut() {
-            let elsewhere = ErrorCode::NotCoordinator;
-            self.answers.extend(member.joining.take().map(|id| (id, failed_join(elsewhere))));
-            self.answers.extend(member.syncing.take().map(|id| (id, failed_sync(elsewhere))));
+            let error = ErrorCode::NotCoordinator;
+            self.answers.extend(member.joining.take().map(|id| (id, failed_join(error))));
+            self.answers.extend(member.syncing.take().map(|id| (id, failed_sync(error))));
         }
         self.answers.into_iter()
     }
@@ -138,32 +138,32 @@ impl Group {
         std::mem::take(&mut self.answers).into_iter()
     }
 
-    pub(super) fn is_forgettable(&self) -> bool {
-        self.members.is_empty() && self.invited.is_empty()
+    pub(super) fn is_unused(&self) -> bool {
+        self.members.is_empty() && self.pending_members.is_empty()
     }
 
     pub(super) fn has_members(&self) -> bool {
         !self.members.is_empty()
     }
 
-    /// Kafka's name for what it is doing.
+    /// Kafka's name for the state.
     pub(super) const fn state_name(&self) -> &'static str {
         match self.state {
             State::Empty => "Empty",
-            State::Joining { .. } => "PreparingRebalance",
-            State::Syncing { .. } => "CompletingRebalance",
+            State::PreparingRebalance { .. } => "PreparingRebalance",
+            State::CompletingRebalance { .. } => "CompletingRebalance",
             State::Stable => "Stable",
         }
     }
 
-    /// A client wants to be a member, or is one and joins again.
-    pub(super) fn join(&mut self, now: u64, delay_ms: u64, who: Joining, request: JoinGroupRequest) {
-        let (id, given) = (who.id, request.member_id.clone());
+    /// Handles `JoinGroup` from a new or an existing member.
+    pub(super) fn join(&mut self, now: u64, delay_ms: u64, context: JoinContext, request: JoinGroupRequest) {
+        let (id, given) = (context.id, request.member_id.clone());
         // A static member that was restarted comes without a member id.
         let instance = request.group_instance_id.as_deref().filter(|_| given.is_empty());
         let replaced = instance.and_then(|instance| self.instance(instance));
-        match self.admit(now, &who, &request) {
-            Ok(name) => self.rejoin(now, delay_ms, who, (&name, replaced), request),
+        match self.admit(now, &context, &request) {
+            Ok(name) => self.rejoin(now, delay_ms, context, (&name, replaced), request),
             Err((code, member_id)) => {
                 let response = JoinGroupResponse {
                     error_code: code.number(),
@@ -176,11 +176,12 @@ impl Group {
         }
     }
 
-    /// The identity under which it may join. The error may come with one, under which it is to come again.
+    /// Validates a join, and returns the member id. An error may carry the id with which the client must
+    /// retry.
     fn admit(
         &mut self,
         now: u64,
-        who: &Joining,
+        context: &JoinContext,
         request: &JoinGroupRequest,
     ) -> Result<String, (ErrorCode, Option<String>)> {
         let JoinGroupRequest {
@@ -191,14 +192,14 @@ impl Group {
             protocols,
             ..
         } = request;
-        let permitted = who.min_session_ms..=MAX_SESSION_MS;
+        let permitted = context.min_session_ms..=MAX_SESSION_MS;
         if !u64::try_from(*session_timeout_ms).is_ok_and(|session_ms| permitted.contains(&session_ms)) {
             return Err((ErrorCode::InvalidSessionTimeout, None));
         }
         if protocols.len() > MAX_PROTOCOLS {
             return Err((ErrorCode::InconsistentGroupProtocol, None));
         }
-        if !who.fits {
+        if !context.fits {
             return Err((ErrorCode::GroupMaxSizeReached, None));
         }
         let known = group_instance_id.as_ref().and_then(|instance| self.instance(instance));
@@ -214,33 +215,35 @@ impl Group {
             return Err((ErrorCode::InconsistentGroupProtocol, None));
         }
         if let Some(known) = known {
-            // Two processes with one name: the one that came last counts, under another identity.
+            // Two processes share an instance id: the later one wins, under a new member id.
             return match member_id.is_empty() {
-                true => Ok(self.rename(&known, who.name(group_instance_id.as_deref()))),
+                true => Ok(self.rename(&known, context.name(group_instance_id.as_deref()))),
                 false if *member_id == known => Ok(known),
                 false => Err((ErrorCode::FencedInstanceId, None)),
             };
         }
         let is_dynamic = group_instance_id.is_none();
-        if is_dynamic && (self.members.contains_key(member_id) || self.invited.remove(member_id).is_some()) {
+        if is_dynamic
+            && (self.members.contains_key(member_id) || self.pending_members.remove(member_id).is_some())
+        {
             return Ok(member_id.clone());
         }
         if !member_id.is_empty() {
             return Err((ErrorCode::UnknownMemberId, None));
         }
-        if self.members.len() + self.invited.len() >= MAX_MEMBERS {
+        if self.members.len() + self.pending_members.len() >= MAX_MEMBERS {
             return Err((ErrorCode::GroupMaxSizeReached, None));
         }
-        let name = who.name(group_instance_id.as_deref());
-        if who.version >= MEMBER_ID_REQUIRED_SINCE && is_dynamic {
-            // A client that never hears this answer leaves no member behind.
-            self.invited.insert(name.clone(), now + u64::from(session_timeout_ms.unsigned_abs()));
+        let name = context.name(group_instance_id.as_deref());
+        if context.version >= MEMBER_ID_REQUIRED_SINCE && is_dynamic {
+            // If this response is lost, no member is left behind.
+            self.pending_members.insert(name.clone(), now + u64::from(session_timeout_ms.unsigned_abs()));
             return Err((ErrorCode::MemberIdRequired, Some(name)));
         }
         Ok(name)
     }
 
-    /// The member with the name that an operator gave it.
+    /// The member id of the static member with this instance id.
     pub(super) fn instance(&self, instance: &str) -> Option<String> {
         let has_it = |(_, member): &(&String, &Member)| member.instance.as_deref() == Some(instance);
         self.members.iter().find(has_it).map(|(name, _)| name.clone())
@@ -250,7 +253,7 @@ impl Group {
         &mut self,
         now: u64,
         delay_ms: u64,
-        who: Joining,
+        context: JoinContext,
         (name, replaced): (&str, Option<String>),
         request: JoinGroupRequest,
     ) {
@@ -266,60 +269,53 @@ impl Group {
         let has_changed = is_new || member.protocols != protocols;
         let session_ms = u64::from(request.session_timeout_ms.unsigned_abs());
         let rebalance_ms = u64::try_from(request.rebalance_timeout_ms).unwrap_or(session_ms);
-        if let Some(replaced) = member.joining.replace(who.id) {
-            // It has given up its first request.
-            self.answers.push((
-                replaced,
-                Response::JoinGroup(JoinGroupResponse {
-                    error_code: ErrorCode::UnknownMemberId.number(),
-                    protocol_name: Some(String::new()),
-                    ..Default::default()
-                }),
-            ));
+        if let Some(replaced) = member.joining.replace(context.id) {
+            // The client has abandoned its earlier request.
+            self.answers.push((replaced, failed_join(ErrorCode::UnknownMemberId)));
         }
         let member = self.members.get_mut(name).expect("it was just there");
-        (member.client, member.host) = (who.client, who.host);
+        (member.client, member.host) = (context.client, context.host);
         member.instance = request.group_instance_id.or(member.instance.take());
         (member.session_ms, member.rebalance_ms, member.seen) = (session_ms, rebalance_ms, now);
         member.protocols = protocols;
         self.kind = request.protocol_type;
         let leads = self.leader.as_deref() == Some(name);
         if let Some(replaced) =
-            replaced.filter(|_| matches!(self.state, State::Stable | State::Syncing { .. }))
+            replaced.filter(|_| matches!(self.state, State::Stable | State::CompletingRebalance { .. }))
         {
-            // An assignment that is under way names the replaced member id.
+            // An assignment in progress refers to the replaced member id.
             let is_same = self.state == State::Stable
                 && self.choose_protocol() == self.protocol
                 && self.members.get(name).and_then(|member| self.topics_of(member)) == topics_before;
             if is_same {
-                self.resume(name, replaced, who.version);
+                self.resume(name, replaced, context.version);
             } else {
-                self.begin_joining(now, 0);
+                self.prepare_rebalance(now, 0);
             }
             return;
         }
         match self.state {
-            State::Empty => self.begin_joining(now, delay_ms),
-            State::Joining { until, not_before } => {
-                // The first generation waits for those that come one after the other.
+            State::Empty => self.prepare_rebalance(now, delay_ms),
+            State::PreparingRebalance { until, not_before } => {
+                // Each new member extends the initial rebalance delay.
                 if is_new && not_before > now {
-                    self.state = State::Joining { until, not_before: (now + delay_ms).min(until) };
+                    self.state = State::PreparingRebalance { until, not_before: (now + delay_ms).min(until) };
                 }
             }
-            State::Stable if has_changed || leads => self.begin_joining(now, 0),
-            State::Syncing { .. } if has_changed => self.begin_joining(now, 0),
-            // It has missed the answer, and nothing has changed.
-            State::Stable | State::Syncing { .. } => self.answer_joined(name),
+            State::Stable if has_changed || leads => self.prepare_rebalance(now, 0),
+            State::CompletingRebalance { .. } if has_changed => self.prepare_rebalance(now, 0),
+            // The member missed the response, and nothing has changed.
+            State::Stable | State::CompletingRebalance { .. } => self.answer_joined(name),
         }
     }
 
-    /// A member wants to know its part, or tells all of them theirs.
+    /// Handles `SyncGroup`: a member requests its assignment, and the group leader supplies all of them.
     pub(super) fn sync(&mut self, now: u64, id: RequestId, request: SyncGroupRequest) {
-        let stranger = self.stranger(&request.member_id, request.group_instance_id.as_deref());
-        let other = |asked: &Option<String>, known: Option<&str>| {
-            asked.as_deref().is_some_and(|asked| known.is_some_and(|known| known != asked))
+        let validate_member = self.validate_member(&request.member_id, request.group_instance_id.as_deref());
+        let other = |sent: &Option<String>, known: Option<&str>| {
+            sent.as_deref().is_some_and(|sent| known.is_some_and(|known| known != sent))
         };
-        let problem = if let Some(problem) = stranger {
+        let problem = if let Some(problem) = validate_member {
             problem
         } else if request.generation_id != self.generation {
             ErrorCode::IllegalGeneration
@@ -327,7 +323,7 @@ impl Group {
             || other(&request.protocol_name, self.protocol.as_deref())
         {
             ErrorCode::InconsistentGroupProtocol
-        } else if matches!(self.state, State::Joining { .. } | State::Empty) {
+        } else if matches!(self.state, State::PreparingRebalance { .. } | State::Empty) {
             ErrorCode::RebalanceInProgress
         } else {
             ErrorCode::None
@@ -341,7 +337,9 @@ impl Group {
                 self.answers.push((replaced, failed_sync(ErrorCode::UnknownMemberId)));
             }
         }
-        if matches!(self.state, State::Syncing { .. }) && self.leader.as_ref() == Some(&request.member_id) {
+        if matches!(self.state, State::CompletingRebalance { .. })
+            && self.leader.as_ref() == Some(&request.member_id)
+        {
             let mut parts: BTreeMap<String, Bytes> =
                 request.assignments.into_iter().map(|part| (part.member_id, part.assignment)).collect();
             for (name, member) in &mut self.members {
@@ -368,9 +366,10 @@ impl Group {
         }
     }
 
-    /// A member is alive. The answer may tell it to join again.
+    /// Handles `Heartbeat`. The result may tell the member to rejoin.
     pub(super) fn heartbeat(&mut self, now: u64, request: &HeartbeatRequest) -> ErrorCode {
-        if let Some(problem) = self.stranger(&request.member_id, request.group_instance_id.as_deref()) {
+        if let Some(problem) = self.validate_member(&request.member_id, request.group_instance_id.as_deref())
+        {
             return problem;
         }
         let (generation, state) = (self.generation, self.state);
@@ -382,18 +381,19 @@ impl Group {
         }
         member.seen = now;
         match state {
-            State::Joining { .. } => ErrorCode::RebalanceInProgress,
-            State::Empty | State::Syncing { .. } | State::Stable => ErrorCode::None,
+            State::PreparingRebalance { .. } => ErrorCode::RebalanceInProgress,
+            State::Empty | State::CompletingRebalance { .. } | State::Stable => ErrorCode::None,
         }
     }
 
-    /// Whether a commit counts.
+    /// Validates the member and the generation of an offset commit.
     pub(super) fn may_commit(&mut self, now: u64, request: &OffsetCommitRequest) -> ErrorCode {
         let generation = request.generation_id_or_member_epoch;
         if generation < 0 && self.members.is_empty() {
             return ErrorCode::None;
         }
-        if let Some(problem) = self.stranger(&request.member_id, request.group_instance_id.as_deref()) {
+        if let Some(problem) = self.validate_member(&request.member_id, request.group_instance_id.as_deref())
+        {
             return problem;
         }
         let (current, state) = (self.generation, self.state);
@@ -405,14 +405,14 @@ impl Group {
         }
         member.seen = now;
         match state {
-            State::Syncing { .. } => ErrorCode::RebalanceInProgress,
-            State::Empty | State::Joining { .. } | State::Stable => ErrorCode::None,
+            State::CompletingRebalance { .. } => ErrorCode::RebalanceInProgress,
+            State::Empty | State::PreparingRebalance { .. } | State::Stable => ErrorCode::None,
         }
     }
 
-    /// Members that were not heard in time are gone.
+    /// Removes the members whose sessions have expired.
     pub(super) fn tick(&mut self, now: u64) {
-        self.invited.retain(|_, until| *until > now);
+        self.pending_members.retain(|_, until| *until > now);
         let is_lost = |member: &Member| {
             let waits = member.joining.is_some() || member.syncing.is_some();
             !waits && now > member.seen + member.session_ms

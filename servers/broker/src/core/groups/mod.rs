@@ -1,8 +1,7 @@
-//! Consumer groups: their members divide the partitions of topics among themselves, and the group notes up to
-//! where it has read.
+//! The group coordinator: membership, rebalances and committed offsets of consumer groups.
 //!
-//! The leader coordinates all groups. Their members and assignments are in the log, beside the offsets that
-//! they have committed, so a new leader carries on without a rebalance.
+//! The leader coordinates all groups. Members and assignments are in the log, with the committed offsets, so
+//! a new leader takes over without a rebalance.
 
 mod describe;
 mod expiry;
@@ -18,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumkv_mutants::mutant;
 
 use self::expiry::Expiry;
-use self::group::{Group, Joining, Member, failed_sync};
-use super::{Answer, Asked, Core, RequestId};
-use crate::core::log::{Change, Committed};
+use self::group::{Group, JoinContext, Member, failed_sync};
+use super::{Answer, ClientRequest, Core, RequestId};
+use crate::core::log::{Change, CommittedOffset};
 use crate::core::state::{self, is_reserved};
 use crate::wire::admin::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -32,39 +31,39 @@ use crate::wire::groups::{
 };
 use crate::wire::{ErrorCode, Request, Response};
 
-/// The longest text beside a committed offset, in UTF-16 code units as Kafka counts it.
+/// Maximum length of an offset's metadata, in UTF-16 code units as in Kafka.
 const MAX_METADATA: usize = 4_096;
 
-/// The memory that the members of all groups may take, with their subscriptions and assignments.
+/// Memory limit for the members of all groups, including subscriptions and assignments.
 const MAX_GROUP_BYTES: usize = 256 << 20;
 
-/// Offsets in one entry of the log.
+/// Maximum number of offsets per log entry.
 const MAX_COMMITTED: usize = 500;
 
 /// The first version in which several members can leave at once.
 const MANY_LEAVE: i16 = 3;
 
-/// The first version of `OffsetCommit` that tells an unknown group from a wrong generation.
+/// The first version of `OffsetCommit` that distinguishes an unknown group from a wrong generation.
 const COMMIT_NAMES_UNKNOWN: i16 = 9;
 
 /// The coordinator's state.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    /// The groups that have members, by their names.
+    /// The groups that have members, by name.
     active: BTreeMap<String, Group>,
     expiry: Expiry,
 }
 
-/// The error for a member of a group that has none.
+/// The error for a member of an empty or unknown group.
 fn no_member(group: &str) -> ErrorCode {
     if group.is_empty() { ErrorCode::InvalidGroupId } else { ErrorCode::UnknownMemberId }
 }
 
 impl Core {
     /// Handles a request about the members of one group.
-    pub(super) fn group(&mut self, asked: Asked) {
+    pub(super) fn group(&mut self, incoming: ClientRequest) {
         let now = self.now.monotonic_ms;
-        let Asked { id, version, client, host, entropy, request } = asked;
+        let ClientRequest { id, version, client, host, entropy, request } = incoming;
         match request {
             Request::JoinGroup(request) => {
                 if request.group_id.is_empty() || is_reserved(&request.group_id) {
@@ -81,7 +80,7 @@ impl Core {
                 let group = self.groups.active.entry(request.group_id.clone()).or_insert_with(new);
                 let (client, host) = (client.to_string(), host.to_string());
                 let min_session_ms = self.settings.min_session_ms;
-                let member = Joining { id, version, client, host, entropy, fits, min_session_ms };
+                let member = JoinContext { id, version, client, host, entropy, fits, min_session_ms };
                 group.join(now, self.settings.group_delay_ms, member, request);
                 self.collect_answers(now);
             }
@@ -126,7 +125,7 @@ impl Core {
         self.group_bytes() - known.map_or(0, Member::bytes) + more <= MAX_GROUP_BYTES
     }
 
-    /// Whether it stays within its limit with this assignment in place of the group's present one.
+    /// Whether it stays within the limit if this assignment replaces the current one.
     fn assignment_fits(&self, request: &SyncGroupRequest) -> bool {
         let members =
             self.groups.active.get(&request.group_id).into_iter().flat_map(|it| it.members.values());
@@ -139,12 +138,12 @@ impl Core {
         self.groups.active.iter().map(|(name, group)| name.len() + group.bytes()).sum()
     }
 
-    /// Gives out what groups have answered, and forgets those that are empty. A member learns its assignment
-    /// only when the next coordinator would know it too.
+    /// Advances all groups, collects their responses, and drops the empty ones. An assignment is sent only
+    /// once it is committed, so that the next coordinator knows it too.
     fn collect_answers(&mut self, now: u64) {
         let (mut notes, mut held) = (Vec::new(), Vec::new());
         for (name, group) in &mut self.groups.active {
-            group.go_on(now);
+            group.advance(now);
             let is_unsaved = std::mem::take(&mut group.is_unsaved);
             if is_unsaved {
                 notes.push((name.clone(), group.save()));
@@ -155,7 +154,7 @@ impl Core {
                 (if waits { &mut held } else { &mut self.answers }).push((id, Answer::Message(response)));
             }
         }
-        self.groups.active.retain(|_, group| !group.is_forgettable());
+        self.groups.active.retain(|_, group| !group.is_unused());
         for (name, note) in notes {
             let at_ms = self.retention_start(&name, 0);
             self.propose(state::Group::noted(&name, note, at_ms));
@@ -163,7 +162,7 @@ impl Core {
         held.into_iter().for_each(|(id, answer)| self.answer_after(id, answer));
     }
 
-    /// This broker leads now: the groups carry on as the log has them.
+    /// Restores the groups from the applied state after an election.
     pub(super) fn restore_groups(&mut self) {
         let now = self.now.monotonic_ms;
         let groups =
@@ -172,8 +171,8 @@ impl Core {
         self.begin_expiry();
     }
 
-    /// This broker leads no more: members look for the one that does.
-    pub(super) fn leave_groups(&mut self) {
+    /// Drops the groups after stepping down. Their members rediscover the coordinator.
+    pub(super) fn unload_groups(&mut self) {
         for group in std::mem::take(&mut self.groups).active.into_values() {
             self.answers.extend(group.end().map(|(id, response)| (id, Answer::Message(response))));
         }
@@ -207,7 +206,7 @@ impl Core {
             left.push(MemberResponse { member_id, group_instance_id, error_code: error.number() });
         }
         self.collect_answers(now);
-        // Older clients know only an error for the whole request.
+        // Older clients see only the top-level error.
         let of_one = left.first().map_or(0, |member| member.error_code);
         let (error_code, members) = if version >= MANY_LEAVE { (0, left) } else { (of_one, Vec::new()) };
         let response = LeaveGroupResponse { error_code, members, ..Default::default() };
@@ -241,7 +240,7 @@ impl Core {
                     }
                     (ErrorCode::None, Some(partition)) => {
                         let (offset, leader_epoch) = (wanted.committed_offset, wanted.committed_leader_epoch);
-                        offsets.push(Committed { partition, offset, leader_epoch, metadata });
+                        offsets.push(CommittedOffset { partition, offset, leader_epoch, metadata });
                         ErrorCode::None
                     }
                     (problem, _) => problem,
@@ -256,7 +255,7 @@ impl Core {
         self.answer_after(id, Answer::Message(Response::OffsetCommit(response)));
     }
 
-    fn propose_offsets(&mut self, group: &str, offsets: &[Committed], retention_ms: i64) {
+    fn propose_offsets(&mut self, group: &str, offsets: &[CommittedOffset], retention_ms: i64) {
         for offsets in offsets.chunks(MAX_COMMITTED) {
             let at_ms = self.retention_start(group, retention_ms);
             self.propose(Change::Commit { group: group.to_owned(), offsets: offsets.to_vec(), at_ms });
@@ -294,7 +293,8 @@ impl Core {
             OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: partitions.collect() }
         });
         let response = OffsetDeleteResponse { topics: topics.collect(), ..Default::default() };
-        let none = |partition| Committed { partition, offset: -1, leader_epoch: -1, metadata: String::new() };
+        let none =
+            |partition| CommittedOffset { partition, offset: -1, leader_epoch: -1, metadata: String::new() };
         self.propose_offsets(&request.group_id, &deleted.into_iter().map(none).collect::<Vec<_>>(), 0);
         self.answer_after(id, Answer::Message(Response::OffsetDelete(response)));
     }

@@ -1,10 +1,10 @@
-//! A group divides its partitions anew: all members join again, and get a new generation together.
+//! Rebalances: all members rejoin, and enter a new generation together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumkv_mutants::mutant;
 
-use super::group::{Group, State, failed_sync};
+use super::group::{Group, State, failed_join, failed_sync};
 use crate::wire::groups::{JoinGroupResponse, JoinGroupResponseMember};
 use crate::wire::{ErrorCode, Response};
 
@@ -12,48 +12,48 @@ use crate::wire::{ErrorCode, Response};
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
 impl Group {
-    /// All members have to join again. Those that wait for their part learn it at once, the others with their
-    /// next heartbeat.
-    pub(super) fn begin_joining(&mut self, now: u64, delay_ms: u64) {
+    /// Starts a rebalance. Members that wait for an assignment are notified at once, the others at their next
+    /// heartbeat.
+    pub(super) fn prepare_rebalance(&mut self, now: u64, delay_ms: u64) {
         let longest = self.members.values().map(|member| member.rebalance_ms).max().unwrap_or_default();
         let until = now + longest;
-        self.state = State::Joining { until, not_before: (now + delay_ms).min(until) };
+        self.state = State::PreparingRebalance { until, not_before: (now + delay_ms).min(until) };
         for member in self.members.values_mut() {
             let syncing = member.syncing.take();
             self.answers.extend(syncing.map(|id| (id, failed_sync(ErrorCode::RebalanceInProgress))));
         }
     }
 
-    /// Takes the next step if the time for it has come.
-    pub(super) fn go_on(&mut self, now: u64) {
+    /// Completes the current phase if it is finished or has timed out.
+    pub(super) fn advance(&mut self, now: u64) {
         match self.state {
-            State::Joining { until, not_before } => {
-                let all =
-                    self.invited.is_empty() && self.members.values().all(|member| member.joining.is_some());
+            State::PreparingRebalance { until, not_before } => {
+                let all = self.pending_members.is_empty()
+                    && self.members.values().all(|member| member.joining.is_some());
                 if now >= until || (all && now >= not_before) {
-                    self.end_joining(now);
+                    self.complete_join(now);
                 }
             }
-            State::Syncing { until } if now >= until => {
-                // A member that has joined and never asks for its partitions is gone.
+            State::CompletingRebalance { until } if now >= until => {
+                // Members that joined but never sent `SyncGroup` are removed.
                 self.members.retain(|_, member| member.syncing.is_some());
-                self.settle_members(now);
+                self.on_member_removed(now);
             }
-            State::Syncing { .. } | State::Empty | State::Stable => {}
+            State::CompletingRebalance { .. } | State::Empty | State::Stable => {}
         }
     }
 
-    fn end_joining(&mut self, now: u64) {
-        self.invited.clear();
-        // Those that an operator has named may come back until their session ends.
+    fn complete_join(&mut self, now: u64) {
+        self.pending_members.clear();
+        // Static members may return until their sessions expire.
         self.members.retain(|_, member| member.joining.is_some() || member.instance.is_some());
         let joined = self.members.iter().filter(|(_, member)| member.joining.is_some());
         let Some((first, _)) = joined.min_by_key(|(_, member)| member.order) else {
             // Static members that have not joined yet are awaited for another round.
             if self.members.is_empty() {
-                self.settle_members(now);
+                self.on_member_removed(now);
             } else {
-                self.begin_joining(now, 0);
+                self.prepare_rebalance(now, 0);
             }
             return;
         };
@@ -66,7 +66,7 @@ impl Group {
         self.leader = Some(leader.unwrap_or(first));
         self.protocol = self.choose_protocol();
         let longest = self.members.values().map(|member| member.rebalance_ms).max().unwrap_or_default();
-        self.state = State::Syncing { until: now + longest };
+        self.state = State::CompletingRebalance { until: now + longest };
         let names: Vec<String> = self.members.keys().cloned().collect();
         for name in names {
             if let Some(member) = self.members.get_mut(&name) {
@@ -76,7 +76,7 @@ impl Group {
         }
     }
 
-    /// The way to divide partitions that most members like best, of those that all know.
+    /// The protocol with the most votes among those that all members support.
     pub(super) fn choose_protocol(&self) -> Option<String> {
         let mut supporters: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -93,7 +93,7 @@ impl Group {
         votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name.to_owned())
     }
 
-    /// Tells a member that it has joined the present generation.
+    /// Completes a member's pending `JoinGroup` with the current generation.
     pub(super) fn answer_joined(&mut self, name: &str) {
         let Some(id) = self.members.get_mut(name).and_then(|member| member.joining.take()) else { return };
         let protocol = self.protocol.clone().unwrap_or_default();
@@ -118,7 +118,7 @@ impl Group {
         self.answers.push((id, Response::JoinGroup(response)));
     }
 
-    /// A restarted static member keeps its assignment, and the other members notice nothing.
+    /// Lets a restarted static member keep its assignment, without a rebalance.
     pub(super) fn resume(&mut self, name: &str, replaced: String, version: i16) {
         self.is_unsaved |= mutant!(StaticMemberNotLogged => false, else true);
         self.answer_joined(name);
@@ -128,13 +128,13 @@ impl Group {
             if version >= SKIP_ASSIGNMENT_SINCE {
                 response.skip_assignment = true;
             } else {
-                // An older client computes an assignment unless it takes another member for the leader.
+                // An older client computes an assignment unless another member appears to be the leader.
                 (response.leader, response.members) = (replaced, Vec::new());
             }
         }
     }
 
-    /// A member leaves.
+    /// Handles `LeaveGroup` for one member.
     pub(super) fn leave(&mut self, now: u64, name: &str, instance: Option<&str>) -> ErrorCode {
         let named = instance.and_then(|instance| self.instance(instance));
         let name = match (instance, named) {
@@ -143,7 +143,7 @@ impl Group {
             (Some(_), None) => return ErrorCode::UnknownMemberId,
             (None, _) => name.to_owned(),
         };
-        if self.invited.remove(&name).is_some() {
+        if self.pending_members.remove(&name).is_some() {
             return ErrorCode::None;
         }
         if !self.members.contains_key(&name) {
@@ -153,29 +153,22 @@ impl Group {
         ErrorCode::None
     }
 
-    /// A member is gone.
+    /// Removes a member, and fails its pending requests.
     pub(super) fn remove(&mut self, now: u64, name: &str) {
         let Some(member) = self.members.remove(name) else { return };
-        if let Some(id) = member.joining {
-            let response = JoinGroupResponse {
-                error_code: ErrorCode::UnknownMemberId.number(),
-                protocol_name: Some(String::new()),
-                ..Default::default()
-            };
-            self.answers.push((id, Response::JoinGroup(response)));
-        }
+        self.answers.extend(member.joining.map(|id| (id, failed_join(ErrorCode::UnknownMemberId))));
         self.answers.extend(member.syncing.map(|id| (id, failed_sync(ErrorCode::UnknownMemberId))));
-        self.settle_members(now);
+        self.on_member_removed(now);
     }
 
-    /// Others divide what somebody had who is gone.
-    fn settle_members(&mut self, now: u64) {
+    /// Starts a rebalance, or marks the group as empty.
+    fn on_member_removed(&mut self, now: u64) {
         if self.members.is_empty() {
             self.generation += 1;
             (self.state, self.protocol, self.leader) = (State::Empty, None, None);
             self.is_unsaved = true;
-        } else if !matches!(self.state, State::Joining { .. }) {
-            self.begin_joining(now, 0);
+        } else if !matches!(self.state, State::PreparingRebalance { .. }) {
+            self.prepare_rebalance(now, 0);
         }
     }
 }

@@ -1,14 +1,14 @@
-//! The members of a group as the log has them, so that the group outlives its coordinator.
+//! The logged form of a group's membership, by which the group outlives its coordinator.
 //!
 //! As in Kafka, a group is saved when it has an assignment, when a static member is replaced, and when it is
-//! empty. A rebalance that the coordinator does not survive begins anew from the last assignment.
+//! empty. A rebalance interrupted by a failover restarts from the last assignment.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::group::{Group, Member, State};
 
-/// The longest note, which has to fit into one entry. A larger group is saved without its members.
+/// Maximum size of a note, which must fit into one entry. A larger group is saved without its members.
 const MAX_NOTE_BYTES: usize = 8 << 20;
 
 /// A group in its note, as JSON. The names of the fields are stable.
@@ -36,7 +36,7 @@ struct SavedMember {
 }
 
 impl Group {
-    /// The note from which [`Group::restore`] makes this group.
+    /// Encodes the note for [`Group::restore`].
     pub(super) fn save(&self) -> String {
         let empty = SavedGroup { kind: self.kind.clone(), generation: self.generation, ..Default::default() };
         let encode = |saved: &SavedGroup| serde_json::to_string(saved).unwrap_or_default();
@@ -65,7 +65,7 @@ impl Group {
         if note.len() > MAX_NOTE_BYTES { without_members } else { note }
     }
 
-    /// The group of a note; a new one if there is no note. Each member gets a whole session from `now` on.
+    /// Decodes a note; an empty note yields a new group. Each member's session restarts at `now`.
     pub(super) fn restore(note: &str, now: u64) -> Self {
         let SavedGroup { kind, generation, protocol, leader, members } =
             serde_json::from_str(note).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The subscriptions of members: the topics in them, and the memory that they take.
+//! Member subscriptions: their topics and their memory use.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ impl Group {
         Vec::<String>::read(&mut input).ok().map(BTreeSet::from_iter)
     }
 
-    /// The topics that any member consumes. The error says why that is not known.
+    /// The topics that any member consumes; an error if a subscription cannot be decoded.
     pub(super) fn topics(&self) -> Result<BTreeSet<String>, ErrorCode> {
         self.members.values().try_fold(BTreeSet::new(), |mut all, member| {
             all.extend(self.topics_of(member).ok_or(ErrorCode::NonEmptyGroup)?);
@@ -28,16 +28,17 @@ impl Group {
         })
     }
 
-    /// The memory that it takes with its members, in bytes.
+    /// Memory use in bytes, including the members.
     pub(super) fn bytes(&self) -> usize {
-        let ids = self.members.keys().chain(self.invited.keys()).map(|id| size_of::<String>() + id.len());
+        let ids =
+            self.members.keys().chain(self.pending_members.keys()).map(|id| size_of::<String>() + id.len());
         let members = self.members.values().map(Member::bytes);
         size_of::<Self>() + self.kind.len() + ids.chain(members).sum::<usize>()
     }
 }
 
 impl Member {
-    /// The memory that it takes, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let protocols: usize =
             self.protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum();

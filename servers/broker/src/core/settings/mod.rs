@@ -1,4 +1,4 @@
-//! The settings of topics, with Kafka's names and ranges.
+//! Topic settings, with Kafka's names and ranges.
 
 mod table;
 
@@ -13,17 +13,17 @@ pub struct Setting {
     /// Kafka's name.
     pub name: &'static str,
     /// The default.
-    pub usual: &'static str,
+    pub default: &'static str,
     /// The kind of its values.
     pub kind: Kind,
     /// A description of its effect.
-    pub what: &'static str,
+    pub documentation: &'static str,
 }
 
-/// The values that a setting has.
+/// The valid values of a setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// A number of this range.
+    /// An integer in this inclusive range.
     Number(i64, i64),
     /// One of these.
     Choice(&'static [&'static str]),
@@ -41,23 +41,24 @@ pub enum Kind {
     Release,
 }
 
-/// The longest batch, whatever `max.message.bytes` permits: it has to fit into one message between brokers.
+/// Maximum batch size, regardless of `max.message.bytes`: a batch must fit into one peer message.
 pub const MAX_BATCH_BYTES: usize = 14 << 20;
 
-/// A file is not rolled for its size below this, whatever `segment.bytes` says. That bounds the number of files.
+/// A segment is not rolled by size below this, regardless of `segment.bytes`. That bounds the number of
+/// files.
 pub const MIN_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The most bytes that the settings of a topic have together.
+/// Maximum total size of a topic's settings.
 const MAX_SETTINGS: usize = 64 << 10;
 
 impl Setting {
-    /// The one with this name.
+    /// Looks up a setting by name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// Says why a value is invalid, if it is.
+    /// The error message if the value is invalid.
     #[must_use]
     pub fn problem(&self, value: &str) -> Option<String> {
         let text = value.trim();
@@ -66,9 +67,9 @@ impl Setting {
             text.split_once(separator).is_some_and(|(first, second)| is_digits(first) && is_digits(second))
         };
         let (is_valid, expected) = match self.kind {
-            Kind::Number(least, most) => (
-                text.parse().is_ok_and(|number: i64| (least..=most).contains(&number)),
-                format!("a number from {least} to {most}"),
+            Kind::Number(min, max) => (
+                text.parse().is_ok_and(|number: i64| (min..=max).contains(&number)),
+                format!("a number from {min} to {max}"),
             ),
             Kind::Choice(choices) => (choices.contains(&text), format!("one of {}", choices.join(", "))),
             Kind::List(choices) => {
@@ -91,7 +92,7 @@ impl Setting {
                 )
             }
         };
-        (!is_valid).then(|| format!("{} is {expected}, not {value:?}", self.name))
+        (!is_valid).then(|| format!("{} must be {expected}, not {value:?}", self.name))
     }
 }
 
@@ -99,7 +100,7 @@ fn ratio(text: &str) -> Option<f64> {
     text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
 }
 
-/// Says why a topic cannot have this setting, if it cannot.
+/// The error message if the setting is unknown or its value is invalid.
 #[must_use]
 pub fn problem(name: &str, value: &str) -> Option<String> {
     if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
@@ -107,11 +108,11 @@ pub fn problem(name: &str, value: &str) -> Option<String> {
     }
     match Setting::named(name) {
         Some(setting) => setting.problem(value),
-        None => Some(format!("there is no setting {name:?} of topics")),
+        None => Some(format!("unknown topic setting {name:?}")),
     }
 }
 
-/// Says why a topic cannot have these settings together, if it cannot.
+/// The error message if the settings are inconsistent or too large.
 #[must_use]
 pub fn conflict(settings: &BTreeMap<String, String>) -> Option<String> {
     let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -136,26 +137,26 @@ pub fn items(list: &str) -> impl Iterator<Item = &str> {
 /// The value of a setting, or its default.
 #[must_use]
 pub fn value<'a>(settings: &'a BTreeMap<String, String>, name: &str) -> &'a str {
-    let usual = || Setting::named(name).map_or("", |setting| setting.usual);
-    settings.get(name).map_or_else(usual, |value| value.trim())
+    let default = || Setting::named(name).map_or("", |setting| setting.default);
+    settings.get(name).map_or_else(default, |value| value.trim())
 }
 
-/// The value of a setting that is a number. Earlier releases stored some settings unchecked, so the default
-/// stands for a value that is out of range.
+/// The value of a numeric setting. Earlier releases stored some settings unchecked, so an out-of-range value
+/// yields the default.
 #[must_use]
 pub fn number(settings: &BTreeMap<String, String>, name: &str) -> i64 {
     let Some(setting) = Setting::named(name) else { return 0 };
     let is_in_range = |number: &i64| match setting.kind {
-        Kind::Number(least, most) => (least..=most).contains(number),
+        Kind::Number(min, max) => (min..=max).contains(number),
         _ => true,
     };
     let stored = settings.get(name).and_then(|value| value.trim().parse().ok()).filter(is_in_range);
-    stored.or_else(|| setting.usual.parse().ok()).unwrap_or_default()
+    stored.or_else(|| setting.default.parse().ok()).unwrap_or_default()
 }
 
-/// Whether old records are deleted.
+/// Whether the cleanup policy includes `delete`.
 #[must_use]
-pub fn removes_old(settings: &BTreeMap<String, String>) -> bool {
+pub fn has_delete_policy(settings: &BTreeMap<String, String>) -> bool {
     has_policy(settings, "delete")
 }
 
@@ -163,12 +164,12 @@ fn has_policy(settings: &BTreeMap<String, String>, policy: &str) -> bool {
     items(value(settings, "cleanup.policy")).any(|item| item == policy)
 }
 
-/// The settings of a topic that decide about compaction. Times are in milliseconds.
+/// A topic's compaction settings. Times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Compaction {
     /// Whether the topic is compacted.
     pub is_enabled: bool,
-    /// Merging segments postpones the deletion of the older one, so both have to be from one period of this
+    /// Merging segments postpones the deletion of the older one, so both must be from one period of this
     /// length; `None` if records do not expire.
     pub merge_period_ms: Option<i64>,
     /// `segment.bytes`
@@ -184,13 +185,13 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// That of a topic with these settings.
+    /// Reads them from the settings of a topic.
     #[must_use]
     pub fn of(settings: &BTreeMap<String, String>) -> Self {
         let retention_ms = number(settings, "retention.ms");
         Self {
             is_enabled: has_policy(settings, "compact"),
-            merge_period_ms: (removes_old(settings) && retention_ms >= 0)
+            merge_period_ms: (has_delete_policy(settings) && retention_ms >= 0)
                 .then_some((retention_ms / 10).max(1)),
             segment_bytes: number(settings, "segment.bytes").unsigned_abs(),
             dirty_ratio: ratio(value(settings, "min.cleanable.dirty.ratio")).unwrap_or(0.5),
@@ -201,10 +202,10 @@ impl Compaction {
     }
 }
 
-/// The settings of a topic that decide about a produced batch.
+/// The topic settings that a produced batch is checked against.
 #[derive(Clone, Copy, Debug)]
 pub struct Admission {
-    /// The most bytes.
+    /// Maximum batch size.
     pub max_bytes: usize,
     /// Whether the leader's time replaces the records' timestamps.
     pub has_append_time: bool,
@@ -214,7 +215,7 @@ pub struct Admission {
     pub after_ms: i64,
     /// Whether records without a key are refused.
     pub needs_keys: bool,
-    /// Kafka's number for the compression that is stored; `None` for that of the producer.
+    /// Kafka's id of the stored codec; `None` keeps the producer's.
     pub compression: Option<i16>,
     /// The level for gzip; `None` for the default.
     pub gzip_level: Option<u32>,
@@ -227,7 +228,7 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Whether a record may have this timestamp. -1 stands for none.
+    /// Whether a record may have this timestamp. -1 means none.
     #[must_use]
     pub const fn permits(&self, time_ms: i64, now_ms: i64) -> bool {
         self.has_append_time
@@ -236,7 +237,7 @@ impl Admission {
                 && time_ms.saturating_sub(now_ms) <= self.after_ms)
     }
 
-    /// That of a topic with these settings.
+    /// Reads them from the settings of a topic.
     #[must_use]
     pub fn of(settings: &BTreeMap<String, String>) -> Self {
         let limit = |name| {
@@ -264,12 +265,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_stands_for_a_stored_value_that_is_out_of_range() {
+    fn an_out_of_range_stored_value_yields_the_default() {
         for setting in SETTINGS {
-            let Kind::Number(least @ 0.., _) = setting.kind else { continue };
+            let Kind::Number(min @ 0.., _) = setting.kind else { continue };
             let of =
                 |value: i64| number(&[(setting.name.to_owned(), value.to_string())].into(), setting.name);
-            assert_eq!((of(least), of(least - 1).to_string()), (least, setting.usual.to_owned()));
+            assert_eq!((of(min), of(min - 1).to_string()), (min, setting.default.to_owned()));
         }
         let unlimited = [("message.timestamp.difference.max.ms".to_owned(), "-1".to_owned())];
         assert!(Admission::of(&unlimited.into()).permits(5, 5));
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn values_are_validated_as_by_kafka() {
-        assert_eq!(SETTINGS.iter().find_map(|setting| problem(setting.name, setting.usual)), None);
+        assert_eq!(SETTINGS.iter().find_map(|setting| problem(setting.name, setting.default)), None);
         for (name, valid, invalid) in [
             ("compression.gzip.level", "9", "0"),
             ("compression.zstd.level", "-5", "23"),

@@ -13,33 +13,34 @@ use crate::wire::topics::{DescribeConfigsRequest, DescribeConfigsResource};
 
 #[test]
 fn an_epoch_is_valid_up_to_the_end_that_a_confirmed_leader_knows() {
-    let mut bench = Bench::new();
-    bench.produce(0, record());
-    bench.commit();
-    let ask = |bench: &mut Bench, partition, leader_epoch| {
+    let mut fixture = Fixture::new();
+    fixture.produce(0, record());
+    fixture.commit();
+    let send = |fixture: &mut Fixture, partition, leader_epoch| {
         let partitions = vec![OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
         let topics = vec![OffsetForLeaderTopic { topic: "t".to_owned(), partitions }];
         let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
-        let response = bench.call(4, Request::OffsetForLeaderEpoch(request));
+        let response = fixture.call(4, Request::OffsetForLeaderEpoch(request));
         let Response::OffsetForLeaderEpoch(response) = response else { panic!() };
         let found = &response.topics[0].partitions[0];
         (found.error_code, found.leader_epoch, found.end_offset)
     };
-    let found = [(0, 0), (0, 1), (0, 2), (0, -1), (9, 1)].map(|(index, epoch)| ask(&mut bench, index, epoch));
+    let found =
+        [(0, 0), (0, 1), (0, 2), (0, -1), (9, 1)].map(|(index, epoch)| send(&mut fixture, index, epoch));
     assert_eq!(found, [(0, 0, 1), (0, 1, 1), (0, -1, -1), (0, -1, -1), (3, -1, -1)]);
     // A deposed leader would make the consumer rewind to an end that is out of date.
-    bench.is_certain = false;
-    assert_eq!(ask(&mut bench, 0, 1), (ErrorCode::NotLeaderOrFollower.number(), -1, -1));
+    fixture.is_confirmed = false;
+    assert_eq!(send(&mut fixture, 0, 1), (ErrorCode::NotLeaderOrFollower.number(), -1, -1));
 }
 
 #[test]
 fn producers_are_described_once() {
-    let mut bench = Bench::new();
-    bench.produce(0, numbered(9, 2, 0));
-    bench.produce(0, numbered(9, 2, 1));
-    bench.commit_all();
+    let mut fixture = Fixture::new();
+    fixture.produce(0, numbered(9, 2, 0));
+    fixture.produce(0, numbered(9, 2, 1));
+    fixture.commit_all();
     let topics = vec![DescribeProducersTopic { name: "t".to_owned(), partition_indexes: vec![0, 0, -1] }];
-    let response = bench.call(0, Request::DescribeProducers(DescribeProducersRequest { topics }));
+    let response = fixture.call(0, Request::DescribeProducers(DescribeProducersRequest { topics }));
     let Response::DescribeProducers(response) = response else { panic!() };
     let [known, unknown] = response.topics[0].partitions.as_slice() else { panic!("{response:?}") };
     let [producer] = known.active_producers.as_slice() else { panic!("{known:?}") };
@@ -49,15 +50,20 @@ fn producers_are_described_once() {
 
 #[test]
 fn pages_of_any_size_have_each_partition_once() {
-    let mut bench = Bench::new();
-    bench.change(Change::CreateTopic { name: "a".to_owned(), id: Uuid(8), partitions: 3, settings: vec![] });
+    let mut fixture = Fixture::new();
+    fixture.change(Change::CreateTopic {
+        name: "a".to_owned(),
+        id: Uuid(8),
+        partitions: 3,
+        settings: vec![],
+    });
     for (limit, named) in [-1, 1, 2, 3, 4, i32::MAX].into_iter().flat_map(|it| [(it, 0), (it, 3)]) {
         let topics: Vec<_> = ["t", "a", "t"].map(|name| TopicName { name: name.to_owned() })[..named].into();
         let (mut seen, mut cursor) = (Vec::new(), None::<Cursor>);
         loop {
             let (topics, response_partition_limit) = (topics.clone(), limit);
             let request = DescribeTopicPartitionsRequest { topics, response_partition_limit, cursor };
-            let response = bench.call(0, Request::DescribeTopicPartitions(request));
+            let response = fixture.call(0, Request::DescribeTopicPartitions(request));
             let Response::DescribeTopicPartitions(page) = response else { panic!() };
             let before = seen.len();
             for topic in page.topics {
@@ -80,7 +86,7 @@ fn only_the_present_assignment_is_accepted() {
         .map(|replicas| ReassignablePartition { partition_index: 0, replicas });
     let topics = vec![ReassignableTopic { name: "t".to_owned(), partitions: partitions.into() }];
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-    let response = Bench::new().call(0, Request::AlterPartitionReassignments(request));
+    let response = Fixture::new().call(0, Request::AlterPartitionReassignments(request));
     let Response::AlterPartitionReassignments(response) = response else { panic!() };
     let errors: Vec<i16> = response.responses[0].partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(errors, [0, 39, 39, 85]);
@@ -88,16 +94,16 @@ fn only_the_present_assignment_is_accepted() {
 
 #[test]
 fn the_quorum_and_the_resources_are_listed() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let partitions = vec![QuorumPartition::default()];
     let topics = vec![QuorumTopic { topic_name: "__cluster_metadata".to_owned(), partitions }];
-    let response = bench.call(2, Request::DescribeQuorum(DescribeQuorumRequest { topics }));
+    let response = fixture.call(2, Request::DescribeQuorum(DescribeQuorumRequest { topics }));
     let Response::DescribeQuorum(response) = response else { panic!() };
     let log = &response.topics[0].partitions[0];
     assert_eq!((log.leader_id, log.leader_epoch, log.high_watermark, log.current_voters.len()), (1, 1, 3, 1));
     for (version, resource_types, names) in [(1, vec![], "t12"), (1, vec![4], "12"), (0, vec![], "")] {
         let request = Request::ListConfigResources(ListConfigResourcesRequest { resource_types });
-        let Response::ListConfigResources(response) = bench.call(version, request) else { panic!() };
+        let Response::ListConfigResources(response) = fixture.call(version, request) else { panic!() };
         assert_eq!(
             response.config_resources.into_iter().map(|it| it.resource_name).collect::<String>(),
             names
@@ -107,23 +113,23 @@ fn the_quorum_and_the_resources_are_listed() {
 
 #[test]
 fn absent_features_are_refused_with_the_codes_of_kafka() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let acls = Request::CreateAcls(CreateAclsRequest { creations: vec![AclCreation::default()] });
-    assert!(matches!(bench.call(3, acls), Response::CreateAcls(it) if it.results[0].error_code == 54));
+    assert!(matches!(fixture.call(3, acls), Response::CreateAcls(it) if it.results[0].error_code == 54));
     for (endpoint_type, error) in [(1, 0), (2, 114), (3, 115)] {
         let request =
             Request::DescribeCluster(DescribeClusterRequest { endpoint_type, ..Default::default() });
-        assert!(matches!(bench.call(1, request), Response::DescribeCluster(it) if it.error_code == error));
+        assert!(matches!(fixture.call(1, request), Response::DescribeCluster(it) if it.error_code == error));
     }
     for (key_type, error) in [(0, 0), (1, 53), (2, 42), (-1, 42)] {
         let request = Request::FindCoordinator(FindCoordinatorRequest { key_type, ..Default::default() });
-        assert!(matches!(bench.call(3, request), Response::FindCoordinator(it) if it.error_code == error));
+        assert!(matches!(fixture.call(3, request), Response::FindCoordinator(it) if it.error_code == error));
     }
 }
 
 #[test]
 fn settings_are_described_with_their_types() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for (resource_type, resource, key, value, kind) in [
         (2, "t", "retention.bytes", "-1", 5),
         (2, "t", "cleanup.policy", "delete", 7),
@@ -135,7 +141,7 @@ fn settings_are_described_with_their_types() {
         let (resource_name, configuration_keys) = (resource.to_owned(), Some(vec![key.to_owned()]));
         let resources = vec![DescribeConfigsResource { resource_type, resource_name, configuration_keys }];
         let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
-        let Response::DescribeConfigs(response) = bench.call(4, Request::DescribeConfigs(request)) else {
+        let Response::DescribeConfigs(response) = fixture.call(4, Request::DescribeConfigs(request)) else {
             panic!()
         };
         let [config] = response.results[0].configs.as_slice() else { panic!("{response:?}") };

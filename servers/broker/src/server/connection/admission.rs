@@ -1,4 +1,4 @@
-//! Validates the records of a produce request before the owner gets it: decompression would hold that up.
+//! Validates the records of a produce request outside the owner task, which decompression would stall.
 
 use crate::core::settings::{Admission, MAX_BATCH_BYTES};
 use crate::storage::Store;
@@ -7,13 +7,13 @@ use crate::wire::batch::Batch;
 use crate::wire::records::{ProduceRequest, TopicProduceData};
 use crate::wire::{ErrorCode, Response};
 
-/// Uncompressed batches of so many bytes together are validated without a change of the thread.
+/// Uncompressed batches up to this total size are validated inline.
 const INLINE_BYTES: usize = 64 << 10;
 
-/// The most bytes by which another compression may enlarge a request.
+/// Maximum growth of a request through recompression, in bytes.
 const MAX_GROWTH_BYTES: usize = 64 << 20;
 
-/// The batches that were taken out of a request: the positions of topic and partition, and the reason.
+/// The batches removed from a request: their topic and partition positions, and the reason.
 #[derive(Default, Debug)]
 pub(super) struct Refusals(Vec<((usize, usize), Refusal)>);
 
@@ -21,7 +21,7 @@ fn admission(store: &Store, topic: &TopicProduceData) -> Admission {
     store.admission(&topic.name, topic.topic_id).unwrap_or_default()
 }
 
-/// Whether validation takes so little time that it needs no thread.
+/// Whether validation is cheap enough to run inline.
 pub(super) fn is_cheap(store: &Store, request: &ProduceRequest) -> bool {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     let batches = partitions.filter_map(|partition| partition.records.as_ref());
@@ -30,8 +30,8 @@ pub(super) fn is_cheap(store: &Store, request: &ProduceRequest) -> bool {
         && request.topic_data.iter().all(|topic| admission(store, topic).compression.unwrap_or(0) == 0)
 }
 
-/// The request with its batches as they are to be stored. A refused batch is taken out, so that the core
-/// refuses its partition and serves the others.
+/// Returns the request with its batches in their stored form. A refused batch is removed, so the core fails
+/// its partition and serves the others.
 pub(super) fn validate(store: &Store, mut request: ProduceRequest) -> (ProduceRequest, Refusals) {
     let (mut refusals, mut growth, now_ms) = (Vec::new(), 0, crate::storage::now_ms());
     for (topic_at, topic) in request.topic_data.iter_mut().enumerate() {
@@ -59,7 +59,7 @@ pub(super) fn validate(store: &Store, mut request: ProduceRequest) -> (ProduceRe
 }
 
 impl Refusals {
-    /// Puts the reasons into the core's answer, which only says that the records are missing.
+    /// Puts the reasons into the core's response, which only reports that the records are missing.
     pub(super) fn explain(self, response: &mut Response) {
         let Response::Produce(response) = response else { return };
         for ((topic, partition), refusal) in self.0 {

@@ -18,10 +18,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How long a partition is skipped after its compaction has failed.
 const BACKOFF: Duration = Duration::from_secs(60);
 
-/// The same if the disk had no room for it: each attempt writes all the space that there is.
+/// The backoff if the disk was full, since each attempt fills it again.
 const STORAGE_FULL_BACKOFF: Duration = Duration::from_secs(600);
 
-/// The most distinct keys of one compaction. Their table takes 50 MiB.
+/// Maximum number of distinct keys per compaction. Their map takes 50 MiB.
 const MAX_KEYS: usize = 1_800_000;
 
 /// The partitions whose compaction has failed, and when they are retried.

@@ -1,5 +1,4 @@
-//! The owner's dealings with the other brokers: members, the leader, and checkpoints for a broker that lags
-//! too far.
+//! The owner's cluster duties: membership, leader changes, and checkpoint transfers to lagging brokers.
 
 use std::io;
 use std::sync::Arc;
@@ -11,14 +10,14 @@ use quorumkv_replica::{self as replica, Task};
 
 use super::{LEADER_SILENCE, Owner, now};
 use crate::core::{Broker, Input, broker_number as number};
-use crate::server::tasks::{self, Done};
+use crate::server::tasks::{self, TaskResult};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::transfer;
 
 impl Owner {
-    /// The leader has every registered broker become a member. One that has lost its disk gets the place of
-    /// its predecessor.
-    pub(super) fn arrange(&mut self) {
+    /// On the leader, adds every registered broker as a member. One that has lost its disk replaces its
+    /// predecessor.
+    pub(super) fn reconcile_members(&mut self) {
         let Some(brokers) = self.brokers.as_ref().filter(|_| self.core.leads()) else { return };
         let (me, members) = (self.member.peers.me, &self.core.state().members);
         let found: Vec<(u8, String, NodeId)> = brokers
@@ -35,15 +34,15 @@ impl Owner {
         changes.into_iter().for_each(|change| self.member.change(change));
     }
 
-    /// Tells a leader's core how far its followers are.
+    /// Reports the followers' progress to a leader's core.
     pub(super) fn report_progress(&mut self) {
         if self.core.leads() {
             self.core.handle(now(self.origin), Input::Progress(self.member.replica.progress()));
         }
     }
 
-    /// Older brokers can neither open nor repair rewritten segments, so there are none until every member has
-    /// registered as one that can.
+    /// Older releases can neither open nor repair rewritten segments, so rewrites wait until every member has
+    /// registered support for them.
     pub(super) fn allow_rewrites(&self) {
         let members = &self.core.state().members;
         let are_upgraded = self.brokers.as_ref().is_none_or(|brokers| {
@@ -59,80 +58,81 @@ impl Owner {
 
     /// A follower lags from its start, and from the beginning of a restore, until it has applied what its
     /// leader had committed.
-    fn tell_of_own_lag(&mut self) {
+    fn report_own_lag(&mut self) {
         if self.core.leads() {
             return;
         }
         let status = self.member.replica.status();
-        let has_all =
+        let is_current =
             status.leader.is_some() && (status.lag == 0 || status.fresh >= Some(status.leader_heard));
-        self.has_caught_up = !status.restoring && (self.has_caught_up || has_all);
+        self.has_caught_up = !status.restoring && (self.has_caught_up || is_current);
         if self.has_caught_up != self.core.lagging().is_empty() {
             let lagging = if self.has_caught_up { Vec::new() } else { vec![self.core.me().id] };
             self.core.handle(now(self.origin), Input::Lagging(lagging));
         }
     }
 
-    /// Tells the core which brokers there are, and which of them leads.
-    pub(super) fn tell_of_brokers(&mut self) {
+    /// Reports the registered brokers and the leader to the core.
+    pub(super) fn report_brokers(&mut self) {
         let Some(brokers) = &self.brokers else { return };
         let registered = brokers.borrow();
-        // Without a majority nobody succeeds a dead leader, and the replica keeps naming it.
+        // Without a majority no successor is elected, and the replica keeps reporting the dead leader.
         let is_heard =
             || self.member.now().since(self.member.replica.status().leader_heard) <= LEADER_SILENCE;
         let leader = self.member.leader().map(|leader| number(leader.node));
         let leader = leader.filter(|id| registered.is_empty() || registered.contains_key(id) || is_heard());
         let brokers: Vec<Broker> =
-            registered.values().map(crate::server::registry::Registered::broker).collect();
+            registered.values().map(crate::server::registry::Registration::broker).collect();
         drop(registered);
-        let told = (brokers, leader);
-        if self.told != told {
-            self.told = told.clone();
-            self.core.handle(now(self.origin), Input::Brokers(told.0, told.1));
+        let reported = (brokers, leader);
+        if self.reported != reported {
+            self.reported = reported.clone();
+            self.core.handle(now(self.origin), Input::Brokers(reported.0, reported.1));
         }
-        self.tell_of_own_lag();
+        self.report_own_lag();
     }
 
-    /// Has the leader make topics that clients have named here.
-    pub(super) fn have_made(&self, missing: Vec<String>) {
+    /// Asks the leader to create topics that clients have requested here.
+    pub(super) fn forward_topic_creation(&self, missing: Vec<String>) {
         let Some(leader) = self.core.leader().filter(|_| !missing.is_empty()) else { return };
-        // Clients may reach it under a name that is none between brokers.
+        // The advertised name may not resolve between brokers.
         let registered = self.brokers.as_ref().and_then(|brokers| brokers.borrow().get(&leader.id).cloned());
         let host = registered.and_then(|it| Some(it.peers.rsplit_once(':')?.0.to_owned()));
         let leader = Broker { host: host.unwrap_or_else(|| leader.host.clone()), ..leader.clone() };
-        self.member.peers.tasks.spawn(tasks::make_topics(leader, missing));
+        self.member.peers.tasks.spawn(tasks::create_topics(leader, missing));
     }
 
     pub(super) fn start(&self, task: Task) {
-        let (home, log) = (self.home.path().to_owned(), self.log.reader());
-        tasks::start(&self.member.peers, (home, Arc::clone(&self.store)), log, task, self.done.0.clone());
+        let (data_dir, log) = (self.data_dir.path().to_owned(), self.log.reader());
+        tasks::start(&self.member.peers, (data_dir, Arc::clone(&self.store)), log, task, self.done.0.clone());
     }
 
-    pub(super) fn on_done(&mut self, done: Done) -> io::Result<()> {
+    pub(super) fn on_done(&mut self, done: TaskResult) -> io::Result<()> {
         let input = match done {
-            Done::LogRead { read, entries } => replica::Input::LogRead { read, entries },
-            Done::Stored { snapshot, next } => replica::Input::ChunkWritten { snapshot, next },
-            Done::Rejected { snapshot } => replica::Input::ChunkRejected { snapshot },
-            Done::Unusable(reason) => return Err(io::Error::other(reason)),
-            Done::Served => {
+            TaskResult::LogRead { read, entries } => replica::Input::LogRead { read, entries },
+            TaskResult::Stored { snapshot, next } => replica::Input::ChunkWritten { snapshot, next },
+            TaskResult::Rejected { snapshot } => replica::Input::ChunkRejected { snapshot },
+            TaskResult::Unusable(reason) => return Err(io::Error::other(reason)),
+            TaskResult::Served => {
                 self.checkpoints.hold();
                 return Ok(());
             }
-            Done::NoCheckpoint => {
-                self.checkpoints.hurry();
+            TaskResult::NoCheckpoint => {
+                self.checkpoints.request_now();
                 return Ok(());
             }
-            Done::Complete { snapshot } => {
+            TaskResult::Complete { snapshot } => {
                 self.checkpoints.adopt(snapshot);
                 let store = Arc::clone(&self.store);
                 let _rewrites = store.exclude_rewrites();
-                transfer::adopt(self.home.path())?;
+                transfer::adopt(self.data_dir.path())?;
                 let missing = || io::Error::other("the checkpoint of another broker is missing");
-                let Checkpoint { state, files } = Checkpoint::read(self.home.path())?.ok_or_else(missing)?;
+                let Checkpoint { state, files } =
+                    Checkpoint::read(self.data_dir.path())?.ok_or_else(missing)?;
                 self.store.reopen(&state, files)?;
                 self.member.set_members(&state.members);
                 self.core.replace(state);
-                tracing::info!(%snapshot, "got the records of another broker");
+                tracing::info!(%snapshot, "installed a checkpoint from a peer");
                 replica::Input::Installed { snapshot }
             }
         };
@@ -140,34 +140,34 @@ impl Owner {
         Ok(())
     }
 
-    /// Returns whether the core was told anything.
+    /// Returns whether the core or the replica received an input.
     pub(super) fn on_notice(&mut self, notice: &replica::Notice) -> bool {
         let input = match notice {
             replica::Notice::Established { epoch, .. } => {
-                tracing::info!(%epoch, "this broker leads");
+                tracing::info!(%epoch, "became leader");
                 Input::Elected(*epoch)
             }
             replica::Notice::SteppedDown { epoch, .. } => {
-                tracing::info!(%epoch, "this broker leads no more");
-                Input::StoodDown
+                tracing::info!(%epoch, "stepped down");
+                Input::SteppedDown
             }
             replica::Notice::Following { epoch } => {
-                tracing::info!(broker = number(epoch.node()), %epoch, "follows a leader");
+                tracing::info!(broker = number(epoch.node()), %epoch, "became follower");
                 return false;
             }
             replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {
                 self.member.reconfigured();
-                let votes = self.member.has_place(&self.core.state().members);
-                if votes && !self.votes {
-                    tracing::info!("this broker has everything, and votes");
+                let is_voter = self.member.has_place(&self.core.state().members);
+                if is_voter && !self.is_voter {
+                    tracing::info!("promoted to voter: this broker has everything that is committed");
                 }
-                self.votes = votes;
+                self.is_voter = is_voter;
                 return false;
             }
             replica::Notice::Degraded(_) if self.core.state().members.voters.len() == 1 => return false,
             replica::Notice::Degraded(replica::Degraded::DiskFull) => return false,
             replica::Notice::Degraded(_) => {
-                tracing::warn!("this broker cannot lead: too few others answer, or its disk does not");
+                tracing::warn!("stepping down: the quorum or the local disk is unresponsive");
                 self.member.handle(replica::Input::StepDown);
                 return true;
             }
@@ -177,7 +177,7 @@ impl Owner {
                 return false;
             }
             replica::Notice::ProtocolViolation { node, what } => {
-                tracing::error!(%node, "another broker makes no sense: {what}");
+                tracing::error!(%node, "protocol violation by peer: {what}");
                 return false;
             }
             notice => {

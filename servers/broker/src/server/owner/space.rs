@@ -4,7 +4,7 @@
 /// Records are refused if the disk would have less free space than this.
 const MIN_FREE: u64 = 256 << 20;
 
-/// The free space is measured again after so many bytes of records.
+/// Free space is measured again after this many bytes of records.
 const MEASURE_BYTES: u64 = 8 << 20;
 
 /// A record is written to the log, and to its partition.
@@ -12,21 +12,21 @@ const COPIES: u64 = 2;
 
 /// Counts the records that a measurement of the free space does not show.
 #[derive(Default, Debug)]
-pub(super) struct Space {
+pub(super) struct SpaceMonitor {
     /// Bytes since the last measurement.
     unmeasured: u64,
-    /// Bytes that producers have sent and the replica has not been given yet.
+    /// Bytes received from producers and not yet proposed.
     unproposed: u64,
 }
 
-impl Space {
-    /// A producer has sent so many bytes.
+impl SpaceMonitor {
+    /// Counts bytes received from a producer.
     pub(super) const fn received(&mut self, bytes: u64) {
         self.unmeasured += bytes;
         self.unproposed += bytes;
     }
 
-    /// The replica has everything that was accepted, and has logged so many bytes.
+    /// Counts logged bytes. All accepted records have been proposed by now.
     pub(super) const fn logged(&mut self, bytes: u64) {
         self.unmeasured += bytes.saturating_sub(self.unproposed);
         self.unproposed = 0;
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn a_burst_is_refused_before_it_reaches_the_reserve() {
-        let (mut space, free) = (Space::default(), MIN_FREE + (100 << 20));
+        let (mut space, free) = (SpaceMonitor::default(), MIN_FREE + (100 << 20));
         let accepted = (0..1_000).take_while(|_| {
             space.received(1 << 20);
             !(space.is_due() && space.is_full(free, 10 << 20))
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_follower_measures_by_what_it_logs() {
-        let mut space = Space::default();
+        let mut space = SpaceMonitor::default();
         space.logged(MEASURE_BYTES);
         assert!(space.is_due() && space.is_full(MIN_FREE - 1, 0) && !space.is_due());
     }

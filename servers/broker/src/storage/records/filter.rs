@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::compression::pack;
-use super::{Record, Unreadable, read_as};
+use super::compression::compress;
+use super::{DecodeError, Record, read_as};
 use crate::core::settings::MAX_BATCH_BYTES;
 use crate::wire::batch::{self, Batch, TimestampType};
 
@@ -13,7 +13,7 @@ pub(crate) fn retain(
     stored: &Bytes,
     base: i64,
     mut keep: impl FnMut(&Record<'_>) -> bool,
-) -> Result<Option<Bytes>, Unreadable> {
+) -> Result<Option<Bytes>, DecodeError> {
     let header = Batch::read(stored)?;
     let (mut records, mut count, mut last, mut newest_ms) = (Vec::new(), 0, base, -1);
     read_as(&header, stored, |record| {
@@ -29,12 +29,16 @@ pub(crate) fn retain(
     if (base, count) == (header.base, header.count()) {
         return Ok(Some(stored.clone()));
     }
-    let last_delta = i32::try_from(last - base).map_err(|_| Unreadable::Malformed)?;
-    let packed = pack(header.compression(), None, records)?;
+    let last_delta = i32::try_from(last - base).map_err(|_| DecodeError::Malformed)?;
+    let compressed = compress(header.compression(), None, records)?;
     let kind = if header.has_append_time() { TimestampType::LogAppend } else { TimestampType::Create };
-    let filtered = batch::stamped(&batch::refilled(stored, header.compression(), &packed), kind, newest_ms);
+    let filtered = batch::with_timestamp(
+        &batch::with_records(stored, header.compression(), &compressed),
+        kind,
+        newest_ms,
+    );
     if filtered.len() > MAX_BATCH_BYTES {
-        return Err(Unreadable::TooLong);
+        return Err(DecodeError::TooLong);
     }
     Ok(Some(batch::compacted(&filtered, base, last_delta, count)))
 }

@@ -1,5 +1,5 @@
-//! Decodes the records inside a batch: to validate what a producer sends, for compaction, for a search by
-//! time, and for the page. Fetching opens no batch.
+//! Decodes the records inside a batch, for validation, compaction, timestamp lookups and the console. Fetches
+//! never decode records.
 
 mod compression;
 mod filter;
@@ -11,26 +11,26 @@ mod validation;
 use bytes::Bytes;
 use thiserror::Error;
 
-use self::compression::{MAX_UNPACKED, unpack};
+use self::compression::{MAX_DECOMPRESSED, decompress};
 pub(crate) use self::filter::retain;
 pub use self::preview::{Excerpt, Preview, previews};
 pub use self::validation::{Refusal, validated};
-use crate::wire::batch::{BadBatch, Batch, HEADER_BYTES, put_varint};
+use crate::wire::batch::{Batch, BatchError, HEADER_BYTES, put_varint};
 
 /// A record, which borrows from its decompressed batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record<'a> {
     /// Its offset. It follows from its position, unless compaction has left gaps in the batch.
     pub offset: i64,
-    /// Its time, in milliseconds since 1970.
+    /// The timestamp, in Unix milliseconds.
     pub time_ms: i64,
     /// Its key.
     pub key: Option<&'a [u8]>,
     /// Its value; `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// How many headers it has.
+    /// The number of headers.
     pub header_count: usize,
-    /// The encoded headers. They may be millions, so they are decoded on demand.
+    /// The encoded headers. There may be millions, so they are decoded on demand.
     headers: &'a [u8],
     /// The offset delta that the producer wrote, and the encoded fields before and after it.
     delta: i64,
@@ -38,19 +38,19 @@ pub struct Record<'a> {
     after_delta: &'a [u8],
 }
 
-/// Why a batch cannot be read.
+/// Why the records of a batch cannot be decoded.
 #[derive(Debug, Error)]
-pub enum Unreadable {
-    /// It is no batch.
+pub enum DecodeError {
+    /// The batch header is invalid.
     #[error(transparent)]
-    Batch(#[from] BadBatch),
+    Batch(#[from] BatchError),
     /// It cannot be decompressed.
     #[error("the records cannot be decompressed: {0}")]
-    Packed(String),
+    Decompression(String),
     /// It decompresses to more than the limit.
-    #[error("the records decompress to more than {MAX_UNPACKED} bytes")]
+    #[error("the records decompress to more than {MAX_DECOMPRESSED} bytes")]
     TooLong,
-    /// It has other records than it says.
+    /// The records do not match the header.
     #[error("the records are malformed")]
     Malformed,
 }
@@ -72,16 +72,16 @@ impl<'a> Record<'a> {
         parts.iter().for_each(|part| out.extend_from_slice(part));
     }
 
-    fn decode(bytes: &mut &'a [u8], batch: &Batch, index: i32) -> Result<Self, Unreadable> {
-        let whole = field(bytes)?.ok_or(Unreadable::Malformed)?;
+    fn decode(bytes: &mut &'a [u8], batch: &Batch, index: i32) -> Result<Self, DecodeError> {
+        let whole = field(bytes)?.ok_or(DecodeError::Malformed)?;
         // The first byte holds attributes, none of which is in use.
-        let mut rest = whole.get(1..).ok_or(Unreadable::Malformed)?;
+        let mut rest = whole.get(1..).ok_or(DecodeError::Malformed)?;
         let time = varint(&mut rest)?;
         let before_delta = &whole[..whole.len() - rest.len()];
         let delta = varint(&mut rest)?;
         let after_delta = rest;
         let (key, value) = (field(&mut rest)?, field(&mut rest)?);
-        let header_count = usize::try_from(varint(&mut rest)?).map_err(|_| Unreadable::Malformed)?;
+        let header_count = usize::try_from(varint(&mut rest)?).map_err(|_| DecodeError::Malformed)?;
         let headers = rest;
         for _ in 0..header_count {
             header(&mut rest)?;
@@ -90,19 +90,19 @@ impl<'a> Record<'a> {
         let within = if has_gaps { delta } else { i64::from(index) };
         let fits = rest.is_empty() && (0..=i64::from(batch.last_delta)).contains(&within);
         let offset = batch.base.checked_add(within).filter(|_| fits);
-        let offset = offset.ok_or(Unreadable::Malformed)?;
+        let offset = offset.ok_or(DecodeError::Malformed)?;
         let time_ms =
             if batch.has_append_time() { batch.newest_ms } else { batch.first_ms.wrapping_add(time) };
         Ok(Self { offset, time_ms, key, value, header_count, headers, delta, before_delta, after_delta })
     }
 }
 
-/// Has `each` look at the records of a batch, until it returns false. They may be millions, so they are not
-/// kept.
+/// Calls `each` for the records of a batch until it returns false. There may be millions, so they are not
+/// collected.
 ///
 /// # Errors
-/// [`Unreadable`].
-pub fn read(batch: &Bytes, each: impl FnMut(Record<'_>) -> bool) -> Result<(), Unreadable> {
+/// [`DecodeError`].
+pub fn read(batch: &Bytes, each: impl FnMut(Record<'_>) -> bool) -> Result<(), DecodeError> {
     read_as(&Batch::read(batch)?, batch, each)
 }
 
@@ -110,28 +110,29 @@ fn read_as(
     header: &Batch,
     batch: &Bytes,
     mut each: impl FnMut(Record<'_>) -> bool,
-) -> Result<(), Unreadable> {
-    let unpacked = unpack(header.compression(), batch.slice(HEADER_BYTES..header.bytes.min(batch.len())))?;
-    let mut rest = &unpacked[..];
+) -> Result<(), DecodeError> {
+    let decompressed =
+        decompress(header.compression(), batch.slice(HEADER_BYTES..header.bytes.min(batch.len())))?;
+    let mut rest = &decompressed[..];
     for index in 0..header.count() {
         if !each(Record::decode(&mut rest, header, index)?) {
             return Ok(());
         }
     }
-    if rest.is_empty() { Ok(()) } else { Err(Unreadable::Malformed) }
+    if rest.is_empty() { Ok(()) } else { Err(DecodeError::Malformed) }
 }
 
-fn header<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), Unreadable> {
-    Ok((field(bytes)?.ok_or(Unreadable::Malformed)?, field(bytes)?))
+fn header<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), DecodeError> {
+    Ok((field(bytes)?.ok_or(DecodeError::Malformed)?, field(bytes)?))
 }
 
-/// Bytes after their length; a negative length stands for null.
-fn field<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Unreadable> {
+/// Reads length-prefixed bytes; a negative length means null.
+fn field<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, DecodeError> {
     let Ok(length) = usize::try_from(varint(bytes)?) else { return Ok(None) };
-    bytes.split_off(..length).map(Some).ok_or(Unreadable::Malformed)
+    bytes.split_off(..length).map(Some).ok_or(DecodeError::Malformed)
 }
 
-fn varint(bytes: &mut &[u8]) -> Result<i64, Unreadable> {
+fn varint(bytes: &mut &[u8]) -> Result<i64, DecodeError> {
     let (mut value, mut shift) = (0_u64, 0);
     while shift < 64
         && let [byte, rest @ ..] = *bytes
@@ -143,5 +144,5 @@ fn varint(bytes: &mut &[u8]) -> Result<i64, Unreadable> {
         }
         shift += 7;
     }
-    Err(Unreadable::Malformed)
+    Err(DecodeError::Malformed)
 }

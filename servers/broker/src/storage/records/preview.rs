@@ -1,4 +1,4 @@
-//! Bounded copies of records, for the page. They keep no decompressed batch alive.
+//! Bounded copies of records, for the console. They keep no decompressed batch alive.
 
 use std::ops::Range;
 
@@ -7,14 +7,14 @@ use bytes::Bytes;
 use super::{Record, read};
 use crate::wire::batch::Batch;
 
-/// The bytes that are kept of a key or a value, and of the name or the value of a header.
+/// Maximum bytes kept of a key or value, and of a header's name or value.
 const FIELD_BYTES: usize = 2 << 10;
 const HEADER_FIELD_BYTES: usize = 256;
 
-/// The headers that are kept of a record.
+/// Maximum number of headers kept.
 const MAX_HEADERS: usize = 20;
 
-/// The beginning of a field.
+/// A prefix of a field.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Excerpt {
     /// Its first bytes.
@@ -23,12 +23,12 @@ pub struct Excerpt {
     pub length: usize,
 }
 
-/// The beginning of each part of a record.
+/// A record with truncated fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Preview {
     /// Its offset.
     pub offset: i64,
-    /// Its time, in milliseconds since 1970.
+    /// The timestamp, in Unix milliseconds.
     pub time_ms: i64,
     /// Its key.
     pub key: Option<Excerpt>,
@@ -36,15 +36,15 @@ pub struct Preview {
     pub value: Option<Excerpt>,
     /// Its first headers.
     pub headers: Vec<(Excerpt, Option<Excerpt>)>,
-    /// How many more headers it has.
+    /// The number of omitted headers.
     pub more_headers: usize,
 }
 
 impl Preview {
     fn of(record: &Record<'_>) -> Self {
-        let cut = |most: usize| {
+        let cut = |limit: usize| {
             move |field: &[u8]| Excerpt {
-                start: field[..field.len().min(most)].to_vec(),
+                start: field[..field.len().min(limit)].to_vec(),
                 length: field.len(),
             }
         };
@@ -61,8 +61,8 @@ impl Preview {
     }
 }
 
-/// The records of several batches that have these offsets, and the offset after the last batch. A malformed
-/// batch yields the records before its fault.
+/// The records of these batches within `offsets`, and the offset after the last batch. A malformed batch
+/// yields the records before the error.
 #[must_use]
 pub fn previews(batches: &Bytes, offsets: &Range<i64>) -> (Vec<Preview>, i64) {
     let (mut rest, mut found, mut end) = (batches.clone(), Vec::new(), offsets.start);
@@ -70,7 +70,7 @@ pub fn previews(batches: &Bytes, offsets: &Range<i64>) -> (Vec<Preview>, i64) {
         && header.bytes <= rest.len()
     {
         end = header.end();
-        // The page shows whatever is readable.
+        // The console shows whatever is readable.
         let _ = read(&rest.split_to(header.bytes), |record| {
             if offsets.contains(&record.offset) {
                 found.push(Preview::of(&record));

@@ -1,4 +1,4 @@
-//! Batches as careless and hostile producers send them.
+//! Malformed and malicious batches.
 
 use std::io::Write;
 
@@ -7,14 +7,14 @@ use quorumkv_fuzzing::peak_of;
 use super::*;
 use crate::core::settings::Admission;
 use crate::wire::batch::single;
-use crate::wire::batch::{TimestampType, refilled, sealed, stamped};
+use crate::wire::batch::{TimestampType, with_checksum, with_records, with_timestamp};
 
 /// Validates for a topic with the default settings.
 fn validated(sent: &Bytes) -> Result<Bytes, Refusal> {
     super::validated(sent, &Admission::default(), 0)
 }
 
-/// A record without key and value, with so many empty headers.
+/// A record without key and value, with `headers` empty headers.
 fn record(time_delta: i64, offset_delta: i64, headers: usize) -> Vec<u8> {
     let mut body = vec![0];
     for number in [time_delta, offset_delta, -1, -1, i64::try_from(headers).expect("it fits")] {
@@ -26,7 +26,7 @@ fn record(time_delta: i64, offset_delta: i64, headers: usize) -> Vec<u8> {
     [record, body].concat()
 }
 
-/// The same bytes in each compression, in the order of Kafka's numbers for them.
+/// The same bytes in each compression, in the order of Kafka's codec ids.
 pub(crate) fn compressed(plain: &[u8]) -> [Vec<u8>; 5] {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(plain).expect("it is packed");
@@ -41,22 +41,22 @@ pub(crate) fn compressed(plain: &[u8]) -> [Vec<u8>; 5] {
     ]
 }
 
-/// A batch whose header announces so many records, from the time 1,000 on.
+/// A batch whose header announces `count` records, with the base timestamp 1,000.
 pub(crate) fn batch(compression: i16, packed: &[u8], count: i32) -> Bytes {
-    let mut bytes = refilled(&single(b"", b"", 1_000), compression, packed).to_vec();
+    let mut bytes = with_records(&single(b"", b"", 1_000), compression, packed).to_vec();
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
     bytes[57..61].copy_from_slice(&count.to_be_bytes());
-    sealed(bytes)
+    with_checksum(bytes)
 }
 
 #[test]
 fn the_highest_timestamp_is_recomputed_in_every_compression() {
     let plain = [record(0, 0, 0), record(9, 1, 2), record(4, 2, 0)].concat();
     for (compression, packed) in (0..).zip(compressed(&plain)) {
-        let right = stamped(&batch(compression, &packed, 3), TimestampType::Create, 1_009);
+        let right = with_timestamp(&batch(compression, &packed, 3), TimestampType::Create, 1_009);
         for kind in [TimestampType::Create, TimestampType::LogAppend] {
             for claimed in [-1, 0, 1_004, 1_009, i64::MAX, i64::MIN] {
-                let stored = validated(&stamped(&right, kind, claimed)).expect("it is accepted");
+                let stored = validated(&with_timestamp(&right, kind, claimed)).expect("it is accepted");
                 assert_eq!(stored, right, "compression {compression}, {kind:?} {claimed}");
             }
         }
@@ -100,10 +100,10 @@ fn records_that_contradict_their_header_are_refused() {
 
 #[test]
 fn a_wrong_checksum_is_not_replaced() {
-    let mut sent = stamped(&single(b"key", b"value", 5), TimestampType::Create, -1).to_vec();
+    let mut sent = with_timestamp(&single(b"key", b"value", 5), TimestampType::Create, -1).to_vec();
     sent[72] ^= 1;
     let stored = validated(&sent.into()).expect("the check of the header refuses it");
-    assert_eq!(Batch::check(&stored), Err(BadBatch::Checksum));
+    assert_eq!(Batch::check(&stored), Err(BatchError::Checksum));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn batches_are_stored_in_the_compression_of_their_topic() {
             let admission = Admission { compression: Some(wanted), ..Default::default() };
             let stored = super::validated(&batch(sent, &packed, 2), &admission, 0).expect("it is accepted");
             assert_eq!(Batch::check(&stored).map(|it| (it.compression(), it.newest_ms)), Ok((wanted, 1_009)));
-            assert_eq!(unpack(wanted, stored.slice(HEADER_BYTES..)).expect("it is readable"), plain);
+            assert_eq!(decompress(wanted, stored.slice(HEADER_BYTES..)).expect("it is readable"), plain);
         }
     }
 }
@@ -141,7 +141,7 @@ fn retained_records_keep_their_offsets_and_timestamps() {
     let plain =
         [record(0, 0, 0), record(5, 1, 1), record(1, 2, 0), record(2, 3, 2), record(9, 4, 0)].concat();
     for (compression, packed) in (0..).zip(compressed(&plain)) {
-        let stored = crate::wire::batch::placed(&batch(compression, &packed, 5), 1_000, 1);
+        let stored = crate::wire::batch::with_base_offset(&batch(compression, &packed, 5), 1_000, 1);
         let odd = retain(&stored, 700, |record| record.offset % 2 == 1).expect("readable").expect("records");
         let header = Batch::verify(&odd).expect("its checksum is right");
         assert_eq!(

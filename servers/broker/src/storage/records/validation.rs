@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::compression::{MAX_UNPACKED, pack};
-use super::{Unreadable, read_as};
+use super::compression::{MAX_DECOMPRESSED, compress};
+use super::{DecodeError, read_as};
 use crate::core::settings::Admission;
 use crate::wire::ErrorCode;
 use crate::wire::batch::{self, Batch, TimestampType};
@@ -13,24 +13,24 @@ use crate::wire::batch::{self, Batch, TimestampType};
 /// Why the records of a batch are refused.
 #[derive(Debug, Error)]
 pub enum Refusal {
-    /// They are not those that the header announces.
+    /// The records cannot be decoded.
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
-    /// One of them has no key.
-    #[error("a compacted topic accepts no record without a key")]
+    DecodeError(#[from] DecodeError),
+    /// A record has no key.
+    #[error("a compacted topic requires a key in every record")]
     NullKey,
-    /// One of them has this timestamp.
+    /// A record has this timestamp, which is out of range.
     #[error("the timestamp {0} is further from the broker's clock than the topic permits")]
     Timestamp(i64),
-    /// They would have to be opened, and are too long for that.
+    /// The records must be decoded, and exceed the decompression limit.
     #[error(
-        "a topic that is compacted or has a compression.type accepts {MAX_UNPACKED} decompressed bytes in a batch"
+        "a topic that is compacted or has a compression.type accepts {MAX_DECOMPRESSED} decompressed bytes in a batch"
     )]
     TooLong,
     /// They exceed `max.message.bytes` in the compression of their topic.
     #[error("the batch exceeds max.message.bytes in the compression.type of its topic")]
     Grown,
-    /// The batches before them in the request have used up the memory for another compression.
+    /// Earlier batches of the request have used up the memory for recompression.
     #[error("the request grows too much in the compression.type of its topics: retry the batch")]
     Deferred,
 }
@@ -40,7 +40,7 @@ impl Refusal {
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
-            Self::Unreadable(_) | Self::NullKey => ErrorCode::InvalidRecord,
+            Self::DecodeError(_) | Self::NullKey => ErrorCode::InvalidRecord,
             Self::Timestamp(_) => ErrorCode::InvalidTimestamp,
             Self::TooLong | Self::Grown => ErrorCode::MessageTooLarge,
             Self::Deferred => ErrorCode::RequestTimedOut,
@@ -48,9 +48,9 @@ impl Refusal {
     }
 }
 
-/// The batch as it is to be stored: the same bytes, unless its producer got a derived field wrong or the topic
-/// demands another compression. A batch that is too long, or has a bad header or checksum, is returned
-/// unchanged, for the core to name the fault.
+/// Returns the batch to store: unchanged, unless a derived field is wrong or the topic requires another
+/// compression. A batch that is too large, or has a bad header or checksum, is returned unchanged for the
+/// core to reject.
 ///
 /// # Errors
 /// [`Refusal`].
@@ -71,13 +71,13 @@ pub fn validated(bytes: &Bytes, admission: &Admission, now_ms: i64) -> Result<By
     });
     match read {
         Ok(()) => {}
-        Err(Unreadable::TooLong) if admission.needs_keys || !is_encoded => refusal = Some(Refusal::TooLong),
-        // Kafka has no such limit, so the header has to be trusted.
-        Err(Unreadable::TooLong) => newest_ms = sent.newest_ms.max(sent.first_ms),
+        Err(DecodeError::TooLong) if admission.needs_keys || !is_encoded => refusal = Some(Refusal::TooLong),
+        // Kafka has no such limit, so the header must be trusted.
+        Err(DecodeError::TooLong) => newest_ms = sent.newest_ms.max(sent.first_ms),
         Err(error) => refusal = Some(error.into()),
     }
     let is_right = refusal.is_none() && is_encoded && newest_ms == sent.newest_ms && !sent.has_append_time();
-    // A new checksum must not cover up a wrong one, nor a new compression an excess of bytes.
+    // Re-encoding must not mask a bad checksum or an oversized batch.
     if is_right || Batch::check(bytes).is_err() || (!is_encoded && bytes.len() > admission.max_bytes) {
         return Ok(bytes.clone());
     }
@@ -91,7 +91,8 @@ pub fn validated(bytes: &Bytes, admission: &Admission, now_ms: i64) -> Result<By
             record.encode(record.offset, &mut records);
             true
         })?;
-        stored = batch::refilled(bytes, compression, &pack(compression, admission.gzip_level, records)?);
+        stored =
+            batch::with_records(bytes, compression, &compress(compression, admission.gzip_level, records)?);
     }
-    Ok(batch::stamped(&stored, TimestampType::Create, newest_ms))
+    Ok(batch::with_timestamp(&stored, TimestampType::Create, newest_ms))
 }

@@ -9,7 +9,7 @@ type Row = (i64, u8, Option<u8>);
 
 const HOUR_MS: i64 = 3_600_000;
 
-impl Data {
+impl TestStore {
     /// A compacted topic whose active segment is always due.
     fn compacted(more: &[(&str, &str)]) -> Self {
         let mut data = Self::new();
@@ -43,7 +43,10 @@ impl Data {
 
     fn append_batch(&mut self, sent: &Bytes) -> i64 {
         let end = self.state.partition(ID).expect("it exists").end;
-        self.apply(&Change::Append(vec![Part { partition: ID, batch: placed(sent, end, 1) }]));
+        self.apply(&Change::Append(vec![PartitionBatch {
+            partition: ID,
+            batch: with_base_offset(sent, end, 1),
+        }]));
         end
     }
 
@@ -51,7 +54,7 @@ impl Data {
         self.store.compact(ID, now_ms() + 1 + hours * HOUR_MS, max_keys, &|| false).expect("it is compacted")
     }
 
-    /// Reads as a consumer does. Every fetch has to yield a record.
+    /// Reads as a consumer does. Every fetch must yield a record.
     fn rows(&self) -> Vec<Row> {
         let crate::core::state::Partition { start: mut next, end, .. } =
             *self.state.partition(ID).expect("it exists");
@@ -69,28 +72,28 @@ impl Data {
     }
 
     fn restart(&mut self) {
-        let (state, store) = reopened(self.home.path());
+        let (state, store) = reopened(self.data_dir.path());
         (self.state, self.store) = (state, Arc::new(store));
     }
 
     fn file_count(&self) -> usize {
-        fs::read_dir(self.store.root().join(folder(ID))).expect("a folder").count()
+        fs::read_dir(self.store.root().join(directory(ID))).expect("a directory").count()
     }
 
     fn catch_up_with(&mut self, source: &Self) {
         source.checkpoint();
-        let (home, snapshot, mut next) = (self.home.path(), source.state.applied, Some(Bytes::new()));
+        let (data_dir, snapshot, mut next) = (self.data_dir.path(), source.state.applied, Some(Bytes::new()));
         while let Some(cursor) = next {
-            let piece = transfer::piece(
-                source.home.path(),
+            let chunk = transfer::read_chunk(
+                source.data_dir.path(),
                 &source.store,
                 Some(&SnapshotPosition { snapshot, cursor }),
             );
-            next = transfer::store(home, &piece.expect("it is read").expect("a checkpoint"))
+            next = transfer::write_chunk(data_dir, &chunk.expect("it is read").expect("a checkpoint"))
                 .expect("it is stored");
         }
-        transfer::complete(home, snapshot).expect("all is there");
-        transfer::adopt(home).expect("it takes its place");
+        transfer::complete(data_dir, snapshot).expect("all is there");
+        transfer::adopt(data_dir).expect("it takes its place");
         self.restart();
     }
 
@@ -127,7 +130,7 @@ fn brokers_that_compact_crash_catch_up_and_repair_by_themselves_keep_the_last_va
     for seed in 0..12 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let policy = [("cleanup.policy", if seed % 2 == 0 { "compact" } else { "compact,delete" })];
-        let (mut one, mut other) = (Data::compacted(&policy), Data::compacted(&policy));
+        let (mut one, mut other) = (TestStore::compacted(&policy), TestStore::compacted(&policy));
         let (mut produced, mut hours) = (Vec::new(), 0);
         for _ in 0..60 {
             if rng.bool() {
@@ -166,7 +169,7 @@ fn brokers_that_compact_crash_catch_up_and_repair_by_themselves_keep_the_last_va
 
 #[test]
 fn a_tombstone_stays_for_its_retention_even_across_a_restart() {
-    let mut data = Data::compacted(&[]);
+    let mut data = TestStore::compacted(&[]);
     data.put(0, &[(1, Some(1)), (1, None), (2, Some(2))]);
     assert!(data.compact(0, 100));
     data.checkpoint();
@@ -180,7 +183,7 @@ fn a_tombstone_stays_for_its_retention_even_across_a_restart() {
 
 #[test]
 fn a_tombstone_outlives_a_batch_that_cannot_be_opened() {
-    let mut data = Data::compacted(&[]);
+    let mut data = TestStore::compacted(&[]);
     data.put(0, &[(1, Some(1))]);
     data.append_batch(&batch(1, b"no gzip", 1));
     data.put(0, &[(1, None), (2, Some(2))]);
@@ -192,11 +195,11 @@ fn a_tombstone_outlives_a_batch_that_cannot_be_opened() {
 #[test]
 fn compaction_waits_for_the_upgrade_the_minimum_lag_and_the_dirty_ratio() {
     let lags = [("min.compaction.lag.ms", "3600000"), ("max.compaction.lag.ms", "36000000")];
-    let mut data = Data::compacted(&[lags[0], lags[1], ("segment.bytes", "1048576")]);
+    let mut data = TestStore::compacted(&[lags[0], lags[1], ("segment.bytes", "1048576")]);
     assert_eq!(data.store.compacted_partitions(), []);
     data.store.allow_rewrites();
     assert_eq!(data.store.compacted_partitions(), [ID]);
-    let append = |data: &mut Data, keys: Range<u8>| {
+    let append = |data: &mut TestStore, keys: Range<u8>| {
         keys.for_each(|key| _ = data.append_batch(&single(&[key], &vec![0; 600_000], -1)));
     };
     append(&mut data, 0..4);
@@ -209,43 +212,43 @@ fn compaction_waits_for_the_upgrade_the_minimum_lag_and_the_dirty_ratio() {
 
 #[test]
 fn a_transfer_restarts_when_compaction_replaces_the_files_of_its_checkpoint() {
-    let mut data = Data::compacted(&[]);
+    let mut data = TestStore::compacted(&[]);
     data.put(0, &[(1, Some(1)), (1, None), (2, Some(2))]);
     let mut resume: Option<SnapshotPosition> = None;
     for hours in [0, 2, 4] {
         data.checkpoint();
-        let piece = transfer::piece(data.home.path(), &data.store, resume.as_ref())
+        let chunk = transfer::read_chunk(data.data_dir.path(), &data.store, resume.as_ref())
             .expect("it is read")
             .expect("a checkpoint");
-        assert_eq!(piece.position.cursor, Bytes::new(), "after {hours} hours");
-        resume = piece.next.map(|cursor| SnapshotPosition { cursor, ..piece.position });
+        assert_eq!(chunk.position.cursor, Bytes::new(), "after {hours} hours");
+        resume = chunk.next.map(|cursor| SnapshotPosition { cursor, ..chunk.position });
         data.compact(hours, 100);
     }
 }
 
 #[test]
 fn an_interrupted_compaction_leaves_no_files() {
-    let mut data = Data::compacted(&[]);
+    let mut data = TestStore::compacted(&[]);
     let rows = data.put(0, &[(1, Some(1)), (1, Some(2))]);
-    let stops = || data.file_count() > 1;
-    data.store.compact(ID, now_ms() + 1, 100, &stops).expect_err("it is interrupted");
+    let is_cancelled = || data.file_count() > 1;
+    data.store.compact(ID, now_ms() + 1, 100, &is_cancelled).expect_err("it is interrupted");
     assert_eq!((data.file_count(), data.rows()), (1, rows));
 }
 
 #[test]
 fn a_repair_during_a_compaction_resurrects_no_key() {
-    let (mut data, mut source) = (Data::compacted(&[]), Data::compacted(&[]));
+    let (mut data, mut source) = (TestStore::compacted(&[]), TestStore::compacted(&[]));
     for broker in [&mut data, &mut source] {
         broker.put(0, &[(1, Some(1)), (1, None), (2, Some(2))]);
     }
     assert!(data.compact(0, 100));
     data.put(0, &[(3, Some(3))]);
     let repair = std::sync::Once::new();
-    let stops = || {
+    let is_cancelled = || {
         repair.call_once(|| data.damage_and_repair(0, &source));
         false
     };
-    data.store.compact(ID, now_ms() + 2 * HOUR_MS, 100, &stops).expect("it ends");
+    data.store.compact(ID, now_ms() + 2 * HOUR_MS, 100, &is_cancelled).expect("it ends");
     (2..5).for_each(|round| _ = data.compact(2 * round, 100));
     assert_eq!(data.rows(), [(2, 2, Some(2)), (3, 3, Some(3))]);
 }
@@ -253,7 +256,7 @@ fn a_repair_during_a_compaction_resurrects_no_key() {
 #[test]
 fn a_copy_is_refused_if_its_source_removes_a_tombstone_meanwhile() {
     let settings = [("delete.retention.ms", "100")];
-    let (mut data, mut source) = (Data::compacted(&settings), Data::compacted(&settings));
+    let (mut data, mut source) = (TestStore::compacted(&settings), TestStore::compacted(&settings));
     for record in [(1, Some(1)), (1, None), (2, Some(2))] {
         data.put(0, &[record]);
         source.put(0, &[record]);
@@ -282,7 +285,7 @@ fn a_tombstone_outlives_a_batch_that_is_too_long_when_it_is_recompressed() {
     fastrand::Rng::with_seed(1).fill(&mut value);
     let record = |key: u8, value: &[u8]| single(&[key], value, 0).slice(crate::wire::batch::HEADER_BYTES..);
     let plain = [record(1, &[1]), record(2, &value)].concat();
-    let mut data = Data::compacted(&[]);
+    let mut data = TestStore::compacted(&[]);
     data.append_batch(&batch(2, &snap::raw::Encoder::new().compress_vec(&plain).expect("it is packed"), 2));
     for hours in [0, 2] {
         data.put(0, if hours == 0 { &[(1, None), (3, Some(3))] } else { &[(3, None), (4, Some(4))] });
@@ -296,7 +299,7 @@ fn a_tombstone_outlives_a_batch_that_is_too_long_when_it_is_recompressed() {
 fn small_files_are_merged_within_a_tenth_of_the_retention() {
     for (retention_ms, files) in [("-1", 1), ("10000", 2), ("10", 6)] {
         let mut data =
-            Data::compacted(&[("cleanup.policy", "compact,delete"), ("retention.ms", retention_ms)]);
+            TestStore::compacted(&[("cleanup.policy", "compact,delete"), ("retention.ms", retention_ms)]);
         for key in 0..6 {
             data.append_batch(&single(&[key], b"v", 1_000 + 300 * i64::from(key)));
             assert!(data.compact(0, 100));
@@ -309,7 +312,7 @@ fn small_files_are_merged_within_a_tenth_of_the_retention() {
 #[test]
 fn a_tiny_segment_size_causes_compaction_and_no_tiny_files() {
     let mut data =
-        Data::compacted(&[("segment.bytes", "200"), ("max.compaction.lag.ms", "9223372036854775807")]);
+        TestStore::compacted(&[("segment.bytes", "200"), ("max.compaction.lag.ms", "9223372036854775807")]);
     data.put(0, &[(1, Some(0))]);
     assert!(!data.compact(0, 100));
     (1..=20).for_each(|value| _ = data.put(0, &[(1, Some(value))]));
