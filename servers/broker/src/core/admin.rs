@@ -71,7 +71,7 @@ impl Core {
                     }
                 }
                 Err((code, message)) => {
-                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                    (result.error_code, result.error_message) = (code.number(), Some(message));
                 }
             }
             topics.push(result);
@@ -247,7 +247,7 @@ impl Core {
                 }
                 Ok(_) => {}
                 Err((code, message)) => {
-                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                    (result.error_code, result.error_message) = (code.number(), Some(message));
                 }
             }
             results.push(result);

@@ -68,7 +68,7 @@ impl Core {
             match self.describe_resource(resource, request.include_synonyms) {
                 Ok(configs) => result.configs = configs,
                 Err((code, message)) => {
-                    (result.error_code, result.error_message) = (code.number(), Some(message))
+                    (result.error_code, result.error_message) = (code.number(), Some(message));
                 }
             }
             result
@@ -181,7 +181,7 @@ impl Core {
                 self.propose(Change::Configure { id, settings: values.into_iter().collect() });
             }
             Err((code, message)) => {
-                (response.error_code, response.error_message) = (code.number(), Some(message))
+                (response.error_code, response.error_message) = (code.number(), Some(message));
             }
         }
         response

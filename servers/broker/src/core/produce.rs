@@ -5,9 +5,8 @@ use quorumkv_mutants::mutant;
 
 use super::{Answer, ApiError, ClientRequest, Core};
 use crate::core::log::{Change, PartitionBatch, PartitionId};
-use crate::core::settings::Admission;
+use crate::core::settings::{Admission, InvalidTimestamp};
 use crate::core::state::SequenceCheck;
-use crate::storage::records::Refusal;
 use crate::wire::batch::{Batch, BatchError, TimestampType, with_base_offset, with_timestamp};
 use crate::wire::records::{
     InitProducerIdResponse, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
@@ -201,7 +200,7 @@ impl Core {
 
 fn check_timestamps(batch: &Batch, admission: Admission, now_ms: i64) -> Result<(), ApiError> {
     match [batch.first_ms, batch.newest_ms].into_iter().find(|time_ms| !admission.permits(*time_ms, now_ms)) {
-        Some(time_ms) => Err(refused(ErrorCode::InvalidTimestamp, &Refusal::Timestamp(time_ms))),
+        Some(time_ms) => Err(refused(ErrorCode::InvalidTimestamp, &InvalidTimestamp(time_ms))),
         None => Ok(()),
     }
 }

@@ -157,7 +157,7 @@ mod tests {
     ) -> Option<(Vec<(i16, usize)>, Option<OwnedSemaphorePermit>)> {
         let partitions = vec![PartitionData::default(); offsets.len()];
         let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
-        let read = |(at, &offset)| Read { at: (0, at), partition: ID, offset, max_bytes: max_bytes };
+        let read = |(at, &offset)| Read { at: (0, at), partition: ID, offset, max_bytes };
         let (request, host) = (Request::Fetch(FetchRequest::default()), Ipv4Addr::LOCALHOST.into());
         let incoming =
             ClientRequest { id: RequestId(1), version: 11, client: "".into(), host, entropy: 0, request };

@@ -18,7 +18,7 @@ use crate::wire::{ErrorCode, Request, Response};
 const JOIN: i16 = 5;
 const OTHERS: i16 = 3;
 
-/// A consumer's subscription to one topic, with so many bytes of user data.
+/// A consumer's subscription to one topic, with `user_data` bytes of user data.
 fn subscription(topic: &str, user_data: usize) -> Bytes {
     let length = u8::try_from(topic.len()).expect("it is short");
     [&[0, 0, 0, 0, 0, 1, 0, length], topic.as_bytes(), &vec![0; user_data]].concat().into()

@@ -4,6 +4,8 @@ mod table;
 
 use std::collections::BTreeMap;
 
+use thiserror::Error;
+
 use self::table::CODECS;
 pub use self::table::SETTINGS;
 
@@ -220,6 +222,11 @@ pub struct Admission {
     /// The level for gzip; `None` for the default.
     pub gzip_level: Option<u32>,
 }
+
+/// A timestamp that [`Admission::permits`] refuses.
+#[derive(Clone, Copy, Debug, Error)]
+#[error("the timestamp {0} is further from the broker's clock than the topic permits")]
+pub struct InvalidTimestamp(pub i64);
 
 impl Default for Admission {
     fn default() -> Self {

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::compression::{MAX_DECOMPRESSED, compress};
 use super::{DecodeError, read_as};
-use crate::core::settings::Admission;
+use crate::core::settings::{Admission, InvalidTimestamp};
 use crate::wire::ErrorCode;
 use crate::wire::batch::{self, Batch, TimestampType};
 
@@ -19,9 +19,9 @@ pub enum Refusal {
     /// A record has no key.
     #[error("a compacted topic requires a key in every record")]
     NullKey,
-    /// A record has this timestamp, which is out of range.
-    #[error("the timestamp {0} is further from the broker's clock than the topic permits")]
-    Timestamp(i64),
+    /// A record's timestamp is out of range.
+    #[error(transparent)]
+    Timestamp(InvalidTimestamp),
     /// The records must be decoded, and exceed the decompression limit.
     #[error(
         "a topic that is compacted or has a compression.type accepts {MAX_DECOMPRESSED} decompressed bytes in a batch"
@@ -65,7 +65,7 @@ pub fn validated(bytes: &Bytes, admission: &Admission, now_ms: i64) -> Result<By
         if admission.needs_keys && record.key.is_none() {
             refusal = Some(Refusal::NullKey);
         } else if !admission.permits(record.time_ms, now_ms) {
-            refusal = Some(Refusal::Timestamp(record.time_ms));
+            refusal = Some(Refusal::Timestamp(InvalidTimestamp(record.time_ms)));
         }
         refusal.is_none()
     });
