@@ -9,7 +9,11 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use crate::resolver::{MAX_ADDRESSES, MAX_NAMES};
+/// The maximum number of cached names. Beyond it, the least recently used one is evicted.
+pub(crate) const MAX_NAMES: usize = 1024;
+
+/// The maximum number of addresses per name.
+pub(crate) const MAX_ADDRESSES: usize = 32;
 
 /// The maximum number of bytes to read. Any file that this module writes is smaller.
 const MAX_BYTES: u64 = 4 << 20;

@@ -14,13 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::file;
-
-/// The maximum number of cached names. Beyond it, the least recently used one is evicted.
-pub(crate) const MAX_NAMES: usize = 1024;
-
-/// The maximum number of addresses per name.
-pub(crate) const MAX_ADDRESSES: usize = 32;
+use crate::file::{self, MAX_ADDRESSES, MAX_NAMES};
 
 /// The maximum number of threads. Further lookups wait in a queue, which holds each cached name at most once.
 const MAX_THREADS: usize = 32;

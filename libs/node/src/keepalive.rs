@@ -19,8 +19,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::address_book::AddressBook;
 use crate::frames::{self, ConnectionError};
-use crate::{AddressBook, Peers};
+use crate::links::Peers;
 
 /// How often progress is checked, and keepalives are sent.
 const INTERVAL: Duration = Duration::from_millis(50);

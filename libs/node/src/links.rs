@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::AddressBook;
+use crate::address_book::AddressBook;
 use crate::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
 use crate::keepalive::is_keepalive;
 use crate::routes::{Inbound, OutgoingFrame, Routes};

@@ -17,7 +17,7 @@ use quorumkv_replica::{
 use tokio_util::sync::CancellationToken;
 
 use crate::keepalive::{Keepalive, is_recipient};
-use crate::{Links, PeerEvent, Peers};
+use crate::links::{Links, PeerEvent, Peers};
 
 /// How long the servers may take to agree on a membership change before it is tried again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

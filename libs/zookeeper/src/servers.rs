@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 use zookeeper_client::SessionInfo;
 
-use crate::Config;
+use crate::config::{Config, backoff};
 use crate::latency::LatencyEstimator;
 use crate::session::{ConnectError, Session};
 
@@ -86,7 +86,7 @@ impl Servers {
         names.iter().for_each(|name| quorumkv_connect::prefetch(name));
         names.shuffle(&mut rand::rng());
         let servers = (0..).zip(names).map(|(turn, name)| {
-            let server = Server { name, pauses: Box::new(crate::backoff(config.retry_cap())) };
+            let server = Server { name, pauses: Box::new(backoff(config.retry_cap())) };
             probe(server, HEAD_START * turn)
         });
         Self(servers.collect())

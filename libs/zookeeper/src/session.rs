@@ -36,7 +36,7 @@ use zookeeper_client::{
     SessionState, StateWatcher, WatchedEvent,
 };
 
-use crate::Config;
+use crate::config::Config;
 use crate::latency::LatencyEstimator;
 use crate::thread::ClientThread;
 

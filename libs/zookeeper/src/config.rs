@@ -1,0 +1,38 @@
+//! Connection settings and the retry backoff.
+
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+
+use crate::connect_string::ConnectString;
+
+/// The ZooKeeper servers and timeouts.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The servers, and the znode that holds everything of this cluster.
+    pub connect: ConnectString,
+    /// The requested session timeout. The servers clamp it to between 2 and 20 of their ticks.
+    pub session_timeout: Duration,
+    /// The timeout of one operation. Where operations usually take long, the limit is several times that.
+    pub operation_timeout: Duration,
+}
+
+impl Config {
+    /// The longest pause between attempts, about a second at most. Servers that have restarted keep each
+    /// session for its timeout. Several attempts must fall into that time, so that the session can be
+    /// resumed.
+    #[must_use]
+    pub fn retry_cap(&self) -> Duration {
+        (self.session_timeout / 8).min(Duration::from_millis(500))
+    }
+}
+
+/// Pauses between failed attempts. They double up to a cap, have jitter, and never end.
+pub fn backoff(cap: Duration) -> impl Iterator<Item = Duration> + Send {
+    ExponentialBuilder::default()
+        .with_min_delay(Duration::from_millis(50).min(cap))
+        .with_max_delay(cap)
+        .with_jitter()
+        .without_max_times()
+        .build()
+}
