@@ -1,12 +1,11 @@
-//! Loads a coordination server, keeperd or Apache ZooKeeper, in a closed loop, and prints one line of JSON.
+//! A closed-loop load generator for keeperd or Apache ZooKeeper. Prints one line of JSON.
 //!
 //! ```text
 //! cargo run --profile dist -p quorumkv-keeper --example load -- HOST:PORT set|get CLIENTS CONNECTIONS SECONDS [VALUE_BYTES]
 //! ```
 //!
-//! Each client has one request on its way at any time. With fewer connections than clients, several clients
-//! share one, and what they ask at the same time goes out in one write. `scripts/bench keeper` compares
-//! servers with it.
+//! Each client has one request in flight. With fewer connections than clients, the clients share them, and
+//! concurrent requests are batched into one write. `scripts/bench keeper` uses this to compare servers.
 
 use std::collections::VecDeque;
 use std::env;
@@ -22,9 +21,9 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-/// The znodes that are set and read.
+/// The number of znodes in the working set.
 const ZNODES: usize = 1000;
-/// The time before the measurement, in which connections fill, and compilers and caches warm up.
+/// The warm-up before the measurement, for connections, JIT compilers and caches.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The requested session timeout in milliseconds.
 const SESSION_MS: i32 = 10_000;
@@ -117,7 +116,7 @@ async fn prepare(plan: &Plan) -> Result<(), Failure> {
         session.flush().await?;
         let error = session.reply().await?;
         if error != 0 && error != -110 {
-            return Err(format!("creating {path} fails with {error}").into());
+            return Err(format!("cannot create {path}: error {error}").into());
         }
     }
     Ok(())
@@ -157,14 +156,14 @@ impl Session {
         let mut decoder = Decoder::new(&frame);
         let (_, timeout_ms) = (decoder.int()?, decoder.int()?);
         if timeout_ms <= 0 {
-            return Err("the server refuses a session".into());
+            return Err("the server refused the session".into());
         }
         Ok(session)
     }
 
     fn request(&mut self, op: i32, body: impl FnOnce(&mut Encoder<'_>)) {
         framed(&mut self.out, |encoder| {
-            // Replies come in the order of the requests, so the id does not matter.
+            // Replies are in request order, so the xid does not matter.
             encoder.int(1).int(op);
             body(encoder);
         });
@@ -176,12 +175,12 @@ impl Session {
 
     async fn receive(&mut self) -> Result<(), Failure> {
         if self.stream.read_buf(&mut self.incoming).await? == 0 {
-            return Err("the server closes".into());
+            return Err("the server closed the connection".into());
         }
         Ok(())
     }
 
-    /// The next frame, if all of it was received.
+    /// The next frame, if it is complete.
     fn frame(&mut self) -> Result<Option<BytesMut>, Failure> {
         let Some((length, rest)) = self.incoming.split_first_chunk::<4>() else { return Ok(None) };
         let length = usize::try_from(i32::from_be_bytes(*length))?;
@@ -193,7 +192,7 @@ impl Session {
         Ok(Some(self.incoming.split_to(length)))
     }
 
-    /// The error of the next reply.
+    /// The error code of the next reply.
     async fn reply(&mut self) -> Result<i32, Failure> {
         loop {
             match self.frame()? {
@@ -203,8 +202,7 @@ impl Session {
         }
     }
 
-    /// Runs the clients. Each sends its next request as soon as the last one was answered. Returns how long
-    /// each answer took from `begin` on, in microseconds.
+    /// Runs the clients in a closed loop. Returns the latency of each reply after `begin`, in microseconds.
     async fn load(
         mut self,
         plan: &Plan,
@@ -214,15 +212,15 @@ impl Session {
     ) -> Result<Vec<u32>, Failure> {
         let end = begin + plan.measured;
         let mut next = number * 7919;
-        let mut asked = VecDeque::new();
+        let mut sent_at = VecDeque::new();
         let mut latencies = Vec::new();
         let mut idle = clients;
         while Instant::now() < end {
             let now = Instant::now();
             for _ in 0..std::mem::take(&mut idle) {
                 next = (next + 7919) % 1_000_003;
-                self.ask(plan, next % ZNODES);
-                asked.push_back(now);
+                self.send_request(plan, next % ZNODES);
+                sent_at.push_back(now);
             }
             self.flush().await?;
             if timeout_at(end.into(), self.receive()).await.is_err() {
@@ -231,9 +229,9 @@ impl Session {
             let now = Instant::now();
             while let Some(frame) = self.frame()? {
                 let error = error(&frame)?;
-                let since = asked.pop_front().ok_or("a reply to nothing")?;
+                let since = sent_at.pop_front().ok_or("unexpected reply")?;
                 if error != 0 {
-                    return Err(format!("a request fails with {error}").into());
+                    return Err(format!("a request failed with error {error}").into());
                 }
                 idle += 1;
                 if now >= begin && now < end {
@@ -244,7 +242,7 @@ impl Session {
         Ok(latencies)
     }
 
-    fn ask(&mut self, plan: &Plan, znode: usize) {
+    fn send_request(&mut self, plan: &Plan, znode: usize) {
         let path = path(znode);
         self.request(plan.op, |encoder| {
             encoder.string(&path);
@@ -257,14 +255,14 @@ impl Session {
     }
 }
 
-/// The error in a reply's header.
+/// The error code in a reply's header.
 fn error(frame: &[u8]) -> Result<i32, Failure> {
     let mut decoder = Decoder::new(frame);
     let (_, _) = (decoder.int()?, decoder.long()?);
     Ok(decoder.int()?)
 }
 
-/// Appends a frame and its length.
+/// Appends a length-prefixed frame.
 fn framed(out: &mut BytesMut, write: impl FnOnce(&mut Encoder<'_>)) {
     let start = out.len();
     let mut encoder = Encoder::new(out);

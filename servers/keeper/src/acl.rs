@@ -1,9 +1,8 @@
-//! Authentication, and the meaning of access control lists.
+//! Authentication and access control lists.
 //!
-//! Schemes: `world` (everybody), `auth` (the caller's own identities, which replace it when the list is set),
-//! `digest` (a user and a password), `ip` (an address or a network), `x509` (the subject of a client's
-//! certificate), `super` (may do everything). Source: the ZooKeeper Programmer's Guide, "ZooKeeper access
-//! control using ACLs".
+//! Schemes: `world` (everyone), `auth` (replaced by the caller's identities when the ACL is set), `digest`
+//! (user and password), `ip` (an address or a network), `x509` (the subject of a client certificate), `super`
+//! (all permissions). Source: the ZooKeeper Programmer's Guide, "ZooKeeper access control using ACLs".
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,40 +11,40 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sha1::{Digest, Sha1};
 
-use crate::wire::{Acl, AskedAcl, ErrorCode, Id, MAX_PACKET, permission};
+use crate::wire::{Acl, RequestedAcl, ErrorCode, Id, MAX_PACKET, permission};
 
-/// In a list of at most this length, each entry is compared with those before it.
+/// ACLs up to this length are deduplicated by pairwise comparison.
 const SHORT_LIST: usize = 8;
 
-/// The scheme of [`Subject::former`]. No stored list has it, and no client sees it.
-const FORMER_X509: &str = "x509, as the first release wrote it";
+/// The scheme of [`Subject::legacy`]. It appears in no stored ACL, and is hidden from clients.
+const LEGACY_X509: &str = "x509, as the first release wrote it";
 
-/// The subject of a client's certificate, which is the client's identity in the scheme `x509`.
+/// The subject of a client certificate: the client's identity in the `x509` scheme.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subject {
-    /// The spelling of ZooKeeper.
+    /// The subject in ZooKeeper's format.
     pub name: String,
-    /// The spelling of this server's first release, so that lists that it has stored still mean the same
+    /// The subject in the format of keeperd 0.1.0, so that ACLs stored by that release match the same
     /// clients.
-    pub former: String,
+    pub legacy: String,
 }
 
 impl Subject {
     /// The client's identities.
     pub fn ids(self) -> impl Iterator<Item = Id> {
-        let former = (self.former != self.name).then(|| Id::new(FORMER_X509, self.former));
-        std::iter::once(Id::new("x509", self.name)).chain(former)
+        let legacy = (self.legacy != self.name).then(|| Id::new(LEGACY_X509, self.legacy));
+        std::iter::once(Id::new("x509", self.name)).chain(legacy)
     }
 }
 
-/// The identities that the client may see.
-pub fn told(ids: &[Id]) -> impl Iterator<Item = &Id> {
-    ids.iter().filter(|id| id.scheme != FORMER_X509)
+/// The identities that are visible to the client.
+pub fn visible_ids(ids: &[Id]) -> impl Iterator<Item = &Id> {
+    ids.iter().filter(|id| id.scheme != LEGACY_X509)
 }
 
-/// Whether a list grants one of the permissions in `permission` to a caller with the identities `ids`.
+/// Whether an ACL grants one of the bits in `permission` to a caller with the identities `ids`.
 ///
-/// An empty list permits everything to everybody.
+/// An empty ACL grants everything to everyone.
 #[must_use]
 pub fn permits(acl: &[Acl], permission: i32, ids: &[Id]) -> bool {
     acl.is_empty()
@@ -53,20 +52,20 @@ pub fn permits(acl: &[Acl], permission: i32, ids: &[Id]) -> bool {
         || ids.iter().any(|id| id.scheme == "super")
 }
 
-/// Whether an entry of a list covers one of these identities.
+/// Whether an ACL entry matches one of these identities.
 fn covers(entry: &Id, ids: &[Id]) -> bool {
     match entry.scheme.as_str() {
         "world" => entry.id == "anyone",
         "digest" => ids.contains(entry),
-        "x509" => ids.iter().any(|id| matches!(&*id.scheme, "x509" | FORMER_X509) && id.id == entry.id),
+        "x509" => ids.iter().any(|id| matches!(&*id.scheme, "x509" | LEGACY_X509) && id.id == entry.id),
         "ip" => network(&entry.id).is_some_and(|network| {
-            ids.iter().any(|id| id.scheme == "ip" && id.id.parse().is_ok_and(|address| network.has(address)))
+            ids.iter().any(|id| id.scheme == "ip" && id.id.parse().is_ok_and(|address| network.contains(address)))
         }),
         _ => false,
     }
 }
 
-/// The addresses that begin with the same bits.
+/// An address prefix.
 struct Network {
     address: IpAddr,
     bits: u32,
@@ -84,8 +83,7 @@ fn network(text: &str) -> Option<Network> {
     Some(Network { address, bits })
 }
 
-/// Parses an IPv4 address. Like ZooKeeper and unlike the standard library, this accepts numbers that begin
-/// with zeros.
+/// Parses an IPv4 address. Like ZooKeeper and unlike the standard library, this accepts leading zeros.
 fn ipv4(text: &str) -> Option<Ipv4Addr> {
     let mut parts = text.split('.').map(|part| part.parse().ok());
     let address = Ipv4Addr::new(parts.next()??, parts.next()??, parts.next()??, parts.next()??);
@@ -93,7 +91,7 @@ fn ipv4(text: &str) -> Option<Ipv4Addr> {
 }
 
 impl Network {
-    fn has(&self, address: IpAddr) -> bool {
+    fn contains(&self, address: IpAddr) -> bool {
         match (self.address, address.to_canonical()) {
             (IpAddr::V4(ours), IpAddr::V4(theirs)) => {
                 (ours.to_bits() ^ theirs.to_bits()).checked_shr(32 - self.bits).unwrap_or(0) == 0
@@ -106,11 +104,11 @@ impl Network {
     }
 }
 
-/// The identities that a client proves with an `auth` request.
+/// The identities that an `auth` request adds.
 ///
-/// For the scheme `digest`, `auth` is `USER:PASSWORD`. A client whose digest is `super_digest` (`USER:HASH`)
-/// is also the super user. A client may name the schemes `ip` and `x509`, but its address and its
-/// certificate's subject are among its `known` identities anyway.
+/// For the `digest` scheme, `auth` is `USER:PASSWORD`. A client whose digest is `super_digest` (`USER:HASH`)
+/// also becomes the super user. The `ip` and `x509` schemes are accepted but add nothing: the address and the
+/// certificate subject are already in `known`.
 ///
 /// # Errors
 /// [`ErrorCode::AuthFailed`]: the scheme does not support authentication, or the credentials are wrong.
@@ -136,7 +134,7 @@ pub fn authenticate(
     }
 }
 
-/// The form of `USER:PASSWORD` in lists: `USER:` and the SHA-1 of the whole text in base 64.
+/// The form of `USER:PASSWORD` in ACLs: `USER:` and the Base64 SHA-1 of the whole string.
 #[must_use]
 pub fn digest(user_and_password: &str) -> String {
     let user = user_and_password.split_once(':').map_or(user_and_password, |(user, _)| user);
@@ -144,24 +142,24 @@ pub fn digest(user_and_password: &str) -> String {
     format!("{user}:{hash}")
 }
 
-/// The list that a znode gets if a caller with the identities `ids` asks for `asked`. Duplicates are removed,
-/// and each entry of the scheme `auth` is replaced by the caller's own identities. The scheme `x509` is known
-/// only if clients can show certificates.
+/// The ACL to store when a caller with the identities `ids` requests `requested` (ZooKeeper's `fixupACL`).
+/// Duplicates are removed, and each `auth` entry is replaced by the caller's identities. The `x509` scheme is
+/// valid only if clients can present certificates.
 ///
 /// # Errors
-/// [`ErrorCode::InvalidAcl`]: the list is empty, or would be longer than a packet can be; an entry is
-/// malformed, or says `auth` although the caller has not authenticated. [`ErrorCode::MarshallingError`]: a
-/// required part is null.
-pub fn fix(asked: &[AskedAcl], ids: &[Id], knows_x509: bool) -> Result<Vec<Acl>, ErrorCode> {
-    if asked.is_empty() {
+/// [`ErrorCode::InvalidAcl`]: the ACL is empty or would exceed the packet limit; an entry is malformed, or
+/// uses `auth` although the caller is not authenticated. [`ErrorCode::MarshallingError`]: a required field is
+/// null.
+pub fn fixup(requested: &[RequestedAcl], ids: &[Id], x509_enabled: bool) -> Result<Vec<Acl>, ErrorCode> {
+    if requested.is_empty() {
         return Err(ErrorCode::InvalidAcl);
     }
-    let (mut fixed, mut bytes) = (Vec::with_capacity(asked.len()), 0);
-    for entry in distinct(asked)? {
+    let (mut fixed, mut bytes) = (Vec::with_capacity(requested.len()), 0);
+    for entry in distinct(requested)? {
         let before = fixed.len();
         match entry.scheme.as_deref() {
             None => return Err(ErrorCode::InvalidAcl),
-            Some("x509") if !knows_x509 => return Err(ErrorCode::InvalidAcl),
+            Some("x509") if !x509_enabled => return Err(ErrorCode::InvalidAcl),
             Some("auth") => {
                 fixed.extend(
                     ids.iter()
@@ -187,16 +185,16 @@ pub fn fix(asked: &[AskedAcl], ids: &[Id], knows_x509: bool) -> Result<Vec<Acl>,
 
 /// The entries without duplicates.
 ///
-/// ZooKeeper compares an entry with each one before it: permissions, then schemes, then ids. It fails if it
-/// reaches a part of the entry that is null.
-fn distinct(asked: &[AskedAcl]) -> Result<Vec<&AskedAcl>, ErrorCode> {
-    if asked.len() <= SHORT_LIST && asked.iter().all(|entry| entry.scheme.is_some() && entry.id.is_some()) {
-        let is_new = |&(index, entry): &(usize, _)| !asked[..index].contains(entry);
-        return Ok(asked.iter().enumerate().filter(is_new).map(|(_, entry)| entry).collect());
+/// ZooKeeper compares an entry with each earlier one: permissions, then schemes, then ids. It fails if the
+/// comparison reaches a null field.
+fn distinct(requested: &[RequestedAcl]) -> Result<Vec<&RequestedAcl>, ErrorCode> {
+    if requested.len() <= SHORT_LIST && requested.iter().all(|entry| entry.scheme.is_some() && entry.id.is_some()) {
+        let is_new = |&(index, entry): &(usize, _)| !requested[..index].contains(entry);
+        return Ok(requested.iter().enumerate().filter(is_new).map(|(_, entry)| entry).collect());
     }
     let (mut permissions, mut schemes, mut seen) = (HashSet::new(), HashSet::new(), HashSet::new());
-    let mut distinct = Vec::with_capacity(asked.len());
-    for entry in asked {
+    let mut distinct = Vec::with_capacity(requested.len());
+    for entry in requested {
         let same_permissions = !permissions.insert(entry.permissions);
         let same_scheme = !schemes.insert((entry.permissions, &entry.scheme));
         if (entry.scheme.is_none() && same_permissions) || (entry.id.is_none() && same_scheme) {
@@ -217,19 +215,19 @@ fn valid<'a>(scheme: &str, id: Option<&'a str>) -> Result<&'a str, ErrorCode> {
     };
     let is_valid = match scheme {
         "world" => id == "anyone",
-        // The id has two parts. Java's `split` does not count empty parts at the end.
+        // The id has two parts. Java's `split` drops trailing empty parts.
         "digest" => id.trim_end_matches(':').bytes().filter(|byte| *byte == b':').count() == 1,
         "ip" => network(id).is_some(),
-        // A distinguished name. ZooKeeper parses it; here as there, a malformed one matches nobody.
+        // A distinguished name. ZooKeeper parses it; in both servers a malformed one matches no client.
         "x509" => id.contains('='),
         _ => false,
     };
     if is_valid { Ok(id) } else { Err(ErrorCode::InvalidAcl) }
 }
 
-/// The list as a caller with the identities `ids` sees it. Hashes of passwords are hidden, unless the caller
-/// may set the list. The caller's own certificate subject is spelled as in ZooKeeper. A caller that may
-/// neither read the znode nor set its list must not see the list at all.
+/// The ACL as shown to a caller with the identities `ids`. Password hashes are hidden unless the caller has
+/// the admin permission. The caller's own certificate subject is shown in ZooKeeper's format. Must not be
+/// shown to a caller with neither the read nor the admin permission.
 #[must_use]
 pub fn redacted(acl: &[Acl], ids: &[Id]) -> Vec<Acl> {
     let mut shown = acl.to_vec();
@@ -241,8 +239,8 @@ pub fn redacted(acl: &[Acl], ids: &[Id]) -> Vec<Acl> {
         }
     }
     let of = |scheme| ids.iter().find(move |id| id.scheme == scheme);
-    if let (Some(now), Some(former)) = (of("x509"), of(FORMER_X509)) {
-        let are_mine = |id: &&mut Id| id.scheme == "x509" && id.id == former.id;
+    if let (Some(now), Some(legacy)) = (of("x509"), of(LEGACY_X509)) {
+        let are_mine = |id: &&mut Id| id.scheme == "x509" && id.id == legacy.id;
         shown.iter_mut().map(|entry| &mut entry.id).filter(are_mine).for_each(|id| id.clone_from(now));
     }
     shown

@@ -1,14 +1,14 @@
-//! Arbitrary bytes into what clients send.
+//! Fuzzes the input from clients.
 
 use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 
-use crate::acl::{authenticate, fix, permits, redacted};
+use crate::acl::{authenticate, fixup, permits, redacted};
 use crate::config::settings::Time;
 use crate::jute::{Decoder, Encoder};
 use crate::path;
 use crate::wire::{
-    AskedAcl, ConnectRequest, Create, Id, MultiOp, ReadOp, Reconfig, Request, RequestError, SetWatches,
+    RequestedAcl, ConnectRequest, Create, Id, MultiOp, ReadOp, Reconfig, Request, RequestError, SetWatches,
     Write, op,
 };
 
@@ -99,7 +99,7 @@ fn requests() -> Vec<Vec<u8>> {
     all
 }
 
-fn acl_bytes(acl: &[AskedAcl]) -> usize {
+fn acl_bytes(acl: &[RequestedAcl]) -> usize {
     let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     acl.iter().map(|entry| length(&entry.scheme) + length(&entry.id)).sum()
 }
@@ -153,13 +153,13 @@ fn content(request: &Request) -> usize {
     }
 }
 
-/// A decoded request comes from the packet, and needs no more memory than a multiple of it.
+/// A decoded request holds only bytes of its packet, and its memory is proportional to the packet.
 #[test]
 fn request() {
     fuzz!(requests(), |case: &mut Case| {
         let packet = &case.bytes;
         let (decoded, taken) = peak_of(|| Request::decode(packet));
-        assert!(taken <= 48 * packet.len() + 512, "{} bytes took {taken}", packet.len());
+        assert!(taken <= 48 * packet.len() + 512, "{} bytes allocated {taken}", packet.len());
         let Ok((header, request)) = decoded else {
             assert!(packet.len() < 8, "there is a header");
             return;
@@ -185,7 +185,7 @@ fn connect_request() {
     };
     fuzz!(vec![connect(None), connect(Some(true)), connect(Some(false))], |case: &mut Case| {
         let (decoded, taken) = peak_of(|| ConnectRequest::decode(&case.bytes));
-        assert!(taken <= case.bytes.len() + 256, "{} bytes took {taken}", case.bytes.len());
+        assert!(taken <= case.bytes.len() + 256, "{} bytes allocated {taken}", case.bytes.len());
         let Ok(request) = decoded else { return };
         let again = encoded(|out| {
             let ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session, password, .. } =
@@ -193,14 +193,13 @@ fn connect_request() {
             out.int(*protocol_version).long(*last_zxid_seen).int(*timeout_ms).long(*session);
             out.buffer(Some(password));
         });
-        // No password may also be null, which is as long as an empty one.
+        // An absent password may also be null, which has the same length as an empty one.
         assert_eq!(again[..24], case.bytes[..24]);
         assert!(again.len() + usize::from(request.read_only.is_some()) <= case.bytes.len());
     });
 }
 
-/// A list that is taken permits something only to those that it names, and is no longer than what was asked
-/// for.
+/// An accepted ACL grants permissions only to the identities that it names, and its length is bounded.
 #[test]
 fn acl() {
     let list = |entries: &[(&str, &str)]| {
@@ -218,9 +217,9 @@ fn acl() {
     ];
     let me = [Id::new("ip", "10.1.2.3"), Id::new("digest", "u:hash")];
     fuzz!(samples, move |case: &mut Case| {
-        let Ok(asked) = Decoder::new(&case.bytes).vector(AskedAcl::decode) else { return };
-        let Ok(fixed) = fix(&asked, &me, true) else { return };
-        assert!(!fixed.is_empty() && fixed.len() <= asked.len() * me.len());
+        let Ok(requested) = Decoder::new(&case.bytes).vector(RequestedAcl::decode) else { return };
+        let Ok(fixed) = fixup(&requested, &me, true) else { return };
+        assert!(!fixed.is_empty() && fixed.len() <= requested.len() * me.len());
         assert!(permits(&fixed, 31, &[Id::new("super", "")]));
         let is_mine = permits(&fixed, 31, &me);
         assert!(is_mine || !permits(&fixed, 31, &me[..1]), "more identities permit no less");
@@ -237,14 +236,14 @@ fn authentication() {
         let (scheme, auth) = rest.split_at(usize::from(*length).min(rest.len()));
         let Ok(scheme) = std::str::from_utf8(scheme) else { return };
         let (ids, taken) = peak_of(|| authenticate(scheme, Some(auth), &[], Some("super:hash")));
-        assert!(taken <= 16 * auth.len() + 512, "{} bytes took {taken}", auth.len());
+        assert!(taken <= 16 * auth.len() + 512, "{} bytes allocated {taken}", auth.len());
         if let Ok(ids) = ids {
-            assert!(ids.iter().all(|id| id.scheme == "digest"), "nobody knows the super user's password");
+            assert!(ids.iter().all(|id| id.scheme == "digest"), "the super user's password cannot be guessed");
         }
     });
 }
 
-/// A valid path leads up to the root through valid ones.
+/// All ancestors of a valid path are valid, up to the root.
 #[test]
 fn znode_path() {
     let samples = texts(&["/", "/a", "/zookeeper/quota/a b/.c", "/é\u{d7ff}\u{f900}/..d"]);
@@ -254,7 +253,7 @@ fn znode_path() {
         while let Some(parent) = path::parent(at) {
             assert!(parent.len() < at.len());
             if is_valid {
-                path::validate(parent).expect("what is above is valid");
+                path::validate(parent).expect("an ancestor is valid");
                 let slash = if parent == path::ROOT { "" } else { "/" };
                 assert_eq!(format!("{parent}{slash}{}", path::name(at)), at);
             }

@@ -7,8 +7,8 @@ use thiserror::Error;
 /// Malformed bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum JuteError {
-    /// They end too early.
-    #[error("the record ends too early")]
+    /// The record is truncated.
+    #[error("the record is truncated")]
     Short,
     /// A length is negative.
     #[error("a length is negative")]
@@ -49,23 +49,23 @@ impl<'a> Decoder<'a> {
     /// Reads a boolean: 0 is false, and every other byte is true.
     ///
     /// # Errors
-    /// The record ends too early.
+    /// The record is truncated.
     pub fn boolean(&mut self) -> Result<bool, JuteError> {
         Ok(self.array::<1>()?[0] != 0)
     }
 
-    /// A 32-bit integer.
+    /// Reads a 32-bit integer.
     ///
     /// # Errors
-    /// The record ends too early.
+    /// The record is truncated.
     pub fn int(&mut self) -> Result<i32, JuteError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    /// A 64-bit integer.
+    /// Reads a 64-bit integer.
     ///
     /// # Errors
-    /// The record ends too early.
+    /// The record is truncated.
     pub fn long(&mut self) -> Result<i64, JuteError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn values_round_trip() {
         let mut out = BytesMut::new();
         Encoder::new(&mut out)
             .int(-7)
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_are_errors_and_take_no_memory() {
+    fn invalid_lengths_are_errors_and_allocate_nothing() {
         let lengths: [(i32, JuteError); 3] = [
             (-2, JuteError::NegativeLength),
             (i32::MIN, JuteError::NegativeLength),

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 /// The root.
 pub const ROOT: &str = "/";
-/// The tree of the server itself.
+/// The subtree reserved for the server.
 pub const SYSTEM: &str = "/zookeeper";
 /// The parent of the quotas.
 pub const QUOTA: &str = "/zookeeper/quota";
@@ -29,8 +29,8 @@ pub enum PathError {
     /// A name is `.` or `..`.
     #[error("a name in a path is relative")]
     Relative,
-    /// It has a control character, one of a private range, a special one, or one beyond the basic plane.
-    /// ZooKeeper sees the latter as two surrogates, which it forbids.
+    /// It has a control character, a private-use or special one, or one beyond the basic plane. ZooKeeper
+    /// sees the latter as two surrogates, which it forbids.
     #[error("a path has a character that is not allowed")]
     Character,
 }
@@ -74,7 +74,7 @@ const fn is_allowed(character: char) -> bool {
     )
 }
 
-/// The path of a znode's parent. The root and texts without a slash have none.
+/// The path of a znode's parent. The root and strings without a slash have none.
 #[must_use]
 pub fn parent(path: &str) -> Option<&str> {
     match path.rfind('/')? {
@@ -90,11 +90,11 @@ pub fn name(path: &str) -> &str {
     path.rfind('/').map_or(path, |slash| &path[slash + 1..])
 }
 
-/// The deepest path in an ordered set that equals `path` or is above it. `last_upto` returns the last path in
-/// the set that does not come after its argument.
+/// The deepest path in an ordered set that is `path` or one of its ancestors. `last_upto` returns the
+/// greatest path in the set that is not greater than its argument.
 ///
-/// This looks only at paths in the set, not at all ancestors of `path`, which may be very deep.
-pub fn deepest_above<'a>(path: &str, last_upto: impl Fn(&str) -> Option<&'a str>) -> Option<&'a str> {
+/// This visits only paths in the set, not all ancestors of `path`, which may be very deep.
+pub fn deepest_ancestor<'a>(path: &str, last_upto: impl Fn(&str) -> Option<&'a str>) -> Option<&'a str> {
     let mut upto = path;
     loop {
         let found = last_upto(upto)?;
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_valid_or_not_as_in_zookeeper() {
+    fn paths_are_validated_as_in_zookeeper() {
         let valid = [
             "/",
             "/a",
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_of_some_paths_above_another_is_found_without_a_look_at_all_that_are_above() {
+    fn the_deepest_ancestor_is_found_without_visiting_all_ancestors() {
         let names = ["", "!", "a", "a!", "ab", "b"];
         let mut paths: Vec<String> =
             vec!["/".to_owned(), "/a".to_owned(), "/a!".to_owned(), "/ab".to_owned()];
         for (one, other) in names.iter().flat_map(|one| names.iter().map(move |other| (one, other))) {
             paths.extend([format!("/{one}/{other}"), format!("/a/{one}/{other}")]);
         }
-        // All sets of three of them, strange ones too: a watch may name any.
+        // Small sets, including invalid paths: a watch may name any string.
         for path in paths.iter().filter(|path| validate(path).is_ok()) {
             for (index, third) in paths.iter().enumerate() {
                 let set: BTreeSet<&str> =
@@ -193,16 +193,16 @@ mod tests {
                     .filter(is_above)
                     .max_by_key(|one| one.len());
                 let looks = Cell::new(0);
-                let found = deepest_above(path, |upto| {
+                let found = deepest_ancestor(path, |upto| {
                     looks.set(looks.get() + 1);
                     set.range::<str, _>((Bound::Unbounded, Bound::Included(upto))).next_back().copied()
                 });
                 assert_eq!(found, expected, "{path:?} among {set:?}");
-                assert!(looks.get() <= set.len() + 1, "{} looks for {path:?} among {set:?}", looks.get());
+                assert!(looks.get() <= set.len() + 1, "{} lookups for {path:?} among {set:?}", looks.get());
             }
         }
         let (deep, looks) = ("/a".repeat(100_000), Cell::new(0));
-        let found = deepest_above(&deep, |upto| {
+        let found = deepest_ancestor(&deep, |upto| {
             looks.set(looks.get() + 1);
             ["/", "/a/0"].into_iter().rfind(|one| *one <= upto)
         });

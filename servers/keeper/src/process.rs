@@ -1,4 +1,4 @@
-//! Released names of what has moved to `quorumkv-server`.
+//! Compatibility: released names of items that now live in `quorumkv-server`.
 
 pub use quorumkv_server::command_line::{USAGE, arguments, fail, frugal_runtime, runtime};
 use quorumkv_server::logging;
@@ -6,14 +6,14 @@ pub use quorumkv_server::logging::LogFormat;
 pub use quorumkv_server::open_files::raise_file_limit;
 pub use quorumkv_server::settings::warn_of_variables;
 
-/// Logs to stderr from now on. If `filter` is a level, it applies to the crates in `own`. Those in `silent`
+/// Installs logging to stderr. If `filter` is a level, it applies to the crates in `own`. Those in `silent`
 /// then log nothing, and all others only warnings and errors.
 ///
 /// # Errors
 /// The filter is invalid.
 ///
 /// # Panics
-/// The process logs already.
+/// Logging is already installed.
 pub fn log_to_stderr(filter: &str, format: LogFormat, own: &[&str], silent: &[&str]) -> Result<(), String> {
     logging::log_to_stderr(crate::config::PROFILE.name, &directives(filter, own, silent), format)
 }

@@ -1,4 +1,4 @@
-//! The program `keeperd`.
+//! The `keeperd` program.
 
 use std::fmt::Display;
 
@@ -13,7 +13,7 @@ use crate::config::flags::Flags;
 use crate::config::{Config, PROFILE};
 use crate::server::Server;
 
-/// Open files besides connections: the log, snapshots, and those that libraries need.
+/// File descriptors reserved for the log, snapshots and libraries.
 const RESERVED_FILES: usize = 100;
 
 /// The program.

@@ -5,28 +5,28 @@ use quorumkv_protocol::{EntryId, NodeId};
 
 use crate::tree::Tree;
 
-/// The applied state. A clone shares what neither changes, so it takes no time.
+/// The applied state. Cloning takes constant time, because clones share structure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct State {
     /// Znodes and sessions.
     pub tree: Tree,
     /// The last applied entry.
     pub applied: EntryId,
-    /// The members after it.
+    /// The members as of that entry.
     pub members: Configuration,
 }
 
 impl State {
-    /// That of an ensemble which begins with these members.
+    /// The initial state of an ensemble with these members.
     #[must_use]
     pub fn first(members: Configuration) -> Self {
         Self { tree: Tree::new(), applied: EntryId::ZERO, members }
     }
 
-    /// Whether nobody but the server `me` belongs to the ensemble. One that joins it knows others first, and
-    /// not itself.
+    /// Whether the ensemble has no member but `me`. A joining server learns of the others before it learns of
+    /// itself.
     #[must_use]
-    pub fn is_alone(&self, me: NodeId) -> bool {
+    pub fn is_standalone(&self, me: NodeId) -> bool {
         self.members.members().all(|member| member.node == me)
     }
 }

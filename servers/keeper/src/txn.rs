@@ -1,7 +1,7 @@
 //! Transactions, and the results of applying them.
 //!
-//! A transaction says what the result is, not what was asked. Versions and names are already decided. So
-//! applying it decides nothing, cannot fail, and has the same result when it is done twice.
+//! A transaction records a result, not a request: versions and names are already determined. So applying it
+//! is deterministic and idempotent, and cannot fail.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,47 +14,46 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::wire::{Acl, EventKind, Stat};
 
-/// A change with its place in the order of all changes.
+/// A change with its position in the total order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Txn {
-    /// Its place: 1, 2, 3 …
+    /// Its position: 1, 2, 3 …
     pub zxid: i64,
-    /// The session that asked for it; 0 for the server itself.
+    /// The session that requested it; 0 for the server itself.
     pub session: i64,
-    /// When, in milliseconds since 1970.
+    /// Its time, in milliseconds since the Unix epoch.
     pub time_ms: i64,
     /// The change.
     pub change: Change,
 }
 
-/// A transaction as the log has it.
+/// A transaction as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Logged {
+pub struct LoggedTxn {
     /// The transaction.
     pub txn: Txn,
-    /// Whose request this is; `None` if the leader itself wanted it.
-    pub asked: Option<Asked>,
+    /// The request that caused it; `None` if the leader initiated it.
+    pub origin: Option<Origin>,
 }
 
-/// Names a client's request in the epoch of its leader.
+/// Identifies a client's request within its leader's epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Asked {
-    /// The way over which a server has asked its leader.
-    pub lane: u32,
-    /// Counts the requests of that way.
+pub struct Origin {
+    /// The forwarding link over which it reached the leader.
+    pub link: u32,
+    /// Its sequence number on that link.
     pub ticket: u64,
 }
 
-/// The data of a znode stays in memory of its own: a short one would otherwise keep all that was logged
-/// beside it.
-impl Parts for Logged {
+/// A znode's data has its own allocation: a short value would otherwise pin the whole log buffer.
+impl Parts for LoggedTxn {
     const ANY: bool = false;
 
     fn each_part(&mut self, _: impl FnMut(&mut Bytes)) {}
 }
 
-impl Payload for Logged {
-    /// The other parts of a transaction that do not fit the tree change nothing.
+impl Payload for LoggedTxn {
+    /// Any other field that does not match the tree makes the transaction a no-op.
     fn is_sound(&self) -> bool {
         self.txn.zxid > 0
     }
@@ -63,14 +62,14 @@ impl Payload for Logged {
 /// A change of the tree.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// The session of the transaction begins.
+    /// The transaction's session is created.
     CreateSession {
         /// Its timeout, in milliseconds.
         timeout_ms: i32,
         /// Its password.
         password: [u8; 16],
     },
-    /// The session of the transaction ends, and with it these ephemeral znodes.
+    /// The transaction's session is closed, and these ephemeral znodes are deleted.
     CloseSession {
         /// Their paths, in the order in which they are deleted.
         ephemerals: Vec<Arc<str>>,
@@ -114,10 +113,10 @@ pub enum Change {
     },
     /// Nothing changes: a version was checked.
     Check,
-    /// All of these. None of them is another `Multi`.
+    /// An atomic group of changes, none of which is another `Multi`.
     Multi(#[serde(deserialize_with = "flat")] Vec<Change>),
-    /// The client of the session has come to the server that asked, and is served by no other from now on.
-    /// This takes no number of its own.
+    /// The session has moved to the server that submitted this, and no other may serve it. This consumes no
+    /// zxid.
     ResumeSession {
         /// Its new timeout, in milliseconds.
         timeout_ms: i32,
@@ -130,11 +129,11 @@ thread_local! {
     static IN_MULTI: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Decodes changes, and refuses another [`Change::Multi`] among them. Nobody writes one, and deeply nested
-/// ones would overflow the stack.
+/// Decodes changes, and refuses a nested [`Change::Multi`]. None is ever written, and deep nesting would
+/// overflow the stack.
 fn flat<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Change>, D::Error> {
     if IN_MULTI.replace(true) {
-        return Err(D::Error::custom("a multi within another"));
+        return Err(D::Error::custom("nested multi"));
     }
     let changes = Vec::deserialize(deserializer);
     IN_MULTI.set(false);
@@ -159,22 +158,22 @@ impl Change {
     }
 }
 
-/// The kind of a znode, which decides how long it exists.
+/// The kind of a znode, which determines its lifetime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Owner {
     /// It exists until it is deleted.
     Nobody,
-    /// It ends with this session.
+    /// It is deleted with this session.
     Session(i64),
     /// It is a container.
     Container,
-    /// It expires when nothing has happened to it for this many milliseconds.
+    /// It expires when it has not been modified for this many milliseconds.
     Ttl(i64),
 }
 
 /// The result of applying a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The result for the caller.
     pub outcome: Outcome,
     /// The events for watchers, in order.
@@ -219,19 +218,19 @@ mod tests {
     use crate::wire::Id;
 
     #[test]
-    fn changes_within_changes_are_refused_however_many() {
+    fn nested_multis_are_refused_at_any_depth() {
         let nested = Change::Multi(vec![Change::Check, Change::Multi(vec![Change::Check])]);
         let bytes = postcard::to_allocvec(&nested).expect("it encodes");
         assert!(postcard::from_bytes::<Change>(&bytes).is_err());
         let deep = [[7, 1].repeat(100_000), vec![6]].concat();
         assert!(postcard::from_bytes::<Change>(&deep).is_err());
-        // The next is read as if nothing had been.
+        // The failure leaves no state behind.
         assert_eq!(postcard::from_bytes::<Change>(&[7, 1, 6]), Ok(Change::Multi(vec![Change::Check])));
     }
 
-    /// The log of an earlier version must be readable: a change is only ever added at the end of the list.
+    /// Logs of earlier versions must stay readable, so variants are only ever appended.
     #[test]
-    fn transactions_keep_their_form_in_the_log() {
+    fn the_encoding_of_transactions_is_stable() {
         let acl: Arc<[Acl]> = [Acl { permissions: 31, id: Id::new("digest", "u:h") }].into();
         let (path, data): (Arc<str>, _) = ("/a".into(), Some(Bytes::from_static(b"xy")));
         let create = |owner, data: Option<Bytes>| Change::Create {

@@ -14,7 +14,7 @@ fn keeperd(dir: &Path) -> Command {
     command
 }
 
-/// One that runs, and the address that it has printed.
+/// A running process, and the address that it printed.
 struct Running {
     child: Child,
     address: String,
@@ -42,7 +42,7 @@ impl Running {
         kill_process(pid, signal).expect("signalled");
     }
 
-    /// Ends it with a signal. Returns its exit code and its log.
+    /// Stops it with a signal. Returns its exit code and its log.
     fn end(mut self, signal: Signal) -> (Option<i32>, String) {
         self.send(signal);
         let mut log = String::new();
@@ -60,11 +60,11 @@ fn address(printed: &mut Lines<BufReader<ChildStdout>>) -> String {
 }
 
 fn output(command: &mut Command) -> Output {
-    command.output().expect("ended by itself")
+    command.output().expect("it exits")
 }
 
-/// The one line that it has said on stderr.
-fn complaint(output: &Output, code: i32) -> String {
+/// The single error line on stderr.
+fn error_line(output: &Output, code: i32) -> String {
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     let text = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<_> = text.lines().filter(|line| line.starts_with("keeperd: ")).collect();
@@ -73,21 +73,21 @@ fn complaint(output: &Output, code: i32) -> String {
 }
 
 #[test]
-fn signals_end_it_in_good_order() {
+fn signals_shut_it_down_gracefully() {
     for signal in [Signal::TERM, Signal::INT] {
         let dir = tempfile::tempdir().expect("a directory");
         let keeperd = Running::start(keeperd(dir.path()).args(["--4lw", "ruok"]));
         assert_eq!(keeperd.ask("ruok"), "imok");
         let (code, log) = keeperd.end(signal);
         assert_eq!(code, Some(0), "{log}");
-        for story in ["recovered", "listening", "started", "stopping", "stopped"] {
-            assert!(log.contains(story), "{story} is not in {log}");
+        for event in ["recovered", "listening", "started", "stopping", "stopped"] {
+            assert!(log.contains(event), "{event} is not in {log}");
         }
     }
 }
 
 #[test]
-fn a_request_that_is_too_long_is_logged() {
+fn an_oversized_request_is_logged() {
     let dir = tempfile::tempdir().expect("a directory");
     let keeperd = Running::start(&mut keeperd(dir.path()));
     // The first header announces 2 MiB.
@@ -99,9 +99,9 @@ fn a_request_that_is_too_long_is_logged() {
 }
 
 #[test]
-fn a_hangup_is_told_and_changes_nothing() {
+fn sighup_is_logged_and_ignored() {
     let dir = tempfile::tempdir().expect("a directory");
-    // Other programs call this level so.
+    // Other programs use this name for the level.
     let keeperd = Running::start(keeperd(dir.path()).args(["--4lw", "ruok", "--log", "warning"]));
     keeperd.send(Signal::HUP);
     assert_eq!(keeperd.ask("ruok"), "imok");
@@ -131,36 +131,36 @@ fn variables_and_files_are_settings_too() {
 #[test]
 fn usage_errors_are_one_line_and_exit_code_2() {
     let dir = tempfile::tempdir().expect("a directory");
-    let refused = |arguments: &[&str]| complaint(&output(keeperd(dir.path()).args(arguments)), 2);
+    let refused = |arguments: &[&str]| error_line(&output(keeperd(dir.path()).args(arguments)), 2);
     assert!(refused(&["--prot", "1"]).contains("--prot"));
     let soon = refused(&["--tick-time", "soon"]);
     assert!(soon.contains("--tick-time") && soon.contains("it is not a time"), "{soon}");
     assert!(refused(&["--host", "0.0.0.0"]).contains("--insecure"));
     assert!(refused(&["--log", "=="]).contains("is not a filter"));
     assert!(refused(&["--insecure=perhaps"]).contains("--insecure"));
-    assert!(!dir.path().join("data").exists(), "something was made before the settings were checked");
+    assert!(!dir.path().join("data").exists(), "the directory was created before the settings were validated");
 }
 
 #[test]
-fn what_prevents_a_start_is_one_line_and_exit_code_1() {
+fn startup_failures_are_one_line_and_exit_code_1() {
     let dir = tempfile::tempdir().expect("a directory");
     let running = Running::start(&mut keeperd(dir.path()));
-    assert!(complaint(&output(&mut keeperd(dir.path())), 1).contains("in use by another server"));
+    assert!(error_line(&output(&mut keeperd(dir.path())), 1).contains("in use by another server"));
     let port = running.address.rsplit(':').next().expect("a port").to_owned();
     let other = tempfile::tempdir().expect("a directory");
     let mut command = keeperd(other.path());
     let busy = output(command.args(["--port", &port]));
-    assert!(complaint(&busy, 1).contains("cannot listen on"), "{busy:?}");
+    assert!(error_line(&busy, 1).contains("cannot listen on"), "{busy:?}");
     assert_eq!(
         busy.stderr.split(|&byte| byte == b'\n').count(),
         2,
-        "a start that has failed is told once: {busy:?}"
+        "a failed start is reported once: {busy:?}"
     );
     assert_eq!(running.end(Signal::TERM).0, Some(0));
 }
 
 #[test]
-fn handshakes_that_fail_are_logged_with_a_bound() {
+fn failed_handshakes_are_logged_with_a_rate_limit() {
     let dir = tempfile::tempdir().expect("a directory");
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let (certificate, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
@@ -187,10 +187,10 @@ fn handshakes_that_fail_are_logged_with_a_bound() {
     assert!(mntr.contains("\nzk_outstanding_tls_handshake\t0\n"), "{mntr}");
     let (code, log) = running.end(Signal::TERM);
     assert_eq!(code, Some(0), "{log}");
-    let told: Vec<_> = log.lines().filter(|line| line.contains("the TLS handshake failed: ")).collect();
-    assert_eq!(told.len(), 10, "{log}");
-    assert!(told.iter().all(|line| line.contains("(the client does not speak TLS)")), "{log}");
+    let logged: Vec<_> = log.lines().filter(|line| line.contains("the TLS handshake failed: ")).collect();
+    assert_eq!(logged.len(), 10, "{log}");
+    assert!(logged.iter().all(|line| line.contains("(the client does not speak TLS)")), "{log}");
     // A connection is closed before that is logged, so the next one may be logged first.
-    let is_told = |client: &&String| told.iter().any(|line| line.contains(&format!("address={client} ")));
-    assert_eq!(clients.iter().filter(is_told).count(), 10, "{log}");
+    let is_logged = |client: &&String| logged.iter().any(|line| line.contains(&format!("address={client} ")));
+    assert_eq!(clients.iter().filter(is_logged).count(), 10, "{log}");
 }

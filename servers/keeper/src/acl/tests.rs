@@ -1,4 +1,4 @@
-//! Tests of valid ACLs, and of the permissions that they give.
+//! ACL validation and permission checks.
 
 use super::*;
 
@@ -6,12 +6,12 @@ fn acl(permissions: i32, scheme: &str, id: &str) -> Acl {
     Acl { permissions, id: Id::new(scheme, id) }
 }
 
-fn fixed(asked: Vec<Acl>, ids: &[Id]) -> Result<Vec<Acl>, ErrorCode> {
-    fix(&asked.into_iter().map(Into::into).collect::<Vec<_>>(), ids, true)
+fn fixed(requested: Vec<Acl>, ids: &[Id]) -> Result<Vec<Acl>, ErrorCode> {
+    fixup(&requested.into_iter().map(Into::into).collect::<Vec<_>>(), ids, true)
 }
 
 #[test]
-fn a_list_permits_what_an_entry_says_to_those_that_it_means() {
+fn an_acl_grants_permissions_to_matching_identities() {
     let me = [Id::new("ip", "10.1.2.3"), Id::new("digest", "u:hash")];
     let all = permission::ALL;
     let cases = [
@@ -32,7 +32,7 @@ fn a_list_permits_what_an_entry_says_to_those_that_it_means() {
 }
 
 #[test]
-fn addresses_are_matched_by_their_first_bits() {
+fn addresses_are_matched_by_prefix() {
     let cases = [
         ("10.1.2.3", "10.1.2.3", true),
         ("10.1.2.3", "10.1.2.4", false),
@@ -62,7 +62,7 @@ fn addresses_are_matched_by_their_first_bits() {
 
 /// The hashes are those of Apache ZooKeeper 3.8.
 #[test]
-fn a_password_becomes_an_identity_and_perhaps_the_super_user() {
+fn a_password_yields_a_digest_or_the_super_user() {
     let ours = "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=";
     let sup = "super:0bX78nEegDzJM3ju0iLBEJdWzjg=";
     let proven = |scheme, auth, sup| authenticate(scheme, auth, &[Id::new("ip", "::1")], sup);
@@ -83,7 +83,7 @@ fn a_password_becomes_an_identity_and_perhaps_the_super_user() {
 }
 
 #[test]
-fn a_list_is_checked_and_completed_before_a_znode_gets_it() {
+fn an_acl_is_validated_and_expanded() {
     let me =
         [Id::new("ip", "10.1.2.3"), Id::new("digest", "u:h"), Id::new("super", ""), Id::new("digest", "v:i")];
     assert_eq!(
@@ -120,22 +120,22 @@ fn a_list_is_checked_and_completed_before_a_znode_gets_it() {
     assert_eq!(fixed(vec![], &me), Err(ErrorCode::InvalidAcl));
 }
 
-/// As Apache ZooKeeper 3.8 answers.
+/// The expected results are those of Apache ZooKeeper 3.8.
 #[test]
-fn what_is_null_is_refused_where_it_is_looked_at() {
-    fn asked(permissions: i32, scheme: Option<&str>, id: Option<&str>) -> AskedAcl {
-        AskedAcl { permissions, scheme: scheme.map(Into::into), id: id.map(Into::into) }
+fn null_fields_are_refused_when_accessed() {
+    fn requested(permissions: i32, scheme: Option<&str>, id: Option<&str>) -> RequestedAcl {
+        RequestedAcl { permissions, scheme: scheme.map(Into::into), id: id.map(Into::into) }
     }
     let (invalid, malformed) = (Err(ErrorCode::InvalidAcl), Err(ErrorCode::MarshallingError));
     let me = [Id::new("digest", "u:h")];
     let mine = || Ok(vec![acl(31, "digest", "u:h")]);
-    let world = || asked(31, Some("world"), Some("anyone"));
-    let of = |scheme| asked(31, Some(scheme), None);
-    let nobody = |permissions| asked(permissions, None, None);
+    let world = || requested(31, Some("world"), Some("anyone"));
+    let of = |scheme| requested(31, Some(scheme), None);
+    let nobody = |permissions| requested(permissions, None, None);
     let cases = [
         (vec![of("auth")], mine()),
         (vec![nobody(31)], invalid.clone()),
-        (vec![asked(31, None, Some("anyone"))], invalid.clone()),
+        (vec![requested(31, None, Some("anyone"))], invalid.clone()),
         (vec![of("world")], malformed.clone()),
         (vec![of("digest")], malformed.clone()),
         (vec![of("ip")], malformed.clone()),
@@ -147,21 +147,21 @@ fn what_is_null_is_refused_where_it_is_looked_at() {
         (vec![nobody(31), world()], invalid.clone()),
         (vec![nobody(31), nobody(31)], malformed.clone()),
         (vec![of("auth"), of("auth")], malformed.clone()),
-        (vec![asked(31, Some("auth"), Some("x")), of("auth")], malformed.clone()),
+        (vec![requested(31, Some("auth"), Some("x")), of("auth")], malformed.clone()),
         (vec![of("x509"), of("digest")], invalid.clone()),
         (vec![of("digest"), of("x509")], malformed.clone()),
         (vec![world(), world(), of("world")], malformed),
     ];
     for (list, result) in cases {
-        assert_eq!(fix(&list, &me, false), result, "{list:?}");
+        assert_eq!(fixup(&list, &me, false), result, "{list:?}");
     }
-    assert_eq!(fix(&[of("auth")], &[], false), invalid);
-    let twice = vec![of("auth"), asked(31, Some("auth"), Some("x"))];
-    assert_eq!(fix(&twice, &me, false), Ok(vec![acl(31, "digest", "u:h"), acl(31, "digest", "u:h")]));
+    assert_eq!(fixup(&[of("auth")], &[], false), invalid);
+    let twice = vec![of("auth"), requested(31, Some("auth"), Some("x"))];
+    assert_eq!(fixup(&twice, &me, false), Ok(vec![acl(31, "digest", "u:h"), acl(31, "digest", "u:h")]));
 }
 
 #[test]
-fn hashes_are_shown_only_to_those_who_may_set_the_list() {
+fn hashes_require_the_admin_permission() {
     let list = [acl(permission::ALL, "digest", "u:h"), acl(permission::READ, "world", "anyone")];
     let hidden = vec![acl(permission::ALL, "digest", "u:x"), acl(permission::READ, "world", "anyone")];
     assert_eq!(redacted(&list, &[]), hidden);
@@ -169,10 +169,10 @@ fn hashes_are_shown_only_to_those_who_may_set_the_list() {
     assert_eq!(redacted(&list, &[Id::new("super", "")]), list);
 }
 
-/// The first release wrote `O=a=b`, and `EMAIL=` where ZooKeeper has a number.
+/// keeperd 0.1.0 wrote `O=a=b`, and `EMAIL=` where ZooKeeper writes an OID.
 #[test]
-fn lists_mean_a_certificate_in_both_spellings_and_show_it_in_zookeepers() {
-    let subject = |name: &str, former: &str| Subject { name: name.to_owned(), former: former.to_owned() };
+fn both_subject_formats_match_and_zookeepers_is_shown() {
+    let subject = |name: &str, legacy: &str| Subject { name: name.to_owned(), legacy: legacy.to_owned() };
     let me: Vec<Id> = subject("O=a\\=b", "O=a=b").ids().collect();
     let you: Vec<Id> = subject("O=b", "O=b").ids().collect();
     let all = permission::ALL;
@@ -184,17 +184,17 @@ fn lists_mean_a_certificate_in_both_spellings_and_show_it_in_zookeepers() {
         assert_eq!(redacted(list, &you), list);
     }
     assert_eq!(fixed(vec![acl(all, "auth", "")], &me), Ok(vec![new]));
-    assert_eq!(told(&me).collect::<Vec<_>>(), [&Id::new("x509", "O=a\\=b")]);
+    assert_eq!(visible_ids(&me).collect::<Vec<_>>(), [&Id::new("x509", "O=a\\=b")]);
     assert_eq!(you.len(), 1);
     assert!(!permits(&[acl(all, "digest", "O=a=b")], permission::READ, &me));
 }
 
 #[test]
-fn without_a_port_for_certificates_there_is_no_such_scheme() {
+fn the_x509_scheme_requires_a_tls_port() {
     let list = [acl(1, "x509", "CN=a").into()];
-    assert_eq!(fix(&list, &[], false), Err(ErrorCode::InvalidAcl));
-    assert_eq!(fix(&list, &[], true), Ok(vec![acl(1, "x509", "CN=a")]));
-    let null = [AskedAcl { permissions: 1, scheme: Some("x509".to_owned()), id: None }];
-    assert_eq!(fix(&null, &[], false), Err(ErrorCode::InvalidAcl));
-    assert_eq!(fix(&null, &[], true), Err(ErrorCode::MarshallingError));
+    assert_eq!(fixup(&list, &[], false), Err(ErrorCode::InvalidAcl));
+    assert_eq!(fixup(&list, &[], true), Ok(vec![acl(1, "x509", "CN=a")]));
+    let null = [RequestedAcl { permissions: 1, scheme: Some("x509".to_owned()), id: None }];
+    assert_eq!(fixup(&null, &[], false), Err(ErrorCode::InvalidAcl));
+    assert_eq!(fixup(&null, &[], true), Err(ErrorCode::MarshallingError));
 }

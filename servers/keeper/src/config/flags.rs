@@ -1,5 +1,5 @@
-//! The settings as users write them: flags, `KEEPERD_…` variables and the TOML file. All of them are optional
-//! here; the parent module checks them and adds the defaults.
+//! The raw settings: flags, `KEEPERD_…` variables and the TOML file. All are optional here; the parent module
+//! validates them and applies the defaults.
 
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
@@ -12,85 +12,85 @@ use super::PROFILE;
 
 /// A coordination server that any ZooKeeper client can use.
 ///
-/// Every flag has a variable (KEEPERD_PORT for --port) and a key in the file of --config (port = 2181). Flags
-/// win over variables, and variables over the file.
+/// Every flag has a variable (KEEPERD_PORT for --port) and a key in the --config file (port = 2181). Flags
+/// override variables, and variables override the file.
 #[derive(Args, Deserialize, Clone, Debug, Default)]
 #[command(after_help = EXAMPLE, mut_arg("config", |arg| arg.help("TOML file with any of these settings, or ZooKeeper's zoo.cfg")))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Flags {
-    /// TCP port for clients that use TLS; needs --tls-cert and --tls-key [default: none]
+    /// TCP port for TLS clients; requires --tls-cert and --tls-key [default: none]
     #[arg(long, value_name = "PORT")]
     pub secure_port: Option<u16>,
-    /// PEM file with the server's certificate, followed by the certificates of its issuers
+    /// PEM file with the server's certificate chain
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
     /// PEM file with the certificate's private key
     #[arg(long, value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// PEM file with the certificates of the issuers of client certificates; with it, TLS clients must show a
+    /// PEM file with the CA certificates for verifying clients; if set, TLS clients must present a
     /// certificate [default: none]
     #[arg(long, value_name = "FILE")]
     pub tls_client_ca: Option<PathBuf>,
-    /// Directory for the data of this server; created at its first start
+    /// Data directory; created at the first start
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// After a majority of the servers was lost for good: the directory of the one that is left with the most
-    /// data. A new ensemble begins with its data, in --data-dir, which must be empty; the others join it
+    /// Force a new ensemble after a permanent loss of quorum, from the directory of the most up-to-date
+    /// survivor. Its data is copied to --data-dir, which must be empty; the other servers then join
     #[arg(long, value_name = "DIR")]
     pub rescue: Option<PathBuf>,
-    /// Number of this server in the list of --servers [default: that in the file myid of --data-dir]
+    /// Id of this server in --servers [default: read from the file myid in --data-dir]
     #[arg(long, value_name = "N")]
     pub id: Option<u64>,
-    /// All servers of the ensemble, in ZooKeeper's syntax: the port for other servers stands first, that for
-    /// clients last [default: this server is alone]
+    /// All servers of the ensemble, in ZooKeeper's syntax: the peer port comes first, the client port last
+    /// [default: standalone]
     #[arg(long, value_name = "server.1=HOST:2888:3888;2181 …")]
     #[serde(deserialize_with = "listed")]
     pub servers: Option<String>,
-    /// Listen for other servers on all interfaces, not only at this server's address in --servers
+    /// Listen for peers on all interfaces, not only at this server's address in --servers
     #[arg(long)]
     pub quorum_listen_on_all_ips: Option<bool>,
-    /// Let the super user change the servers with `reconfig`
+    /// Allow the super user to change the membership with `reconfig`
     #[arg(long)]
     pub reconfig_enabled: Option<bool>,
-    /// Answer reads of clients that accept it while there is no leader
+    /// Serve read-only clients while there is no leader
     #[arg(long)]
     pub read_only_mode: Option<bool>,
     /// The unit of session timeouts [default: 2s]
     #[arg(long, value_name = "TIME")]
     pub tick_time: Option<Time>,
-    /// Shortest session timeout that a client gets [default: 2 ticks]
+    /// Minimum session timeout [default: 2 ticks]
     #[arg(long, value_name = "TIME")]
     pub min_session_timeout: Option<Time>,
-    /// Longest session timeout that a client gets [default: 20 ticks]
+    /// Maximum session timeout [default: 20 ticks]
     #[arg(long, value_name = "TIME")]
     pub max_session_timeout: Option<Time>,
-    /// The super user, who may do everything: a user and the digest of user and password, as in ZooKeeper
+    /// The super user, who bypasses ACLs: a user name and the digest of user and password, as in ZooKeeper
     /// [default: none]
     #[arg(long, value_name = "USER:HASH", hide_env_values = true)]
     pub super_digest: Option<String>,
-    /// Four-letter words that are answered, or * for all [default: srvr]
+    /// Enabled four-letter words, or * for all [default: srvr]
     #[arg(long = "4lw", value_name = "WORD,…")]
     #[serde(rename = "4lw", deserialize_with = "listed")]
     pub four_letter_words: Option<String>,
     /// Maximum number of connections from one address; 0 for no limit [default: 60]
     #[arg(long, value_name = "N")]
     pub max_client_cnxns: Option<usize>,
-    /// Longest request of a client, at most 8388608 [default: 1048575]
+    /// Maximum request size, at most 8388608 [default: 1048575]
     #[arg(long, value_name = "BYTES")]
     pub jute_maxbuffer: Option<u32>,
-    /// How often to look for empty containers and expired TTL znodes [default: 1min]
+    /// Interval between checks for empty containers and expired TTL znodes [default: 1min]
     #[arg(long, value_name = "TIME")]
     pub container_check_interval: Option<Time>,
-    /// Make a snapshot after this many transactions [default: 100000]
+    /// Take a snapshot after this many transactions [default: 100000]
     #[arg(long, value_name = "N")]
     pub snapshot_txns: Option<u64>,
-    /// Make a snapshot after this much log, in KiB [default: 65536]
+    /// Take a snapshot after this much log, in KiB [default: 65536]
     #[arg(long, value_name = "KIB")]
     pub snapshot_kib: Option<u64>,
-    /// Requests that add data are refused when the disk has less free space than this, in MiB [default: 128]
+    /// Refuse requests that add data when the free disk space is below this, in MiB [default: 128]
     #[arg(long, value_name = "MIB")]
     pub min_free_mib: Option<u64>,
-    /// The flags of all servers.
+    /// The flags common to all servers.
     #[command(flatten)]
     #[serde(skip)]
     pub common: CommonFlags,
@@ -115,7 +115,7 @@ impl CommandFactory for Flags {
 
 impl Parser for Flags {}
 
-/// Released builds had the common flags as fields of their own.
+/// In released builds, the common flags are direct fields.
 impl Deref for Flags {
     type Target = CommonFlags;
 

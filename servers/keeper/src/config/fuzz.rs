@@ -1,4 +1,4 @@
-//! Arbitrary text into the file of settings.
+//! Fuzzes the configuration file.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn settings_file() {
     fuzz!(texts(&[ALL, tls, odd]), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (flags, taken) = peak_of(|| settings::from_text::<Flags>(Path::new("keeperd.toml"), text));
-        assert!(taken <= 256 * text.len() + (64 << 10), "{} bytes took {taken}", text.len());
+        assert!(taken <= 256 * text.len() + (64 << 10), "{} bytes allocated {taken}", text.len());
         let Some(Config { server: config, .. }) =
             flags.ok().and_then(|flags| Config::from_flags(flags, Vec::new()).ok())
         else {

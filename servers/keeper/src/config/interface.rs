@@ -1,4 +1,4 @@
-//! The address for clients when `--host` is not given.
+//! The client address when `--host` is not given.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
@@ -6,8 +6,8 @@ use super::flags::Flags;
 use crate::ensemble;
 
 /// Sets the host at which ZooKeeper would listen: that of the server's own entry in the list, or all
-/// interfaces. Without `--insecure` only loopback is taken. The result is a warning if the operator expects
-/// otherwise.
+/// interfaces. Without `--insecure`, only loopback is allowed. Returns a warning if the operator would expect
+/// another address.
 pub(super) fn choose(
     flags: &mut Flags,
     ensemble: Option<&ensemble::Config>,
@@ -19,7 +19,7 @@ pub(super) fn choose(
     if flags.common.host.is_some() || !(is_listed || has_zoo_cfg) {
         return None;
     }
-    // Like Java's wildcard, `::` accepts both versions of IP. It is not the default, as IPv6 may be disabled.
+    // Like Java's wildcard, `::` accepts IPv4 and IPv6. It is not the default, as IPv6 may be disabled.
     let has_ipv6 =
         ensemble.is_some_and(|it| it.servers.0.values().any(|server| server.host.starts_with('[')));
     let host = address_of(named.unwrap_or(if has_ipv6 { "::" } else { "0.0.0.0" }));
@@ -30,13 +30,13 @@ pub(super) fn choose(
     }
     (named.is_some() || has_zoo_cfg).then(|| {
         format!(
-            "listening on 127.0.0.1, not on {host} as ZooKeeper would: add --insecure if the network is safe"
+            "listening on 127.0.0.1, not on {host} as ZooKeeper would: add --insecure if the network is trusted"
         )
     })
 }
 
-/// The IP address of a host as text, by preference one of version 4. A name without one is returned as it is,
-/// and refused later.
+/// Resolves a host to an IP address, preferring IPv4. An unresolvable name is returned unchanged, and refused
+/// later.
 pub(super) fn address_of(host: &str) -> String {
     let found = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
     let best = found.into_iter().flatten().min_by_key(SocketAddr::is_ipv6);

@@ -1,4 +1,4 @@
-//! The settings of keeperd, checked once at the start.
+//! The settings of keeperd, validated once at startup.
 
 pub mod flags;
 mod interface;
@@ -16,8 +16,8 @@ use quorumkv_server::logging::LogFormat;
 use quorumkv_server::settings::{Common, Profile, SettingError, Time, in_range, layered};
 use thiserror::Error;
 
-use crate::ensemble::{self, NoServers, Servers};
-use crate::server::{self, Limits, NoWord, Secure, Whitelist};
+use crate::ensemble::{self, ServerListError, Servers};
+use crate::server::{self, Limits, UnknownWord, TlsConfig, Whitelist};
 use crate::storage;
 use flags::Flags;
 
@@ -26,21 +26,21 @@ pub const PROFILE: Profile = Profile {
     name: "keeperd",
     port: 2181,
     max_connections: 50_000,
-    insecure_reason: "keeperd lets everybody in without encryption",
+    insecure_reason: "keeperd accepts unauthenticated, unencrypted connections",
 };
 
-/// The checked settings of keeperd.
+/// The validated settings of keeperd.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The settings of the server.
     pub server: server::Config,
-    /// The settings of all servers.
+    /// The settings common to all servers.
     pub common: Common,
-    /// The filter of the log, as in `common`.
+    /// The log filter, as in `common`.
     pub log: String,
-    /// The format of the log, as in `common`.
+    /// The log format, as in `common`.
     pub log_format: LogFormat,
-    /// Messages about settings that have no effect, to be logged at the start.
+    /// Warnings about settings that have no effect, to be logged at startup.
     pub warnings: Vec<String>,
 }
 
@@ -50,19 +50,19 @@ impl AsRef<Common> for Config {
     }
 }
 
-/// Why settings are refused.
+/// An invalid configuration.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// A setting that all servers have.
+    /// A common setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// `--data-dir` is missing.
     #[error(
-        "where should this server keep its data? give --data-dir DIR (or ZOO_DATA_DIR, or dataDir in zoo.cfg)"
+        "--data-dir is required (or ZOO_DATA_DIR, or dataDir in zoo.cfg)"
     )]
     NoDataDir,
-    /// A setting for TLS is given without another one that it needs.
-    #[error("--{given} needs --{missing} as well")]
+    /// A TLS setting is given without another that it requires.
+    #[error("--{given} requires --{missing}")]
     Tls {
         /// The given setting.
         given: &'static str,
@@ -72,33 +72,33 @@ pub enum ConfigError {
     /// Two ports are the same.
     #[error("--port and --secure-port are both {0}: they must differ")]
     SamePort(u16),
-    /// The port for health and metrics is that for clients.
-    #[error("--admin-port {0} is a port for clients already: give another")]
+    /// The admin port is also a client port.
+    #[error("--admin-port {0} is already a client port")]
     AdminPort(u16),
-    /// The shortest session timeout is above the longest.
+    /// The minimum session timeout exceeds the maximum.
     #[error("--min-session-timeout ({min:?}) is above --max-session-timeout ({max:?})")]
     SessionTimeouts {
-        /// The shortest.
+        /// The minimum.
         min: Duration,
-        /// The longest.
+        /// The maximum.
         max: Duration,
     },
     /// `--super-digest` is not a digest.
     #[error("--super-digest must be USER:HASH, where HASH is the Base64 of the SHA-1 of USER:PASSWORD")]
     SuperDigest,
-    /// `--servers` is not a list of servers.
+    /// `--servers` is malformed.
     #[error("--servers: {0}")]
-    Servers(#[from] NoServers),
+    Servers(#[from] ServerListError),
     /// One of `--id` and `--servers` is missing.
     #[error(
-        "an ensemble needs both --servers, with all its servers, and --id, the number of this one among them (or a file myid in its data directory)"
+        "an ensemble requires both --servers and --id (or a file myid in the data directory)"
     )]
     HalfEnsemble,
-    /// `--servers` does not have this server.
-    #[error("--id is {0}, and --servers has no server.{0}")]
+    /// `--servers` does not list this server.
+    #[error("--id is {0}, but --servers has no server.{0}")]
     NotListed(u64),
-    /// A setting of ZooKeeper has an invalid value.
-    #[error("{name} is {value:?}, and must be {expected}")]
+    /// A ZooKeeper setting has an invalid value.
+    #[error("{name} is {value:?}, but must be {expected}")]
     Value {
         /// The key, variable or file.
         name: String,
@@ -108,7 +108,7 @@ pub enum ConfigError {
         expected: &'static str,
     },
     /// The file `myid` cannot be read.
-    #[error("cannot read the number of this server from {path}: {source}")]
+    #[error("cannot read the server id from {path}: {source}")]
     MyId {
         /// The file.
         path: PathBuf,
@@ -117,15 +117,15 @@ pub enum ConfigError {
     },
     /// `--4lw` has an unknown word.
     #[error("--4lw: {0}")]
-    FourLetterWords(#[from] NoWord),
+    FourLetterWords(#[from] UnknownWord),
 }
 
 impl Config {
-    /// Settings from flags and variables, and from the file of `--config` where those say nothing.
-    /// ZooKeeper's own files and variables come last.
+    /// Reads the settings, in order of precedence: flags, variables, the `--config` file, and ZooKeeper's own
+    /// files and variables.
     ///
     /// # Errors
-    /// A setting is invalid. The message says in one line what to change.
+    /// A setting is invalid. The one-line message explains what to change.
     ///
     /// # Panics
     /// The matches are not those of [`Flags`].
@@ -142,9 +142,9 @@ impl Config {
             }
             Err(error) => return Err(error.into()),
         };
-        let zookeeper::Reading { is_configured, is_tls_only, mut warnings } =
+        let zookeeper::ImportedSettings { is_configured, is_tls_only, mut warnings } =
             zookeeper::apply(file, environment, &mut flags)?;
-        let ensemble = others(&flags)?;
+        let ensemble = ensemble_config(&flags)?;
         warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
         let mut config = Self::from_flags(flags, warnings)?;
         config.server.is_tls_only = is_tls_only;
@@ -152,8 +152,8 @@ impl Config {
     }
 
     fn from_flags(mut flags: Flags, warnings: Vec<String>) -> Result<Self, ConfigError> {
-        let ensemble = others(&flags)?;
-        let listed = ensemble.as_ref().and_then(|others| others.servers.0[&others.server].client_port);
+        let ensemble = ensemble_config(&flags)?;
+        let listed = ensemble.as_ref().and_then(|ensemble| ensemble.servers.0[&ensemble.server].client_port);
         flags.common.port = flags.common.port.or(listed);
         let common = PROFILE.check(&flags.common)?;
         let (log, log_format) = (common.log.clone(), common.log_format);
@@ -190,8 +190,7 @@ fn server_config(
     let min_free_mib = flags.min_free_mib.unwrap_or(128);
     in_range("min-free-mib", "0 to 1073741824", (0..=1 << 30).contains(&min_free_mib))?;
     let data_dir = flags.data_dir.ok_or(ConfigError::NoDataDir)?;
-    // The absolute path is valid anywhere, for `conf` and for the log. Only an empty path cannot be
-    // completed.
+    // `conf` and the log show the absolute path. Only an empty path cannot be made absolute.
     let data_dir = std::path::absolute(&data_dir).map_err(|_| ConfigError::NoDataDir)?;
     Ok(server::Config {
         host,
@@ -229,13 +228,13 @@ fn server_config(
 }
 
 fn limits(flags: &Flags, connections: usize) -> Result<Limits, SettingError> {
-    let usual = Limits::default();
-    let max_packet = flags.jute_maxbuffer.unwrap_or(usual.max_packet);
+    let defaults = Limits::default();
+    let max_packet = flags.jute_maxbuffer.unwrap_or(defaults.max_packet);
     in_range("jute-maxbuffer", "1024 to 8388608", (1024..=Limits::LARGEST_PACKET).contains(&max_packet))?;
-    Ok(Limits { connections, max_packet, ..usual })
+    Ok(Limits { connections, max_packet, ..defaults })
 }
 
-fn others(flags: &Flags) -> Result<Option<ensemble::Config>, ConfigError> {
+fn ensemble_config(flags: &Flags) -> Result<Option<ensemble::Config>, ConfigError> {
     let (server, servers) = match (flags.id, &flags.servers) {
         (None, None) => return Ok(None),
         (Some(server), Some(servers)) => (server, servers.parse::<Servers>()?),
@@ -253,14 +252,14 @@ fn time(flag: &'static str, time: Option<Time>) -> Result<Option<Duration>, Sett
     Ok(Some(time))
 }
 
-fn secure(flags: &Flags) -> Result<Option<Secure>, ConfigError> {
+fn secure(flags: &Flags) -> Result<Option<TlsConfig>, ConfigError> {
     let given = [
         ("secure-port", flags.secure_port.is_some()),
         ("tls-cert", flags.tls_cert.is_some()),
         ("tls-key", flags.tls_key.is_some()),
     ];
     match (flags.secure_port, &flags.tls_cert, &flags.tls_key) {
-        (Some(port), Some(certificate), Some(key)) => Ok(Some(Secure {
+        (Some(port), Some(certificate), Some(key)) => Ok(Some(TlsConfig {
             port,
             certificate: certificate.clone(),
             key: key.clone(),
@@ -275,7 +274,7 @@ fn secure(flags: &Flags) -> Result<Option<Secure>, ConfigError> {
     }
 }
 
-/// Checks that the hash is 20 bytes in base 64.
+/// Checks that the hash is 20 bytes in Base64.
 fn super_digest(text: String) -> Result<String, ConfigError> {
     let is_hash = |hash: &str| hash.len() == 28 && hash.ends_with('=');
     let is_digest = text.split_once(':').is_some_and(|(user, hash)| !user.is_empty() && is_hash(hash));

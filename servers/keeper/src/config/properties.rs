@@ -1,11 +1,11 @@
-//! The syntax of Java's property files, in which `zoo.cfg` is written.
+//! The syntax of Java properties files, which `zoo.cfg` uses.
 
 use std::collections::BTreeMap;
 
 /// Keys and their values.
 pub(super) type Properties = BTreeMap<String, String>;
 
-/// Parses a file. Any text is one, and the last value of a key counts.
+/// Parses a file. Any text is valid, and the last value of a key wins.
 pub(super) fn parse(text: &str) -> Properties {
     let mut properties = Properties::new();
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_separators_escapes_and_continued_lines_are_understood() {
+    fn comments_separators_escapes_and_continuation_lines_are_parsed() {
         let text = "# a=0\r\n ! b=0\r\n\r\na=1\r\n b : 2 \rc 3\nd=h\\:1\\:2\ne=x, \\\n   y\nf\na=4\ng=\\";
         let expected =
             [("a", "4"), ("b", "2"), ("c", "3"), ("d", "h:1:2"), ("e", "x, y"), ("f", ""), ("g", "")];

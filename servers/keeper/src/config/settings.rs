@@ -1,4 +1,4 @@
-//! Released names of what has moved to `quorumkv-server`.
+//! Compatibility: released names of items that now live in `quorumkv-server`.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use clap::{Arg, ArgMatches, Command};
 pub use quorumkv_server::settings::{NoTime, SettingError, Time, from_text, host, in_range, listed};
 use quorumkv_server::settings::{ServerFlags, layered_from};
 
-/// The settings from flags and variables, and from the file that `file` names where those say nothing.
+/// The settings from flags and variables, falling back to the file that `file` names.
 ///
 /// # Errors
-/// The file's.
+/// The file is unreadable or invalid.
 pub fn layered<F: ServerFlags>(
     matches: &ArgMatches,
     file: impl Fn(&F) -> Option<PathBuf>,

@@ -5,7 +5,7 @@ use quorumkv_server::logging::LogFormat;
 
 use super::flags::Flags;
 use super::{Config, ConfigError, PROFILE};
-use crate::server::{Secure, Whitelist};
+use crate::server::{TlsConfig, Whitelist};
 
 fn parse(arguments: &[&str]) -> Result<Config, ConfigError> {
     let matches = PROFILE.command::<Flags>().try_get_matches_from([&["keeperd"], arguments].concat());
@@ -13,7 +13,7 @@ fn parse(arguments: &[&str]) -> Result<Config, ConfigError> {
 }
 
 fn error(arguments: &[&str]) -> String {
-    parse(&[&["--data-dir", "d"], arguments].concat()).expect_err("settings that make no sense").to_string()
+    parse(&[&["--data-dir", "d"], arguments].concat()).expect_err("invalid settings").to_string()
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn the_command_line_is_well_formed() {
 }
 
 #[test]
-fn the_defaults_are_those_of_the_help_and_of_zookeeper() {
+fn the_defaults_match_the_help_and_zookeeper() {
     let config = parse(&["--data-dir", "d"]).expect("settings");
     let server = config.server;
     assert_eq!((server.host.to_string().as_str(), server.port), ("127.0.0.1", 2181));
@@ -37,7 +37,7 @@ fn the_defaults_are_those_of_the_help_and_of_zookeeper() {
 }
 
 #[test]
-fn flags_say_what_the_server_is_to_be() {
+fn flags_configure_the_server() {
     let digest = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
     let arguments = "--host 0.0.0.0 --insecure --port 0 --secure-port 2281 --tls-cert c.pem --tls-key k.pem --tls-client-ca a.pem \
         --tick-time 500ms --min-session-timeout 1s --max-session-timeout 1min --4lw ruok,mntr --max-client-cnxns 0 \
@@ -47,7 +47,7 @@ fn flags_say_what_the_server_is_to_be() {
         parse(&[&arguments[..], &["--data-dir", "d", "--super-digest", digest]].concat()).expect("settings");
     let server = config.server;
     assert_eq!((server.host.to_string().as_str(), server.port), ("0.0.0.0", 0));
-    let secure = Secure {
+    let secure = TlsConfig {
         port: 2281,
         certificate: "c.pem".into(),
         key: "k.pem".into(),
@@ -64,7 +64,7 @@ fn flags_say_what_the_server_is_to_be() {
 }
 
 #[test]
-fn flags_win_over_the_file() {
+fn flags_override_the_file() {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     writeln!(file, "port = 7000\ninsecure = true\ndata-dir = 'x'\n4lw = '*'\nmax-client-cnxns = 7")
         .expect("written");
@@ -78,7 +78,7 @@ fn flags_win_over_the_file() {
 }
 
 #[test]
-fn a_number_alone_is_a_time_in_milliseconds_as_in_zookeepers_file() {
+fn a_duration_without_a_unit_is_in_milliseconds() {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     writeln!(file, "tick-time = 3000\nmin-session-timeout = '4s'").expect("written");
     let path = file.path().to_str().expect("a path");
@@ -90,7 +90,7 @@ fn a_number_alone_is_a_time_in_milliseconds_as_in_zookeepers_file() {
 }
 
 #[test]
-fn yes_and_no_are_said_in_many_ways() {
+fn booleans_have_several_spellings() {
     for (word, is) in [("yes", true), ("1", true), ("on", true), ("TRUE", true), ("no", false), ("0", false)]
     {
         let flag = format!("--insecure={word}");
@@ -115,12 +115,12 @@ fn a_file_with_an_unknown_key_is_refused() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_a_remedy() {
+fn invalid_settings_are_refused_with_a_hint() {
     assert!(parse(&[]).expect_err("no directory").to_string().contains("--data-dir"));
     assert!(error(&["--host", "0.0.0.0"]).contains("--insecure"));
     assert!(error(&["--host", "here"]).contains("IP address"));
-    assert!(error(&["--secure-port", "2281"]).contains("--secure-port needs --tls-cert"));
-    assert!(error(&["--tls-client-ca", "a.pem"]).contains("--tls-client-ca needs --secure-port"));
+    assert!(error(&["--secure-port", "2281"]).contains("--secure-port requires --tls-cert"));
+    assert!(error(&["--tls-client-ca", "a.pem"]).contains("--tls-client-ca requires --secure-port"));
     let twice = ["--secure-port", "2181", "--tls-cert", "c", "--tls-key", "k"];
     assert!(error(&twice).contains("must differ"));
     assert!(error(&["--tick-time", "0s"]).contains("--tick-time"));
@@ -134,7 +134,7 @@ fn what_makes_no_sense_is_refused_with_a_remedy() {
 }
 
 #[test]
-fn a_list_in_the_file_is_written_either_way_and_zookeepers_own_file_is_told_from_ours() {
+fn toml_lists_have_two_forms_and_zoo_cfg_syntax_is_detected() {
     let with = |text: &str| {
         let mut file = tempfile::NamedTempFile::new().expect("a file");
         writeln!(file, "{text}").expect("written");

@@ -11,12 +11,12 @@ use super::settings::Time;
 use crate::ensemble::Servers;
 use crate::server::{Limits, Whitelist};
 
-/// Fills the flags that are not set. Returns warnings, which name each key that has no effect.
+/// Fills in the unset flags. Returns warnings that name each ignored key.
 pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<String>, ConfigError> {
     let (mut warnings, mut ignored, mut servers) = (Vec::new(), Vec::new(), Vec::new());
     for (key, text) in properties {
         let value = Value { key, text };
-        // System properties have this prefix, and can stand in the file without it.
+        // System properties have this prefix, which is optional in the file.
         match key.strip_prefix("zookeeper.").unwrap_or(key) {
             "tickTime" => fill(&mut flags.tick_time, value.time()?),
             "minSessionTimeout" => fill(&mut flags.min_session_timeout, value.time()?),
@@ -51,14 +51,14 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
     }
     warnings.extend(take_servers(&servers, properties, flags)?);
     if !ignored.is_empty() {
-        // Values are left out, because they may be passwords.
-        warnings.push(format!("these settings of ZooKeeper are ignored: {}", ignored.join(", ")));
+        // Values are omitted, because they may be passwords.
+        warnings.push(format!("these ZooKeeper settings are ignored: {}", ignored.join(", ")));
     }
     Ok(warnings)
 }
 
-/// As in ZooKeeper, a list of one server gives only the address for clients, unless `standaloneEnabled` is
-/// false. The result is a warning in that case.
+/// As in ZooKeeper, a list of one server supplies only the client address, unless `standaloneEnabled` is
+/// false. Returns a warning in that case.
 fn take_servers(
     lines: &[String],
     properties: &Properties,
@@ -95,7 +95,7 @@ fn words(text: &str, warnings: &mut Vec<String>) -> String {
     let (known, unknown): (Vec<_>, Vec<_>) = words.partition(|word| word.parse::<Whitelist>().is_ok());
     if !unknown.is_empty() {
         warnings
-            .push(format!("these four-letter words do not exist, and are ignored: {}", unknown.join(", ")));
+            .push(format!("ignoring unknown four-letter words: {}", unknown.join(", ")));
     }
     known.join(",")
 }
@@ -107,10 +107,10 @@ struct Value<'a> {
 
 impl Value<'_> {
     fn number<T: FromStr>(&self) -> Result<T, ConfigError> {
-        self.text.parse().map_err(|_| self.invalid("a number in its range"))
+        self.text.parse().map_err(|_| self.invalid("a number in the valid range"))
     }
 
-    /// ZooKeeper takes 0 or -1 for the default.
+    /// In ZooKeeper, 0 or -1 selects the default.
     fn positive<T: FromStr>(&self) -> Result<Option<T>, ConfigError> {
         if self.number::<i64>()? > 0 { self.number().map(Some) } else { Ok(None) }
     }
@@ -123,7 +123,7 @@ impl Value<'_> {
         self.text.to_ascii_lowercase().parse().map_err(|_| self.invalid("true or false"))
     }
 
-    /// Deployments set this far above their needs, so a value beyond the limit is lowered, not refused.
+    /// Deployments set this far above their needs, so a value beyond the limit is clamped, not refused.
     fn packet_limit(&self, warnings: &mut Vec<String>) -> Result<u32, ConfigError> {
         let bytes = match self.text.to_ascii_lowercase().strip_prefix("0x") {
             Some(hex) => u32::from_str_radix(hex, 16).map_err(|_| self.invalid("a number of bytes"))?,
@@ -131,7 +131,7 @@ impl Value<'_> {
         };
         let largest = Limits::LARGEST_PACKET;
         if bytes > largest {
-            warnings.push(format!("jute.maxbuffer is lowered from {bytes} to {largest}, the highest limit"));
+            warnings.push(format!("jute.maxbuffer is lowered from {bytes} to the maximum of {largest}"));
         }
         Ok(bytes.min(largest))
     }

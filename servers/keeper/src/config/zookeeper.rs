@@ -1,5 +1,5 @@
-//! The places where ZooKeeper has its settings: `zoo.cfg`, `myid`, and the variables of its official image.
-//! They supply only what keeperd's own settings leave open.
+//! ZooKeeper's sources of settings: `zoo.cfg`, `myid`, and the variables of its official image. They supply
+//! only what keeperd's own settings leave unset.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use super::settings::SettingError;
 use super::{ConfigError, zoo_cfg};
 use crate::ensemble::Servers;
 
-/// The image's variables, and the keys of `zoo.cfg` that they stand for.
+/// The image's variables, and the corresponding keys of `zoo.cfg`.
 const VARIABLES: [(&str, &str); 5] = [
     ("ZOO_DATA_DIR", "dataDir"),
     ("ZOO_TICK_TIME", "tickTime"),
@@ -21,10 +21,10 @@ const VARIABLES: [(&str, &str); 5] = [
     ("ZOO_4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
 ];
 
-/// The variables with options for the JVM. Later ones win, as in `zkServer.sh`.
+/// The variables with JVM options. Later ones win, as in `zkServer.sh`.
 const JVM_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
-/// The list of servers in Confluent's image, whose variables are not read.
+/// The server list in Confluent's image, whose variables are not supported.
 const CONFLUENT_SERVERS: &str = "ZOOKEEPER_SERVERS";
 const CONFLUENT_ID: &str = "ZOOKEEPER_SERVER_ID";
 
@@ -32,15 +32,15 @@ const CONFLUENT_ID: &str = "ZOOKEEPER_SERVER_ID";
 pub(super) type Environment = BTreeMap<String, String>;
 
 /// The result of reading ZooKeeper's settings.
-pub(super) struct Reading {
-    /// Whether there is a `zoo.cfg`, or variables in its place.
+pub(super) struct ImportedSettings {
+    /// Whether there is a `zoo.cfg`, or equivalent variables.
     pub(super) is_configured: bool,
-    /// Whether ZooKeeper would open no port without TLS.
+    /// Whether ZooKeeper would open no plaintext port.
     pub(super) is_tls_only: bool,
     pub(super) warnings: Vec<String>,
 }
 
-/// The variables of this process that concern ZooKeeper. Empty ones count as unset.
+/// The environment variables that concern ZooKeeper. Empty ones count as unset.
 pub(super) fn environment() -> Environment {
     let variables = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.trim().to_owned())));
@@ -63,8 +63,8 @@ pub(super) fn is_zoo_cfg(path: &Path) -> bool {
         && read(path).is_ok_and(|properties| properties.keys().any(is_typical))
 }
 
-/// The list of an ensemble in Confluent's variables. Applications use the same name for their connect string,
-/// whose servers have one port.
+/// The server list in Confluent's variables. Applications use the same name for their connect string, in
+/// which each server has only one port.
 fn confluent_list(environment: &Environment) -> Option<String> {
     let has_two_ports = |server: &str| {
         let after_ipv6 = server.rsplit_once(']').map_or(server, |(_, rest)| rest);
@@ -75,13 +75,12 @@ fn confluent_list(environment: &Environment) -> Option<String> {
         .then(|| list.clone())
 }
 
-/// Fills the flags that are not set. As in the image, a `zoo.cfg` takes the place of the variables for its
-/// keys.
+/// Fills in the unset flags. As in the image, a `zoo.cfg` supersedes the variables for its keys.
 pub(super) fn apply(
     file: Option<PathBuf>,
     mut environment: Environment,
     flags: &mut Flags,
-) -> Result<Reading, ConfigError> {
+) -> Result<ImportedSettings, ConfigError> {
     let in_folder = environment.remove("ZOO_CONF_DIR").map(|folder| Path::new(&folder).join("zoo.cfg"));
     let missing = in_folder.clone().filter(|in_folder| file.is_none() && !in_folder.exists());
     let (file, my_id) = (file.or(in_folder.filter(|_| missing.is_none())), environment.remove("ZOO_MY_ID"));
@@ -114,14 +113,14 @@ pub(super) fn apply(
     }
     if !environment.is_empty() {
         let names: Vec<_> = environment.into_keys().collect();
-        warnings.push(format!("these variables of ZooKeeper are ignored: {}", names.join(", ")));
+        warnings.push(format!("these ZooKeeper variables are ignored: {}", names.join(", ")));
     }
     if flags.servers.is_some() && flags.id.is_none() {
         let given = my_id.map(|text| id("ZOO_MY_ID", &text)).transpose()?;
         let stored = flags.data_dir.as_deref().map(stored_id).transpose()?.flatten();
         if stored.is_some() && given.is_some() && stored != given {
             warnings
-                .push("ZOO_MY_ID is ignored: the file myid in the data directory says otherwise".to_owned());
+                .push("ZOO_MY_ID is ignored: the file myid in the data directory overrides it".to_owned());
         }
         flags.id = stored.or(given).or(default_id);
     }
@@ -129,15 +128,15 @@ pub(super) fn apply(
     let is_tls_only = own.secure_port.is_none() && flags.secure_port.is_some() && !has_plain_port;
     if is_tls_only {
         warnings.push(
-            "secureClientPort is set without clientPort: the port without TLS is opened on loopback only"
+            "secureClientPort is set without clientPort: the plaintext port is opened on loopback only"
                 .to_owned(),
         );
     }
-    Ok(Reading { is_configured, is_tls_only, warnings })
+    Ok(ImportedSettings { is_configured, is_tls_only, warnings })
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.
-/// keeperd's `own` settings override both. Returns whether any of them names a port without TLS.
+/// keeperd's `own` settings override both. Returns whether any of them names a plaintext port.
 fn reconcile_with_list(own: &Flags, flags: &mut Flags) -> Result<bool, ConfigError> {
     let servers = flags.servers.as_deref().map(str::parse::<Servers>).transpose()?;
     let Some(entry) = servers.as_ref().zip(flags.id).and_then(|(servers, id)| servers.get(id)) else {
@@ -166,7 +165,7 @@ fn read(path: &Path) -> Result<Properties, SettingError> {
     Ok(properties::parse(&String::from_utf8_lossy(&bytes)))
 }
 
-/// Removes the variables that have a meaning, and returns the `zoo.cfg` that the image would write.
+/// Removes the supported variables, and returns the `zoo.cfg` that the image would generate.
 fn take_variables(environment: &mut Environment) -> Result<Properties, ConfigError> {
     let take = |(name, key): &(&str, &str)| Some(((*key).to_owned(), environment.remove(*name)?));
     let mut properties: Properties = VARIABLES.iter().filter_map(take).collect();
@@ -184,7 +183,7 @@ fn take_variables(environment: &mut Environment) -> Result<Properties, ConfigErr
     Ok(properties)
 }
 
-/// The number in the file `myid`, if the data directory has one.
+/// The id in the file `myid`, if the data directory has one.
 fn stored_id(data_dir: &Path) -> Result<Option<u64>, ConfigError> {
     let path = data_dir.join("myid");
     match fs::read_to_string(&path) {
@@ -195,7 +194,7 @@ fn stored_id(data_dir: &Path) -> Result<Option<u64>, ConfigError> {
 }
 
 fn id(name: &str, text: &str) -> Result<u64, ConfigError> {
-    let expected = "the number of this server";
+    let expected = "a server id";
     text.trim_start_matches('\u{feff}').trim().parse().map_err(|_| ConfigError::Value {
         name: name.to_owned(),
         value: text.to_owned(),

@@ -1,4 +1,4 @@
-//! Settings as a deployment of ZooKeeper has them.
+//! Settings taken from a ZooKeeper deployment.
 
 use std::fs;
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn a_zoo_cfg_and_myid_configure_a_server_and_ignored_keys_are_named() {
     for named in ["gtmk", "ignored: initLimit, ssl.keyStore.password\n", "--insecure"] {
         assert!(warnings.contains(named) && !warnings.contains("secret"), "{named}: {warnings}");
     }
-    Directory::open(data.path(), Options::default(), 2, false).expect("myid is no foreign file");
+    Directory::open(data.path(), Options::default(), 2, false).expect("myid is not a foreign file");
 
     let in_folder = [("ZOO_CONF_DIR", folder.path().to_str().expect("text")), ("ZOO_TICK_TIME", "9")];
     let Config { server, warnings, .. } = parse(&["--insecure", "--id", "3"], &in_folder).expect("settings");
@@ -56,7 +56,7 @@ fn a_zoo_cfg_and_myid_configure_a_server_and_ignored_keys_are_named() {
 }
 
 #[test]
-fn the_variables_of_the_image_configure_a_server_unless_flags_do() {
+fn image_variables_apply_unless_flags_override_them() {
     let variables = [
         ("ZOO_SERVERS", SERVERS),
         ("ZOO_MY_ID", "3"),
@@ -125,7 +125,7 @@ fn a_list_never_yields_a_standalone_server_silently() {
 }
 
 #[test]
-fn the_address_for_clients_is_the_one_that_zookeeper_would_choose() {
+fn the_client_address_matches_zookeepers_choice() {
     let with = |list: &str, extra: &str, more: &[&str]| {
         let arguments = [&["--data-dir", "d", "--insecure"], more].concat();
         parse(&arguments, &[("ZOO_SERVERS", list), ("ZOO_CFG_EXTRA", extra)]).map(|config| config.server)
@@ -144,7 +144,7 @@ fn the_address_for_clients_is_the_one_that_zookeeper_would_choose() {
 }
 
 #[test]
-fn details_of_the_settings_are_read_as_zookeeper_reads_them() {
+fn edge_cases_are_parsed_as_in_zookeeper() {
     let variables = [
         ("ZOO_SERVERS", SERVERS),
         ("ZOO_MY_ID", "\u{feff}2"),
@@ -169,7 +169,7 @@ fn a_connect_string_in_zookeeper_servers_is_ignored() {
 }
 
 #[test]
-fn a_protection_that_is_not_supported_has_its_own_warning() {
+fn an_unsupported_security_setting_has_its_own_warning() {
     let warnings = |extra: String| {
         parse(&["--data-dir", "d"], &[("ZOO_CFG_EXTRA", &extra)]).expect("settings").warnings.concat()
     };

@@ -1,22 +1,22 @@
-//! Answers the requests of each connection, in their order.
+//! Replies to the requests of each connection in FIFO order.
 
-use super::connection::{Answer, Item, Queued, Wanted};
-use super::lanes::Refused;
+use super::connection::{Decision, Item, QueuedRequest, LeaderOp};
+use super::forwarding::Refusal;
 use super::{ConnectionId, Keeper, reads};
 use crate::path::CONFIG;
 use crate::tree::{Node, Tree};
 use crate::txn::Outcome;
 use crate::wire::{Create, CreateKind, ErrorCode, MultiOp, OpResult, Reply, Write, op};
 
-/// The approximate number of bytes of answers between two flushes. The other answers wait for the next flush.
-const MAX_ANSWER_BYTES_PER_TURN: usize = 16 << 20;
+/// The approximate reply bytes per flush. Further replies wait for the next one.
+const MAX_REPLY_BYTES_PER_TURN: usize = 16 << 20;
 
-/// The cost of an answer besides its bytes.
-const ANSWER_COST: usize = 64;
+/// The fixed cost of a reply, in addition to its bytes.
+const REPLY_COST: usize = 64;
 
-/// The form of the reply to a change.
+/// The form of the reply to a write.
 #[derive(Debug)]
-pub(super) enum Shape {
+pub(super) enum ReplyShape {
     /// The path that was created.
     Path,
     /// The path and its stat.
@@ -25,11 +25,11 @@ pub(super) enum Shape {
     Plain,
     /// For a `multi`: the types of its results.
     Multi(Vec<i32>),
-    /// The list of servers, and its stat.
+    /// The server list, and its stat.
     Configuration,
 }
 
-impl Shape {
+impl ReplyShape {
     pub(super) fn of(write: &Write) -> Self {
         match write {
             Write::Create(Create { with_stat: false, .. }) => Self::Path,
@@ -40,7 +40,7 @@ impl Shape {
         }
     }
 
-    /// The reply, when the change is in the tree.
+    /// The reply, once the write is applied.
     fn reply(&self, outcome: Outcome, tree: &Tree) -> Reply {
         match (self, outcome) {
             (Self::Configuration, Outcome::Stat(stat)) => {
@@ -70,8 +70,8 @@ const fn result_type(multi_op: &MultiOp) -> i32 {
     }
 }
 
-/// The transaction in the header of a reply. This is the last one, except for replies that ZooKeeper sends
-/// before its request chain, which knows no transactions.
+/// The zxid in a reply's header: the last applied one, except in replies that ZooKeeper sends ahead of its
+/// request processors, where no zxid is known.
 const fn shown_zxid(op: i32, result: &Result<Reply, ErrorCode>, applied: i64) -> i64 {
     match (op, result) {
         (op::AUTH, _) => 0,
@@ -91,7 +91,7 @@ fn result(op: i32, outcome: Outcome) -> OpResult {
     }
 }
 
-impl Refused {
+impl Refusal {
     /// A failed `multi` has success in its header, and an error for each operation, unless it was malformed.
     fn result(self) -> Result<Reply, ErrorCode> {
         if self.results.is_empty() {
@@ -102,30 +102,30 @@ impl Refused {
 }
 
 impl Keeper {
-    /// Stores the result of a request in its place in the caller's queue.
+    /// Stores the result of a request in its slot of the caller's queue.
     pub(super) fn resolve(&mut self, id: ConnectionId, ticket: u64, zxid: i64, outcome: Outcome) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let seen = connection.seen;
-        let Some((wanted, answer)) = connection.asked(ticket) else { return };
-        let reply = match wanted {
-            Wanted::Write { shape, .. } => shape.reply(outcome, &self.state.tree),
-            Wanted::Begin(_) if zxid < seen => return self.turn_away(id),
-            Wanted::Begin(_) | Wanted::End => Reply::Empty,
+        let last_zxid_seen = connection.last_zxid_seen;
+        let Some((operation, decision)) = connection.submitted(ticket) else { return };
+        let reply = match operation {
+            LeaderOp::Write { shape, .. } => shape.reply(outcome, &self.state.tree),
+            LeaderOp::CreateSession(_) if zxid < last_zxid_seen => return self.refuse_client_ahead(id),
+            LeaderOp::CreateSession(_) | LeaderOp::CloseSession => Reply::Empty,
         };
-        *answer = Answer::Applied(reply);
+        *decision = Decision::Applied(reply);
     }
 
-    /// Adds an item at the end of a connection's queue, and answers it if it is the first.
-    pub(super) fn enqueue(&mut self, id: ConnectionId, queued: Queued) {
+    /// Appends an item to a connection's queue, and replies at once if it is at the head.
+    pub(super) fn enqueue(&mut self, id: ConnectionId, queued: QueuedRequest) {
         let applied = self.state.tree.last_zxid();
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let after = match &queued.item {
             Item::After { zxid, .. } => *zxid,
-            Item::Asked { answer: Answer::Refused(refused), .. } => refused.after,
-            Item::Asked { .. } | Item::Sync { .. } | Item::Read(_) => applied,
+            Item::Submitted { decision: Decision::Refused(refused), .. } => refused.after,
+            Item::Submitted { .. } | Item::Sync { .. } | Item::Read(_) => applied,
         };
         if after > applied {
-            // No other event would make this connection go on.
+            // No other event would wake this connection.
             self.waiting.entry(after).or_default().push(id);
         }
         connection.push(queued);
@@ -134,61 +134,61 @@ impl Keeper {
         }
     }
 
-    /// Answers the connections that only waited for this transaction.
+    /// Wakes the connections that were waiting for this transaction.
     pub(super) fn release(&mut self, zxid: i64) {
         for id in self.waiting.remove(&zxid).unwrap_or_default() {
             self.drain(id);
         }
     }
 
-    /// Answers the requests of a connection in order, as far as possible now.
+    /// Sends the replies of a connection that are ready, in order.
     pub(super) fn drain(&mut self, id: ConnectionId) {
         let applied = self.state.tree.last_zxid();
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while connection.is_ready(applied) {
-            if self.telling.is_some() || self.answered >= MAX_ANSWER_BYTES_PER_TURN || connection.is_full() {
+            if self.delivery.is_some() || self.reply_bytes >= MAX_REPLY_BYTES_PER_TURN || connection.is_full() {
                 self.full.insert(id);
                 return;
             }
-            let Some(Queued { asked, item }) = connection.pop() else { return };
+            let Some(QueuedRequest { meta, item }) = connection.pop() else { return };
             connection.mark(id, &mut self.dirty);
             let before = connection.out.len();
             let (zxid, result, is_last) = match item {
-                Item::Asked { wanted: Wanted::Begin(response), .. } => {
+                Item::Submitted { operation: LeaderOp::CreateSession(response), .. } => {
                     connection.connect_reply(&response);
                     continue;
                 }
-                // It may have waited for the answers before it, which have shown later transactions.
-                Item::Asked { answer: Answer::Applied(reply), wanted, .. } => {
-                    (applied, Ok(reply), matches!(wanted, Wanted::End))
+                // It may have waited behind earlier replies, which have revealed later transactions.
+                Item::Submitted { decision: Decision::Applied(reply), operation, .. } => {
+                    (applied, Ok(reply), matches!(operation, LeaderOp::CloseSession))
                 }
-                // Its client has never asked for that: an earlier attempt of it to come to another server has
-                // succeeded late.
-                Item::Asked {
-                    answer: Answer::Refused(Refused { code: ErrorCode::SessionMoved, .. }),
+                // The client does not expect this error: an earlier attempt of its own to move to another
+                // server has succeeded late.
+                Item::Submitted {
+                    decision: Decision::Refused(Refusal { code: ErrorCode::SessionMoved, .. }),
                     ..
                 } => {
-                    return self.leave(id);
+                    return self.close_connection(id);
                 }
-                Item::Asked { answer: Answer::Refused(refused), .. } => {
+                Item::Submitted { decision: Decision::Refused(refused), .. } => {
                     let result = refused.result();
-                    (shown_zxid(asked.op, &result, applied), result, false)
+                    (shown_zxid(meta.op, &result, applied), result, false)
                 }
-                Item::Asked { answer: Answer::Awaited, .. } => unreachable!("it is not ready"),
+                Item::Submitted { decision: Decision::Pending, .. } => unreachable!("the request is not ready"),
                 Item::Sync { path, .. } => (applied, Ok(Reply::Path(path.into())), false),
-                Item::After { result, last, .. } => (shown_zxid(asked.op, &result, applied), result, last),
+                Item::After { result, last, .. } => (shown_zxid(meta.op, &result, applied), result, last),
                 Item::Read(request) => {
                     let (state, settings, watches) = (&self.state, &self.settings, &mut self.watches);
                     (applied, reads::read(state, settings, watches, (id, connection), &request), false)
                 }
             };
-            connection.reply(asked.xid, zxid, &result);
-            self.answered += connection.out.len() - before + ANSWER_COST;
-            let latency_ms = connection.answered(&asked, zxid, self.now);
+            connection.reply(meta.xid, zxid, &result);
+            self.reply_bytes += connection.out.len() - before + REPLY_COST;
+            let latency_ms = connection.record_reply(&meta, zxid, self.now);
             self.latency.add(latency_ms);
-            self.measures.answered(asked.op, latency_ms, result.err());
+            self.metrics.record_reply(meta.op, latency_ms, result.err());
             if is_last {
-                return self.leave(id);
+                return self.close_connection(id);
             }
         }
     }

@@ -1,9 +1,9 @@
-//! Gets the requests of this server's clients decided: by this server if it leads, and else by the leader,
-//! over a lane.
+//! Submits the requests of this server's clients to the leader: directly if this server leads, otherwise over
+//! a forwarding link.
 //!
-//! When a server has applied the opening entry of another epoch, everything asked before has been applied as
-//! well, or never will be: along a log epochs never decrease. So what is left is asked again, in its order,
-//! and no client notices that there is another leader.
+//! Epochs never decrease along a log. So once a server has applied the opening entry of a new epoch, each
+//! earlier request has either been applied or never will be. The remaining ones are resubmitted in order,
+//! which makes a leader change invisible to clients.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
@@ -12,47 +12,46 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Epoch;
 
-use super::connection::{Answer, Item, Phase, Wanted};
-use super::lanes::{Ask, OWN, Refused, SELF, Tell, asked};
-use super::leader::{Deciding, Leader, Resumption};
+use super::connection::{Decision, Item, Phase, LeaderOp};
+use super::forwarding::{Forward, LOCAL_LINK, Refusal, SELF, LeaderReply, origin};
+use super::leader::{LeaderContext, Leader, SessionParams};
 use super::{ConnectionId, Keeper};
 use crate::wire::{Request, Write};
 
-/// The way to the leader, and what was asked over it.
+/// The forwarding link to the leader, and the requests in flight on it.
 #[derive(Debug, Default)]
-pub(super) struct Asks {
-    /// The epoch and the number of the last lane. Requests that were sent over it may yet be applied.
-    lane: Option<(Epoch, u32)>,
-    /// Whether that lane is open.
+pub(super) struct Forwarder {
+    /// The epoch and number of the latest link. Requests sent over it may still be applied.
+    link: Option<(Epoch, u32)>,
+    /// Whether that link is open.
     is_open: bool,
     ticket: u64,
-    /// Requests that were asked over the lane and neither applied nor refused, in their order.
-    asked: VecDeque<(u64, ConnectionId)>,
-    /// The messages that wait to be sent to the leader.
-    out: Vec<Ask>,
-    /// Sessions that were heard since the last report.
-    heard: BTreeSet<i64>,
-    /// Reports without an answer: when each was sent, and the sessions in it.
+    /// Submitted requests that are neither applied nor refused, in order.
+    in_flight: VecDeque<(u64, ConnectionId)>,
+    /// Messages waiting to be sent to the leader.
+    out: Vec<Forward>,
+    /// Sessions that were active since the last report.
+    touched: BTreeSet<i64>,
+    /// Unacknowledged reports: the number and send time of each, and its sessions.
     reports: VecDeque<(u64, u64, Vec<i64>)>,
 }
 
-impl Asks {
+impl Forwarder {
     /// Whether requests reach a leader.
     pub(super) const fn is_open(&self) -> bool {
         self.is_open
     }
 
-    /// The connection whose request this is, if it was asked over this lane. The request is not looked for
-    /// again.
-    pub(super) fn take(&mut self, epoch: Epoch, lane: u32, ticket: u64) -> Option<ConnectionId> {
-        if self.lane != Some((epoch, lane)) {
+    /// Removes a request from those in flight on this link, and returns its connection.
+    pub(super) fn take(&mut self, epoch: Epoch, link: u32, ticket: u64) -> Option<ConnectionId> {
+        if self.link != Some((epoch, link)) {
             return None;
         }
-        let index = self.asked.binary_search_by_key(&ticket, |&(ticket, _)| ticket).ok()?;
-        self.asked.remove(index).map(|(_, connection)| connection)
+        let index = self.in_flight.binary_search_by_key(&ticket, |&(ticket, _)| ticket).ok()?;
+        self.in_flight.remove(index).map(|(_, connection)| connection)
     }
 
-    pub(super) fn take_out(&mut self) -> Vec<Ask> {
+    pub(super) fn take_outgoing(&mut self) -> Vec<Forward> {
         mem::take(&mut self.out)
     }
 
@@ -69,96 +68,97 @@ impl Asks {
 }
 
 impl Keeper {
-    /// This server, as the leader, if it is one.
-    pub(super) fn deciding(&mut self) -> Option<Deciding<'_>> {
+    /// The leader's context, if this server is the leader.
+    pub(super) fn leader_context(&mut self) -> Option<LeaderContext<'_>> {
         let Self { leader, state, settings, now, .. } = self;
-        Some(Deciding { leader: leader.as_mut()?, state, settings, now: *now })
+        Some(LeaderContext { leader: leader.as_mut()?, state, settings, now: *now })
     }
 
-    /// Has a request decided. `write` is the one in its packet, if that is decoded already.
-    pub(super) fn ask(&mut self, id: ConnectionId, wanted: Wanted, write: Option<Write>) -> Item {
-        let ticket = self.asks.next_ticket();
-        let Self { connections, leader, state, settings, now, asks, .. } = self;
+    /// Submits a request to the leader. `write` is the content of its packet, if already decoded.
+    pub(super) fn submit(&mut self, id: ConnectionId, operation: LeaderOp, write: Option<Write>) -> Item {
+        let ticket = self.forwarder.next_ticket();
+        let Self { connections, leader, state, settings, now, forwarder, .. } = self;
         let Some(connection) = connections.get(&id) else {
-            return Item::Asked { ticket, wanted, answer: Answer::Awaited };
+            return Item::Submitted { ticket, operation, decision: Decision::Pending };
         };
         let session = connection.session().unwrap_or(0);
         let refused = if let Some(leader) = leader {
-            let mut deciding = Deciding { leader, state, settings, now: *now };
-            match &wanted {
-                Wanted::Write { packet, .. } => {
-                    let write = write.or_else(|| decoded(packet)).expect("it was decoded before");
-                    deciding.write(asked(OWN, ticket), session, &connection.ids, write)
+            let mut leader_context = LeaderContext { leader, state, settings, now: *now };
+            match &operation {
+                LeaderOp::Write { packet, .. } => {
+                    let write = write.or_else(|| decoded(packet)).expect("the packet was decoded before");
+                    leader_context.write(origin(LOCAL_LINK, ticket), session, &connection.ids, write)
                 }
-                Wanted::Begin(response) => deciding.begin(asked(OWN, ticket), response.into()),
-                Wanted::End => deciding.end(session, Some(asked(OWN, ticket))),
+                LeaderOp::CreateSession(response) => leader_context.create_session(origin(LOCAL_LINK, ticket), response.into()),
+                LeaderOp::CloseSession => leader_context.close_session(session, Some(origin(LOCAL_LINK, ticket))),
             }
-        } else if asks.is_open {
-            asks.out.push(match &wanted {
-                Wanted::Write { packet, .. } => {
-                    Ask::Write { ticket, session, ids: connection.ids.clone(), packet: packet.clone() }
+        } else if forwarder.is_open {
+            forwarder.out.push(match &operation {
+                LeaderOp::Write { packet, .. } => {
+                    Forward::Write { ticket, session, ids: connection.ids.clone(), packet: packet.clone() }
                 }
-                Wanted::Begin(response) => Ask::Begin {
+                LeaderOp::CreateSession(response) => Forward::CreateSession {
                     ticket,
                     session: response.session,
                     timeout_ms: response.timeout_ms,
                     password: response.password,
                 },
-                Wanted::End => Ask::End { ticket, session },
+                LeaderOp::CloseSession => Forward::CloseSession { ticket, session },
             });
             None
         } else {
-            return Item::Asked { ticket, wanted, answer: Answer::Awaited };
+            return Item::Submitted { ticket, operation, decision: Decision::Pending };
         };
-        let answer = match refused {
-            Some(refused) => Answer::Refused(refused),
+        let decision = match refused {
+            Some(refused) => Decision::Refused(refused),
             None => {
-                asks.asked.push_back((ticket, id));
-                Answer::Awaited
+                forwarder.in_flight.push_back((ticket, id));
+                Decision::Pending
             }
         };
-        Item::Asked { ticket, wanted, answer }
+        Item::Submitted { ticket, operation, decision }
     }
 
-    /// Has a client resume its session, if that lives.
-    pub(super) fn ask_to_resume(&mut self, id: ConnectionId, resumption: Resumption) {
-        let is_alone = self.is_alone();
+    /// Asks the leader to resume a client's session.
+    pub(super) fn submit_resume(&mut self, id: ConnectionId, params: SessionParams) {
+        let is_standalone = self.is_standalone();
         let steady_ms = self.now.steady_ms;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.confirmed_ms = steady_ms;
-        let ticket = self.asks.next_ticket();
-        if let Some(mut deciding) = self.deciding() {
-            let refused = deciding.resume(asked(OWN, ticket), resumption, is_alone);
-            let after = deciding.leader.last_zxid();
-            if is_alone || refused.is_some() {
-                return self.resumed(id, resumption, refused.is_none(), after);
+        let ticket = self.forwarder.next_ticket();
+        if let Some(mut leader_context) = self.leader_context() {
+            let refused = leader_context.resume(origin(LOCAL_LINK, ticket), params, is_standalone);
+            let after = leader_context.leader.last_zxid();
+            if is_standalone || refused.is_some() {
+                return self.resumed(id, params, refused.is_none(), after);
             }
-        } else if self.asks.is_open {
-            let Resumption { session, timeout_ms, password } = resumption;
-            self.asks.out.push(Ask::Resume { ticket, session, timeout_ms, password });
+        } else if self.forwarder.is_open {
+            let SessionParams { session, timeout_ms, password } = params;
+            self.forwarder.out.push(Forward::Resume { ticket, session, timeout_ms, password });
         } else {
             return;
         }
-        self.asks.asked.push_back((ticket, id));
-        mutant!(ResumesInThePast => self.resumed(id, resumption, true, i64::MAX));
+        self.forwarder.in_flight.push_back((ticket, id));
+        mutant!(ResumesInThePast => self.resumed(id, params, true, i64::MAX));
     }
 
-    /// The opening entry of an epoch is applied. Earlier requests that are not applied by now never will be.
+    /// Handles the applied opening entry of an epoch. Earlier requests that are not applied by now never will
+    /// be.
     pub(super) fn epoch_opened(&mut self, epoch: Epoch) {
         self.opened = epoch;
-        if self.asks.lane.is_some_and(|(before, _)| before < epoch) {
-            self.asks.lane = None;
-            self.asks.asked.clear();
-            self.asks.close();
+        if self.forwarder.link.is_some_and(|(before, _)| before < epoch) {
+            self.forwarder.link = None;
+            self.forwarder.in_flight.clear();
+            self.forwarder.close();
             self.leader = None;
         }
         let last = self.state.tree.last_zxid();
         for connection in self.connections.values_mut() {
-            connection.sees = connection.sees.min(last);
+            connection.read_barrier = connection.read_barrier.min(last);
             for queued in &mut connection.queue {
                 match &mut queued.item {
                     Item::After { zxid, .. } => *zxid = (*zxid).min(last),
-                    Item::Asked { answer, .. } => answer.forget_after(last),
+                    Item::Submitted { decision, .. } => decision.void_refusal_after(last),
                     Item::Sync { .. } | Item::Read(_) => {}
                 }
             }
@@ -166,15 +166,15 @@ impl Keeper {
         for id in mem::take(&mut self.waiting).into_values().flatten() {
             self.drain(id);
         }
-        match (self.elected, self.welcome) {
+        match (self.elected, self.accepted_link) {
             (Some(elected), _) if elected == epoch => self.become_leader(),
-            (_, Some((of, lane))) if of == epoch => self.enter(lane),
+            (_, Some((of, link))) if of == epoch => self.use_link(link),
             _ => {}
         }
     }
 
-    /// This server's epoch is established.
-    pub(super) fn elected(&mut self, epoch: Epoch) {
+    /// Handles the establishment of this server's epoch.
+    pub(super) fn on_elected(&mut self, epoch: Epoch) {
         self.elected = Some(epoch);
         if self.opened == epoch {
             self.become_leader();
@@ -182,100 +182,99 @@ impl Keeper {
     }
 
     fn become_leader(&mut self) {
-        let is_alone = self.is_alone();
-        let leader = Leader::new(&self.state.tree, &self.settings, self.now, is_alone);
+        let is_standalone = self.is_standalone();
+        let leader = Leader::new(&self.state.tree, &self.settings, self.now, is_standalone);
         self.leader = Some(leader);
-        self.asks.lane = None;
-        self.enter(OWN);
+        self.forwarder.link = None;
+        self.use_link(LOCAL_LINK);
     }
 
-    /// This server leads no more.
-    pub(super) fn stood_down(&mut self) {
+    /// Handles the loss of leadership.
+    pub(super) fn on_step_down(&mut self) {
         self.elected = None;
         if self.leader.take().is_some() {
-            self.asks.close();
+            self.forwarder.close();
         }
     }
 
-    /// The leader of this epoch has opened a lane.
-    pub(super) fn welcomed(&mut self, epoch: Epoch, lane: u32) {
-        self.welcome = Some((epoch, lane));
+    /// Handles a link that the leader of this epoch has accepted.
+    pub(super) fn on_link_opened(&mut self, epoch: Epoch, link: u32) {
+        self.accepted_link = Some((epoch, link));
         if self.opened == epoch {
-            self.enter(lane);
+            self.use_link(link);
         }
     }
 
-    /// The lane to the leader has ended.
-    pub(super) fn lane_lost(&mut self) {
-        self.welcome = None;
+    /// Handles the loss of the link to the leader.
+    pub(super) fn on_link_lost(&mut self) {
+        self.accepted_link = None;
         if self.leader.is_none() {
-            self.asks.close();
+            self.forwarder.close();
         }
     }
 
-    /// There is a way to the leader of the epoch whose opening entry was applied last. Asks everything that
-    /// is left.
-    fn enter(&mut self, lane: u32) {
-        let same_leader = mutant!(LaneAskedAgain => false, else self.asks.lane.is_some());
+    /// Starts using a link to the leader of the last opened epoch, and resubmits all outstanding requests.
+    fn use_link(&mut self, link: u32) {
+        let same_leader = mutant!(LaneAskedAgain => false, else self.forwarder.link.is_some());
         if same_leader {
-            // Nobody can tell what became of what was asked over a lane that broke while its leader went on.
-            let asked = mem::take(&mut self.asks.asked);
-            asked.into_iter().for_each(|(_, id)| self.leave(id));
+            // If a link broke while its leader stayed in office, the outcome of its requests is unknown.
+            let in_flight = mem::take(&mut self.forwarder.in_flight);
+            in_flight.into_iter().for_each(|(_, id)| self.close_connection(id));
         }
-        self.asks.lane = Some((self.opened, lane));
-        self.asks.is_open = true;
+        self.forwarder.link = Some((self.opened, link));
+        self.forwarder.is_open = true;
         self.leaderless_since_ms = None;
         for id in self.all_connections() {
-            self.ask_again(id);
+            self.resubmit(id);
         }
     }
 
-    /// Asks what a connection has asked before without an answer.
-    fn ask_again(&mut self, id: ConnectionId) {
+    /// Resubmits the outstanding requests of a connection.
+    fn resubmit(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match connection.phase {
-            Phase::Resuming(resumption) => return self.ask_to_resume(id, resumption),
-            // Its client comes again, and can write then.
-            Phase::ReadOnly => return self.leave(id),
-            Phase::Fresh | Phase::Attached(_) | Phase::Leaving => {}
+            Phase::Resuming(params) => return self.submit_resume(id, params),
+            // The client reconnects, and can then write.
+            Phase::ReadOnly => return self.close_connection(id),
+            Phase::New | Phase::Attached(_) | Phase::Closing => {}
         }
         if let Some(session) = connection.session() {
-            // A new leader does not know yet who serves it.
-            self.heard(session);
+            // A new leader does not know yet which server owns the session.
+            self.touch(session);
         }
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if connection.has_overtaken() {
-            // The refusal of a request was lost, and a later one was carried out: the order is gone.
-            return self.leave(id);
+        if connection.is_out_of_order() {
+            // A refusal was lost and a later request was executed, so FIFO order cannot be preserved.
+            return self.close_connection(id);
         }
         let queue = mem::take(&mut connection.queue);
-        let mut asked = VecDeque::with_capacity(queue.len());
+        let mut requeued = VecDeque::with_capacity(queue.len());
         for mut queued in queue {
             if mutant!(NotAskedAgain => false, else true)
-                && let Item::Asked { wanted, answer: Answer::Awaited, .. } = queued.item
+                && let Item::Submitted { operation, decision: Decision::Pending, .. } = queued.item
             {
-                queued.item = self.ask(id, wanted, None);
-                if let Item::Asked { answer: Answer::Refused(Refused { after, .. }), .. } = queued.item
+                queued.item = self.submit(id, operation, None);
+                if let Item::Submitted { decision: Decision::Refused(Refusal { after, .. }), .. } = queued.item
                     && after > self.state.tree.last_zxid()
                 {
                     self.waiting.entry(after).or_default().push(id);
                 }
             }
-            asked.push_back(queued);
+            requeued.push_back(queued);
         }
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.queue = asked;
+            connection.queue = requeued;
         }
         self.drain(id);
     }
 
-    /// The leader has said something.
-    pub(super) fn told(&mut self, tell: Tell) {
-        match tell {
-            Tell::Refused { ticket, refused } => self.refused(ticket, refused),
-            Tell::Heard { report, moved, age_ms } => {
+    /// Handles a message from the leader.
+    pub(super) fn on_leader_reply(&mut self, reply: LeaderReply) {
+        match reply {
+            LeaderReply::Refused { ticket, refused } => self.on_refused(ticket, refused),
+            LeaderReply::Touched { report, moved, age_ms } => {
                 while let Some((_, sent_ms, sessions)) =
-                    self.asks.reports.pop_front_if(|(number, ..)| *number <= report)
+                    self.forwarder.reports.pop_front_if(|(number, ..)| *number <= report)
                 {
                     let served = sessions.into_iter().filter(|session| !moved.contains(session));
                     self.confirm(served, sent_ms.saturating_sub(age_ms));
@@ -284,7 +283,7 @@ impl Keeper {
         }
     }
 
-    /// The leader has known at this moment that these sessions live.
+    /// Records that the leader knew these sessions to be alive at this time.
     fn confirm(&mut self, sessions: impl Iterator<Item = i64>, at_ms: u64) {
         for session in sessions {
             let connection = self.attached.get(&session).and_then(|id| self.connections.get_mut(id));
@@ -294,20 +293,20 @@ impl Keeper {
         }
     }
 
-    pub(super) fn refused(&mut self, ticket: u64, refused: Refused) {
-        let Some((epoch, lane)) = self.asks.lane else { return };
-        let Some(id) = self.asks.take(epoch, lane, ticket) else { return };
+    pub(super) fn on_refused(&mut self, ticket: u64, refused: Refusal) {
+        let Some((epoch, link)) = self.forwarder.link else { return };
+        let Some(id) = self.forwarder.take(epoch, link, ticket) else { return };
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let after = refused.after;
-        if let Phase::Resuming(resumption) = connection.phase {
-            return self.resumed(id, resumption, false, after);
+        if let Phase::Resuming(params) = connection.phase {
+            return self.resumed(id, params, false, after);
         }
-        if let Some((Wanted::Begin(_), _)) = connection.asked(ticket) {
-            // Another session has this id: the client asks for a new one again.
-            return self.leave(id);
+        if let Some((LeaderOp::CreateSession(_), _)) = connection.submitted(ticket) {
+            // The session id is taken, so the client has to request a new session.
+            return self.close_connection(id);
         }
-        if let Some((_, answer)) = connection.asked(ticket) {
-            *answer = Answer::Refused(refused);
+        if let Some((_, decision)) = connection.submitted(ticket) {
+            *decision = Decision::Refused(refused);
         }
         if after > self.state.tree.last_zxid() {
             self.waiting.entry(after).or_default().push(id);
@@ -315,62 +314,62 @@ impl Keeper {
         self.drain(id);
     }
 
-    /// A server has said something over its lane to this one, which leads.
-    pub(super) fn asked(&mut self, lane: u32, ask: Ask) {
+    /// Handles a message that a follower has forwarded to this leader.
+    pub(super) fn on_forward(&mut self, link: u32, forward: Forward) {
         let age_ms = self.now.steady_ms.saturating_sub(self.lease_ms);
         let now = self.now;
-        let Some(mut deciding) = self.deciding() else { return };
-        // It may come late, over a lane that has ended since.
-        let Some(server) = deciding.leader.at(lane) else { return };
-        let (ticket, refused) = match ask {
-            Ask::Write { ticket, session, ids, packet } => {
+        let Some(mut leader_context) = self.leader_context() else { return };
+        // It may arrive late, over a link that has since been closed.
+        let Some(server) = leader_context.leader.server_of(link) else { return };
+        let (ticket, refused) = match forward {
+            Forward::Write { ticket, session, ids, packet } => {
                 let Some(write) = decoded(&packet) else { return };
-                (ticket, deciding.write(asked(lane, ticket), session, &ids, write))
+                (ticket, leader_context.write(origin(link, ticket), session, &ids, write))
             }
-            Ask::Begin { ticket, session, timeout_ms, password } => {
-                (ticket, deciding.begin(asked(lane, ticket), Resumption { session, timeout_ms, password }))
+            Forward::CreateSession { ticket, session, timeout_ms, password } => {
+                (ticket, leader_context.create_session(origin(link, ticket), SessionParams { session, timeout_ms, password }))
             }
-            Ask::Resume { ticket, session, timeout_ms, password } => {
-                let resumption = Resumption { session, timeout_ms, password };
-                (ticket, deciding.resume(asked(lane, ticket), resumption, false))
+            Forward::Resume { ticket, session, timeout_ms, password } => {
+                let params = SessionParams { session, timeout_ms, password };
+                (ticket, leader_context.resume(origin(link, ticket), params, false))
             }
-            Ask::End { ticket, session } => (ticket, deciding.end(session, Some(asked(lane, ticket)))),
-            Ask::Heard { report, sessions } => {
-                let is_elsewhere = |session: &i64| !deciding.leader.heard(server, *session, now);
+            Forward::CloseSession { ticket, session } => (ticket, leader_context.close_session(session, Some(origin(link, ticket)))),
+            Forward::Touch { report, sessions } => {
+                let is_elsewhere = |session: &i64| !leader_context.leader.touch(server, *session, now);
                 let moved = sessions.into_iter().filter(is_elsewhere).collect();
-                return self.tells.push((lane, Tell::Heard { report, moved, age_ms }));
+                return self.leader_replies.push((link, LeaderReply::Touched { report, moved, age_ms }));
             }
         };
-        self.tells.extend(refused.map(|refused| (lane, Tell::Refused { ticket, refused })));
+        self.leader_replies.extend(refused.map(|refused| (link, LeaderReply::Refused { ticket, refused })));
     }
 
-    /// A session's client was heard.
-    pub(super) fn heard(&mut self, session: i64) {
+    /// Records activity of a session.
+    pub(super) fn touch(&mut self, session: i64) {
         match &mut self.leader {
             Some(leader) => {
-                leader.heard(SELF, session, self.now);
+                leader.touch(SELF, session, self.now);
             }
             None => {
-                self.asks.heard.insert(session);
+                self.forwarder.touched.insert(session);
             }
         }
     }
 
-    /// Tells the leader which sessions were heard.
+    /// Reports the active sessions to the leader.
     pub(super) fn report(&mut self) {
-        if !self.asks.is_open || self.leader.is_some() || self.asks.heard.is_empty() {
+        if !self.forwarder.is_open || self.leader.is_some() || self.forwarder.touched.is_empty() {
             return;
         }
-        let report = self.asks.next_ticket();
-        let mut sessions: Vec<i64> = mem::take(&mut self.asks.heard).into_iter().collect();
-        // Another server may serve it since.
+        let report = self.forwarder.next_ticket();
+        let mut sessions: Vec<i64> = mem::take(&mut self.forwarder.touched).into_iter().collect();
+        // The session may have moved to another server.
         sessions.retain(|session| self.attached.contains_key(session));
-        self.asks.out.push(Ask::Heard { report, sessions: sessions.clone() });
-        self.asks.reports.push_back((report, self.now.steady_ms, sessions));
+        self.forwarder.out.push(Forward::Touch { report, sessions: sessions.clone() });
+        self.forwarder.reports.push_back((report, self.now.steady_ms, sessions));
     }
 }
 
-/// The change that a client's packet asks for.
+/// The write in a client's packet.
 fn decoded(packet: &Bytes) -> Option<Write> {
     match Request::decode(packet) {
         Ok((_, Ok(Request::Write(write)))) => Some(write),

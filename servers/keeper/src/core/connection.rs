@@ -1,4 +1,4 @@
-//! A client's connection: its unanswered requests, and the bytes to send.
+//! A client connection: its outstanding requests, and the bytes to send.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -6,111 +6,110 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::ConnectionId;
-use super::answers::Shape;
-use super::lanes::Refused;
-use super::leader::Resumption;
-use super::out::Out;
+use super::replies::ReplyShape;
+use super::forwarding::Refusal;
+use super::leader::SessionParams;
+use super::send_buffer::SendBuffer;
 use crate::wire::{ConnectResponse, ErrorCode, Id, Reply, Request, encode_reply, framed};
 
 /// The state of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    /// The client has not asked for a session yet.
-    Fresh,
-    /// The client wants to resume a session, and the leader has not said yet whether that lives.
-    Resuming(Resumption),
+    /// The client has not requested a session yet.
+    New,
+    /// The client is resuming a session, and the leader has not confirmed it yet.
+    Resuming(SessionParams),
     /// The connection serves this session, or will as soon as that is committed.
     Attached(i64),
     /// The client reads without a leader: see [`read_only`](super::read_only).
     ReadOnly,
     /// The connection is about to be closed. Its requests are ignored.
-    Leaving,
+    Closing,
 }
 
-/// An unanswered request, in the order of the requests.
+/// An outstanding request.
 #[derive(Debug)]
 pub(super) enum Item {
-    /// Something that only the leader decides.
-    Asked {
-        /// Names the request on the lane over which it was asked last.
+    /// A request that only the leader can decide.
+    Submitted {
+        /// Identifies the request on the link over which it was last submitted.
         ticket: u64,
         /// The request.
-        wanted: Wanted,
+        operation: LeaderOp,
         /// Its outcome.
-        answer: Answer,
+        decision: Decision,
     },
-    /// The client wants to see everything that was committed before.
+    /// A `sync`: the client must see everything that was committed before it.
     Sync {
-        /// Names the request.
+        /// Identifies the request.
         number: u64,
-        /// The path to answer with.
+        /// The path to reply with.
         path: String,
-        /// Whether the state is as fresh as that by now.
+        /// Whether the applied state has caught up.
         is_fresh: bool,
     },
-    /// An answer that depends on everything up to this transaction. So it must not be sent before that is
-    /// committed.
+    /// A reply that depends on all transactions up to `zxid`, and so must wait until that is committed.
     After {
         /// The transaction.
         zxid: i64,
-        /// The answer.
+        /// The reply.
         result: Result<Reply, ErrorCode>,
-        /// Whether the connection is closed after the answer.
+        /// Whether the connection is closed after the reply.
         last: bool,
     },
-    /// A read, which is done when its turn comes.
+    /// A read, executed when it reaches the head of the queue.
     Read(Request),
 }
 
-/// A request to the leader. It can be asked again.
+/// An operation for the leader, retained so that it can be resubmitted.
 #[derive(Debug)]
-pub(super) enum Wanted {
-    /// A change.
+pub(super) enum LeaderOp {
+    /// A write.
     Write {
         /// The form of the reply.
-        shape: Shape,
+        shape: ReplyShape,
         /// The request as the client sent it.
         packet: Bytes,
     },
-    /// A new session, with the answer to its client.
-    Begin(ConnectResponse),
-    /// The end of the session.
-    End,
+    /// Creates a session. Holds the response for the client.
+    CreateSession(ConnectResponse),
+    /// Closes the session.
+    CloseSession,
 }
 
-/// The outcome of a request.
+/// The leader's decision on a request.
 #[derive(Debug)]
-pub(super) enum Answer {
-    /// That is not known yet.
-    Awaited,
+pub(super) enum Decision {
+    /// Not known yet.
+    Pending,
     /// Its transaction is applied, with this result.
     Applied(Reply),
-    /// It changes nothing.
-    Refused(Refused),
+    /// It was refused, and changes nothing.
+    Refused(Refusal),
 }
 
-impl Answer {
-    /// Transactions after this one never come: a refusal that depends on one is void.
-    pub(super) fn forget_after(&mut self, last: i64) {
-        if let Self::Refused(refused) = self
+impl Decision {
+    /// Transactions after `last` will never be committed, so a refusal that depends on one is void.
+    pub(super) fn void_refusal_after(&mut self, last: i64) {
+        if let Self::Refusal(refused) = self
             && refused.after > last
         {
-            // Its content is dropped with the connection's queue at the latest.
-            *self = Self::Awaited;
+            // The request is pending again, and will be resubmitted.
+            *self = Self::Pending;
         }
     }
 }
 
-impl From<&ConnectResponse> for Resumption {
+impl From<&ConnectResponse> for SessionParams {
     fn from(response: &ConnectResponse) -> Self {
         let ConnectResponse { session, timeout_ms, password, .. } = *response;
         Self { session, timeout_ms, password }
     }
 }
 
-/// The data of a request that its reply needs.
+/// The fields of a request that its reply needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct RequestMeta {
     pub(super) xid: i32,
     pub(super) op: i32,
     pub(super) received_ms: u64,
@@ -118,10 +117,10 @@ pub(super) struct Asked {
     pub(super) bytes: usize,
 }
 
-/// An [`Item`], with the data that its reply needs.
+/// An [`Item`] with its metadata.
 #[derive(Debug)]
-pub(super) struct Queued {
-    pub(super) asked: Asked,
+pub(super) struct QueuedRequest {
+    pub(super) meta: RequestMeta,
     pub(super) item: Item,
 }
 
@@ -134,31 +133,30 @@ pub(super) struct Connection {
     pub(super) ids: Vec<Id>,
     /// Random bytes: the password of a new session.
     pub(super) entropy: [u8; 16],
-    pub(super) queue: VecDeque<Queued>,
-    /// Reads of this connection wait until everything up to this transaction is applied. It includes the
-    /// requests of the same session over an earlier connection. They must not take effect after this
-    /// connection has seen that they had none.
-    pub(super) sees: i64,
-    /// The last transaction that the client had seen when it came.
-    pub(super) seen: i64,
+    pub(super) queue: VecDeque<QueuedRequest>,
+    /// Reads wait until this transaction is applied. That covers the session's requests on earlier
+    /// connections, which must not take effect after this connection has observed their absence.
+    pub(super) read_barrier: i64,
+    /// The last zxid that the client had seen when it connected.
+    pub(super) last_zxid_seen: i64,
     /// The session's timeout, in milliseconds.
     pub(super) timeout_ms: i32,
-    /// The byte about read-only servers in the answer to the client's first packet, if it gets one.
+    /// The read-only flag for the connect response, if the client expects one.
     pub(super) read_only: Option<bool>,
-    /// When the leader has certainly known, as far as this server has heard, that the session lives.
+    /// The latest time at which the leader is known to have considered the session alive.
     pub(super) confirmed_ms: u64,
     /// The bytes of the queued requests.
     pub(super) queued_bytes: usize,
-    pub(super) out: Out,
-    /// Whether the connection is in the list of those with something to send.
+    pub(super) out: SendBuffer,
+    /// Whether the connection is in the list of those with pending output.
     pub(super) is_dirty: bool,
     pub(super) statistics: Statistics,
 }
 
-/// The statistics of a connection in the four-letter words.
+/// The statistics of a connection, for the four-letter words.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Statistics {
-    /// When it was opened, in milliseconds since 1970.
+    /// When it was opened, in milliseconds since the Unix epoch.
     pub opened_ms: i64,
     /// Packets received.
     pub received: u64,
@@ -166,26 +164,26 @@ pub struct Statistics {
     pub sent: u64,
     /// The last operation answered.
     pub last_op: i32,
-    /// Its transaction id.
+    /// Its xid.
     pub last_xid: i32,
-    /// The zxid that it was answered with.
+    /// The zxid of its reply.
     pub last_zxid: i64,
-    /// When that was, in milliseconds since 1970.
+    /// The time of that reply, in milliseconds since the Unix epoch.
     pub last_response_ms: i64,
-    /// How long the last request took.
+    /// The latency of the last request.
     pub last_latency_ms: u64,
-    /// How long requests took.
+    /// The latency of all requests.
     pub latency: Latency,
 }
 
-/// How long requests took, in milliseconds.
+/// Request latency in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Latency {
-    /// The quickest; 0 without any.
+    /// The minimum; 0 if there were no requests.
     pub min_ms: u64,
-    /// The slowest.
+    /// The maximum.
     pub max_ms: u64,
-    /// All together.
+    /// The sum.
     pub total_ms: u64,
     /// The number of requests.
     pub count: u64,
@@ -221,85 +219,84 @@ impl Connection {
         let statistics = Statistics::new(wall_ms);
         Self {
             address,
-            phase: Phase::Fresh,
+            phase: Phase::New,
             ids,
             entropy,
             queue: VecDeque::new(),
-            sees: 0,
-            seen: 0,
+            read_barrier: 0,
+            last_zxid_seen: 0,
             timeout_ms: 0,
             read_only: None,
             confirmed_ms: 0,
             queued_bytes: 0,
-            out: Out::default(),
+            out: SendBuffer::default(),
             is_dirty: false,
             statistics,
         }
     }
 
-    /// Adds the connection to those with something to send.
+    /// Adds the connection to the list of those with pending output.
     pub(super) fn mark(&mut self, id: ConnectionId, dirty: &mut Vec<ConnectionId>) {
         if !std::mem::replace(&mut self.is_dirty, true) {
             dirty.push(id);
         }
     }
 
-    /// Whether so many bytes wait to be sent that answering has to wait.
+    /// Whether the send buffer is so full that further replies must wait.
     pub(super) fn is_full(&self) -> bool {
         self.out.len() >= super::OUT_BYTES
     }
 
-    /// Whether the first request in the queue can be answered when everything up to this transaction is
-    /// applied.
+    /// Whether the head of the queue can be answered, given the last applied zxid.
     pub(super) fn is_ready(&self, applied: i64) -> bool {
         self.queue.front().is_some_and(|queued| match &queued.item {
             Item::After { zxid, .. }
-            | Item::Asked { answer: Answer::Refused(Refused { after: zxid, .. }), .. } => *zxid <= applied,
-            Item::Asked { answer, .. } => !matches!(answer, Answer::Awaited),
+            | Item::Submitted { decision: Decision::Refused(Refusal { after: zxid, .. }), .. } => *zxid <= applied,
+            Item::Submitted { decision, .. } => !matches!(decision, Decision::Pending),
             Item::Sync { is_fresh, .. } => *is_fresh,
-            Item::Read(_) => self.sees <= applied,
+            Item::Read(_) => self.read_barrier <= applied,
         })
     }
 
-    /// A request that was asked under this ticket.
-    pub(super) fn asked(&mut self, ticket: u64) -> Option<(&Wanted, &mut Answer)> {
+    /// The request that was submitted with this ticket.
+    pub(super) fn submitted(&mut self, ticket: u64) -> Option<(&LeaderOp, &mut Decision)> {
         self.queue.iter_mut().find_map(|queued| match &mut queued.item {
-            Item::Asked { ticket: its, wanted, answer } if *its == ticket => Some((&*wanted, answer)),
+            Item::Submitted { ticket: its, operation, decision } if *its == ticket => Some((&*operation, decision)),
             _ => None,
         })
     }
 
-    /// Whether its client waits for other servers to join.
+    /// Whether the client is waiting for a `reconfig` to complete.
     pub(super) fn awaits_reconfiguration(&self) -> bool {
         matches!(
             self.queue.front().map(|queued| &queued.item),
-            Some(Item::Asked {
-                wanted: Wanted::Write { shape: Shape::Configuration, .. },
-                answer: Answer::Awaited,
+            Some(Item::Submitted {
+                operation: LeaderOp::Write { shape: ReplyShape::Configuration, .. },
+                decision: Decision::Pending,
                 ..
             })
         )
     }
 
-    /// Whether a request was carried out although an earlier one has no answer.
-    pub(super) fn has_overtaken(&self) -> bool {
-        let mut answers = self.queue.iter().filter_map(|queued| match &queued.item {
-            Item::Asked { answer, .. } => Some(answer),
+    /// Whether a request was applied while an earlier one is still undecided.
+    pub(super) fn is_out_of_order(&self) -> bool {
+        let mut decisions = self.queue.iter().filter_map(|queued| match &queued.item {
+            Item::Submitted { decision, .. } => Some(decision),
             _ => None,
         });
-        answers.any(|answer| matches!(answer, Answer::Awaited))
-            && answers.any(|answer| matches!(answer, Answer::Applied(_)))
+        decisions.any(|decision| matches!(decision, Decision::Pending))
+            && decisions.any(|decision| matches!(decision, Decision::Applied(_)))
     }
 
-    pub(super) fn push(&mut self, queued: Queued) {
-        self.queued_bytes += queued.asked.bytes;
+    pub(super) fn push(&mut self, queued: QueuedRequest) {
+        self.queued_bytes += queued.meta.bytes;
         self.queue.push_back(queued);
     }
 
-    /// Takes the first request from the queue. An empty queue gives back the memory of a long one.
-    pub(super) fn pop(&mut self) -> Option<Queued> {
+    /// Removes the head of the queue. A drained queue releases excess capacity.
+    pub(super) fn pop(&mut self) -> Option<QueuedRequest> {
         let queued = self.queue.pop_front()?;
-        self.queued_bytes -= queued.asked.bytes;
+        self.queued_bytes -= queued.meta.bytes;
         if self.queue.is_empty() && self.queue.capacity() > 64 {
             self.queue = VecDeque::new();
         }
@@ -309,7 +306,7 @@ impl Connection {
     pub(super) const fn session(&self) -> Option<i64> {
         match self.phase {
             Phase::Attached(session) => Some(session),
-            Phase::Fresh | Phase::Resuming(_) | Phase::ReadOnly | Phase::Leaving => None,
+            Phase::New | Phase::Resuming(_) | Phase::ReadOnly | Phase::Closing => None,
         }
     }
 
@@ -329,12 +326,12 @@ impl Connection {
         self.out.share(packet);
     }
 
-    /// Records that a request was answered. Returns how long that took, in milliseconds.
-    pub(super) fn answered(&mut self, asked: &Asked, zxid: i64, now: super::Now) -> u64 {
-        let latency_ms = now.monotonic_ms.saturating_sub(asked.received_ms);
+    /// Records a reply in the statistics. Returns the request's latency in milliseconds.
+    pub(super) fn record_reply(&mut self, meta: &RequestMeta, zxid: i64, now: super::Now) -> u64 {
+        let latency_ms = now.monotonic_ms.saturating_sub(meta.received_ms);
         let statistics = &mut self.statistics;
-        statistics.last_op = asked.op;
-        statistics.last_xid = asked.xid;
+        statistics.last_op = meta.op;
+        statistics.last_xid = meta.xid;
         statistics.last_zxid = zxid;
         statistics.last_response_ms = now.wall_ms;
         statistics.last_latency_ms = latency_ms;

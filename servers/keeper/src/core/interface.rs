@@ -7,22 +7,22 @@ use bytes::Bytes;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::entry::Entry;
 
-use super::lanes::{Ask, Tell};
+use super::forwarding::{Forward, LeaderReply};
 use crate::acl::Subject;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
-/// The name of a connection. It is never used again.
+/// Identifies a connection. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId(pub u64);
 
-/// The time of both clocks.
+/// A reading of the clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
-    /// Milliseconds since some moment before the start. It never goes back. Sessions expire by it.
+    /// Monotonic milliseconds, excluding process pauses. Sessions expire by this clock.
     pub monotonic_ms: u64,
-    /// The same with the time in which this process could not run.
+    /// Monotonic milliseconds, including process pauses.
     pub steady_ms: u64,
-    /// Milliseconds since 1970. Znodes show it.
+    /// Milliseconds since the Unix epoch, for the timestamps of znodes.
     pub wall_ms: i64,
 }
 
@@ -31,130 +31,128 @@ pub struct Now {
 pub enum Input {
     /// A client has connected.
     Opened {
-        /// Names the connection.
+        /// The connection.
         connection: ConnectionId,
         /// The client's address.
         address: SocketAddr,
-        /// The subject of the client's certificate, if it has shown one.
+        /// The subject of the client's certificate, if it presented one.
         certificate: Option<Subject>,
         /// Random bytes, which are used for nothing else.
         entropy: [u8; 16],
     },
-    /// A packet was received. It has no length here.
+    /// A packet was received.
     Frame {
-        /// Over which connection.
+        /// The connection.
         connection: ConnectionId,
-        /// The packet.
+        /// The packet, without its length prefix.
         frame: Bytes,
     },
-    /// A client is alive although nothing is read from it at the moment: its requests wait for this server,
-    /// or it accepts what it is sent.
+    /// A client is alive although its connection is not being read: its requests are waiting for this server,
+    /// or it is consuming its replies.
     Alive {
-        /// Over which connection.
+        /// The connection.
         connection: ConnectionId,
     },
-    /// A connection has ended.
+    /// A connection was closed.
     Closed {
-        /// Which.
+        /// The connection.
         connection: ConnectionId,
     },
-    /// These entries are committed, in order. Only a part of them is applied and reported at once: see
-    /// [`Keeper::is_behind`](super::Keeper::is_behind).
-    Committed(Vec<Arc<Entry<Logged>>>),
+    /// These entries are committed, in order. A large batch is applied over several turns: see
+    /// [`Keeper::has_backlog`](super::Keeper::has_backlog).
+    Committed(Vec<Arc<Entry<LoggedTxn>>>),
     /// This server was elected: its epoch is established.
     Elected(Epoch),
-    /// This server leads no more.
-    StoodDown,
-    /// The milliseconds since this server last certainly led.
+    /// This server is no longer the leader.
+    SteppedDown,
+    /// The age of this server's leader lease, in milliseconds.
     Lease(u64),
-    /// The leader of an epoch has opened a lane with this number.
-    Welcomed(Epoch, u32),
-    /// The lane to the leader has ended.
-    LaneLost,
-    /// The milliseconds for which nothing has come from the leader.
+    /// The leader of an epoch has accepted a forwarding link with this number.
+    LinkOpened(Epoch, u32),
+    /// The forwarding link to the leader was closed.
+    LinkLost,
+    /// The milliseconds since the last message from the leader.
     LeaderSilence(u64),
-    /// The leader has said something over the lane.
-    Told(Tell),
-    /// Another server has said something over the lane with this number to this one, which leads.
-    Asked(u32, Ask),
-    /// Everything that was committed when [`Effects::syncs`] had this number is applied (true), or that
-    /// cannot be told: then the number comes again.
+    /// A message from the leader arrived over the forwarding link.
+    LeaderReplied(LeaderReply),
+    /// A follower's message arrived over the forwarding link with this number.
+    Forwarded(u32, Forward),
+    /// The read barrier with this number in [`Effects::syncs`] has completed (true), or has failed and is
+    /// requested again.
     Synced(u64, bool),
-    /// The log of this server, which leads, has a change of the members that is not committed (true), or all
-    /// are.
-    Rearranging(bool),
-    /// The disk is nearly full (true), or has room again. While it is full, no requests are accepted that add
-    /// data.
+    /// Whether the log of this leader has an uncommitted membership change.
+    MembershipChanging(bool),
+    /// Whether the disk is nearly full. While it is, requests that add data are refused.
     DiskFull(bool),
     /// Time has passed.
     Tick,
 }
 
-/// The work that the core asks of its server. For each connection, first send, then close.
+/// The work that the core requests of its server. For each connection, send first, then close.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Log these, in order.
-    pub log: Vec<Logged>,
-    /// Say these over the lane to the leader, in order.
-    pub asks: Vec<Ask>,
-    /// Say these over the lanes with these numbers, in order.
-    pub tells: Vec<(u32, Tell)>,
-    /// Find out up to where the log is committed by now, and report [`Input::Synced`] once that is applied.
+    /// Propose these transactions, in order.
+    pub log: Vec<LoggedTxn>,
+    /// Send these to the leader, in order.
+    pub forwards: Vec<Forward>,
+    /// Send these over the forwarding links with these numbers, in order.
+    pub leader_replies: Vec<(u32, LeaderReply)>,
+    /// Read barriers: determine the current commit index, and report [`Input::Synced`] once it is applied.
     pub syncs: Vec<u64>,
-    /// Send these bytes, in order. Each piece is one or more complete packets.
+    /// Send these bytes, in order. Each chunk holds one or more complete packets.
     pub sends: Vec<(ConnectionId, Bytes)>,
     /// Close these connections, after sending the rest.
     pub closes: Vec<ConnectionId>,
-    /// These connections have more answers than can be sent at once. Call
-    /// [`Keeper::resume`](super::Keeper::resume) as soon as they have room.
+    /// These connections have more replies than fit into one flush. Call
+    /// [`Keeper::resume`](super::Keeper::resume) as soon as they have capacity.
     pub waiting: Vec<ConnectionId>,
-    /// Events for the log.
+    /// Events to log.
     pub notices: Vec<Notice>,
 }
 
-/// An event, for people.
+/// An event for the operator's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// A session has begun.
+    /// A session was created.
     SessionOpened {
-        /// Which.
+        /// The session.
         session: i64,
         /// Its timeout, in milliseconds.
         timeout_ms: i32,
-        /// Where its client is.
+        /// The client's address.
         address: SocketAddr,
     },
-    /// A session expired, because its client was not heard in time.
+    /// A session expired.
     SessionExpired {
-        /// Which.
+        /// The session.
         session: i64,
         /// Its timeout, in milliseconds.
         timeout_ms: i32,
     },
-    /// A client wanted to resume a session that is over, or had the wrong password.
+    /// A client tried to resume an expired session, or had the wrong password.
     SessionRefused {
-        /// Which.
+        /// The session.
         session: i64,
-        /// Where the client is.
+        /// The client's address.
         address: SocketAddr,
     },
     /// A client has seen a transaction that this server does not have. Either data was lost, or the client
     /// was connected to another server.
-    FromTheFuture {
-        /// Where the client is.
+    ClientAhead {
+        /// The client's address.
         address: SocketAddr,
         /// The last transaction that the client has seen.
         zxid: i64,
     },
-    /// A reconfiguration was given up.
-    NotJoined {
-        /// Servers that could not be reached, or have not got all data in time. If there are none, too few of
-        /// those that would be left answer.
+    /// A reconfiguration was aborted.
+    ReconfigAborted {
+        /// Servers that were unreachable, or did not catch up in time. If empty, too few of the remaining
+        /// servers respond.
         missing: Vec<u64>,
     },
     /// A malformed packet was received, and its connection is closed.
     Malformed {
-        /// Where it came from.
+        /// The client's address.
         address: SocketAddr,
         /// The problem.
         problem: String,

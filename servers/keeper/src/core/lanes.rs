@@ -1,29 +1,28 @@
-//! The messages by which servers forward their clients' requests to the leader, and its answers. They travel
-//! over a *lane*: a connection that ends with the leader.
+//! The messages with which followers forward their clients' requests to the leader, and its replies. They
+//! travel over a *forwarding link*: a connection that lasts at most as long as the leader's epoch.
 //!
-//! A request that the leader logs needs no answer: the server finds its request in the log, by lane and
-//! [ticket](Asked).
+//! A request that the leader logs needs no reply: the follower recognizes it in the log by its [`Origin`].
 
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::txn::Asked;
+use crate::txn::Origin;
 use crate::wire::{ErrorCode, Id};
 
-/// The lane of the leader's own clients. All others count from 1.
-pub(super) const OWN: u32 = 0;
+/// The link of the leader's own clients. All others are numbered from 1.
+pub(super) const LOCAL_LINK: u32 = 0;
 
-/// How the leader calls itself among those that serve sessions. No server has this name.
+/// Stands for the leader itself as the owner of a session. No server has this id.
 pub(super) const SELF: NodeId = NodeId::new(0);
 
-/// A server speaks to its leader. Tickets rise along a lane. Variants are stable: their order is the wire
-/// format.
+/// A message from a follower to the leader. Tickets increase along a link. Variants are stable: their order
+/// is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Ask {
-    /// A client wants to change something.
+pub enum Forward {
+    /// A client's write.
     Write {
-        /// Names the request.
+        /// Identifies the request.
         ticket: u64,
         /// The client's session.
         session: i64,
@@ -32,9 +31,9 @@ pub enum Ask {
         /// The request as the client sent it.
         packet: Bytes,
     },
-    /// A client wants a new session.
-    Begin {
-        /// Names the request.
+    /// A client creates a session.
+    CreateSession {
+        /// Identifies the request.
         ticket: u64,
         /// The session's id, chosen by the server.
         session: i64,
@@ -45,65 +44,65 @@ pub enum Ask {
     },
     /// A client resumes its session.
     Resume {
-        /// Names the request.
+        /// Identifies the request.
         ticket: u64,
         /// The session.
         session: i64,
         /// Its new timeout, in milliseconds.
         timeout_ms: i32,
-        /// The password that the client has.
+        /// The password that the client presented.
         password: [u8; 16],
     },
-    /// A client ends its session.
-    End {
-        /// Names the request.
+    /// A client closes its session.
+    CloseSession {
+        /// Identifies the request.
         ticket: u64,
         /// The session.
         session: i64,
     },
-    /// The server has heard from these sessions since its last report.
-    Heard {
-        /// Names the report.
+    /// These sessions were active since the follower's last report.
+    Touch {
+        /// Identifies the report.
         report: u64,
         /// The sessions.
         sessions: Vec<i64>,
     },
 }
 
-/// A leader speaks to a server. Variants are stable: their order is the wire format.
+/// A message from the leader to a follower. Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Tell {
-    /// Nothing was logged for a request. For [`Ask::Resume`] this means that the session is over, or the
-    /// password is wrong.
+pub enum LeaderReply {
+    /// Nothing was logged for a request. For [`Forward::Resume`], the session has expired or the password is
+    /// wrong.
     Refused {
         /// The request.
         ticket: u64,
-        /// Why.
-        refused: Refused,
+        /// The reason.
+        refused: Refusal,
     },
-    /// The sessions of a report live on.
-    Heard {
+    /// Acknowledges a report: its sessions were extended.
+    Touched {
         /// The report.
         report: u64,
-        /// Those of them that other servers serve by now.
+        /// Those of its sessions that have moved to other servers.
         moved: Vec<i64>,
-        /// The milliseconds since the leader last certainly led.
+        /// The age of the leader's lease, in milliseconds.
         age_ms: u64,
     },
 }
 
-/// A request that changes nothing. That may depend on transactions which are not committed yet.
+/// The refusal of a request. It may depend on transactions that are not committed yet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Refused {
+pub struct Refusal {
     /// The error.
     pub code: ErrorCode,
-    /// For a `multi`, one number for each operation.
+    /// For a `multi`, one result code per operation.
     pub results: Vec<i32>,
-    /// It holds once this transaction is committed.
+    /// The refusal is valid once this transaction is committed.
     pub after: i64,
 }
 
-/// The lane and the number of a request, as the log holds them.
-pub(super) const fn asked(lane: u32, ticket: u64) -> Asked {
-    Asked { lane, ticket }
+/// The origin of a request, as the log records it.
+pub(super) const fn origin(link: u32, ticket: u64) -> Origin {
+    Origin { link, ticket }
 }

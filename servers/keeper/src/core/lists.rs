@@ -1,6 +1,6 @@
-//! The list of servers: the one that the leader works towards, and the one that clients see.
+//! The server list: the leader's target membership, and the list that clients see.
 //!
-//! After a `reconfig` both are the list in `/zookeeper/config`. Before one, each server has the list that it
+//! After a `reconfig`, both are the list in `/zookeeper/config`. Before one, each server has the list that it
 //! was started with, and these differ during a rolling restart. So the leader's list adds servers at once,
 //! but removes them only when all servers on it agree.
 
@@ -16,18 +16,18 @@ use crate::path::CONFIG;
 use crate::state::State;
 use crate::tree::Node;
 
-/// The version of `/zookeeper/config` as a znode after a reconfiguration, as in ZooKeeper. Clients cannot write
-/// it from then on.
+/// The znode version of `/zookeeper/config` after a reconfiguration, as in ZooKeeper. From then on, clients
+/// cannot write it.
 pub(crate) const CONFIG_VERSION: i32 = -1;
 
-/// For how many milliseconds the list of another server counts as its present one.
+/// How long another server's reported list remains valid, in milliseconds.
 const REPORT_LIFETIME_MS: u64 = 5_000;
 
 /// The lists that other servers were started with, and when they reported them to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Reports(BTreeMap<u8, (BTreeMap<u8, String>, u64)>);
 
-/// The list that counts for the leader.
+/// The list in effect at the leader.
 pub(super) struct List {
     pub(super) servers: Servers,
     pub(super) version: i64,
@@ -36,8 +36,8 @@ pub(super) struct List {
 }
 
 impl Reports {
-    /// The present list.
-    pub(super) fn present(&self, state: &State, settings: &Settings) -> Option<List> {
+    /// The list in effect.
+    pub(super) fn current(&self, state: &State, settings: &Settings) -> Option<List> {
         if let Some(stored) = state.tree.get(CONFIG).and_then(stored) {
             let text = String::from_utf8_lossy(stored);
             let version = text.rsplit_once("version=").and_then(|(_, hex)| i64::from_str_radix(hex, 16).ok());
@@ -45,7 +45,7 @@ impl Reports {
             return Some(List { servers, version, is_stored: true });
         }
         let mut servers = configured(settings)?;
-        if let Some(own) = servers.0.get_mut(&settings.server).filter(|own| is_wildcard(&own.of_peers())) {
+        if let Some(own) = servers.0.get_mut(&settings.server).filter(|own| is_wildcard(&own.peer_address())) {
             // Other servers cannot connect to a wildcard, so it must not get into the log.
             let reported = self.0.values().filter_map(|(list, _)| list.get(&settings.server));
             let logged = state.members.member(settings.node).map(|member| &member.address);
@@ -57,8 +57,8 @@ impl Reports {
         Some(List { servers, version: 0, is_stored: false })
     }
 
-    /// Whether the members that the leader's list lacks are to be removed: all its voters have a list of the
-    /// same servers, and are a quorum. So a mistake in the lists of a minority removes nobody.
+    /// Whether members that the leader's list omits may be removed: all its voters report the same servers,
+    /// and form a quorum. So a mistake in the lists of a minority removes no one.
     pub(super) fn confirm(&self, servers: &Servers, state: &State, own: u8, now_ms: u64) -> bool {
         let agrees = |slot: &u8| {
             mutant!(OneListRemovesServers => return true);
@@ -81,7 +81,7 @@ impl Keeper {
         shown(&self.state, &self.settings)
     }
 
-    /// Tells the leader the list that another server was started with.
+    /// Records the list that another server was started with, if this server leads.
     pub fn report_list(&mut self, server: u8, list: BTreeMap<u8, String>) {
         if let Some(leader) = &mut self.leader {
             leader.reports.0.insert(server, (list, self.now.monotonic_ms));
@@ -97,12 +97,12 @@ pub(super) fn shown(state: &State, settings: &Settings) -> Option<Bytes> {
     Some(format!("{}version=0", members(&configured(settings)?, state, settings)).into())
 }
 
-/// The members in their actual roles. The list supplies what the log lacks, such as the ports for clients.
+/// The members in their actual roles. The list supplies what the log lacks, such as client ports.
 pub(super) fn members(listed: &Servers, state: &State, settings: &Settings) -> Servers {
     let roster = Roster::new(listed, false);
     let entry = |member: &Member| {
         let is_own = member.node == settings.node;
-        // Nobody knows the number of an unlisted server that was alone at first. It is shown as server 0.
+        // The id of an unlisted server that started standalone is unknown. It is shown as server 0.
         let slot = if is_own { settings.server } else { roster.slot_of(member).unwrap_or(0) };
         let unlisted = || {
             let (host, port) = host_and_port(&member.address)?;
@@ -111,7 +111,7 @@ pub(super) fn members(listed: &Servers, state: &State, settings: &Settings) -> S
         let server = listed.0.get(&slot).cloned().or_else(unlisted)?;
         Some((slot, Address { is_observer: !state.members.is_voter(member.node), ..server }))
     };
-    // A voter and its successor have one slot, and the voter is shown.
+    // A voter and its replacement share a slot, and the voter is shown.
     Servers(state.members.learners.iter().chain(&state.members.voters).filter_map(entry).collect())
 }
 
@@ -124,7 +124,7 @@ fn configured(settings: &Settings) -> Option<Servers> {
     String::from_utf8_lossy(settings.configuration.as_ref()?).parse().ok()
 }
 
-/// Splits the address of a member. A server without a list has the port 0, and so no address.
+/// Splits the address of a member. A server without a list has port 0, which means no address.
 fn host_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host, port.parse().ok().filter(|port| *port != 0)?))

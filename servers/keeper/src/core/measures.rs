@@ -1,48 +1,48 @@
-//! Counts what monitoring asks for first: how long requests took, by kind, and which errors they got.
+//! Request metrics: latency by kind, and errors by code.
 
 use std::collections::HashMap;
 
 use crate::wire::{ErrorCode, op};
 
-/// The buckets, each twice as wide as the one before, from 1 ms to 16 s. Longer times are in a further one.
+/// The number of buckets, doubling from 1 ms to 16 s. An additional one holds longer times.
 const BUCKETS: usize = 15;
 
-/// How long requests of one kind took.
+/// The latencies of one kind of request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Latencies {
+pub struct LatencyHistogram {
     buckets: [u64; BUCKETS + 1],
-    /// All together, in milliseconds.
+    /// The sum, in milliseconds.
     pub total_ms: u64,
 }
 
-impl Latencies {
+impl LatencyHistogram {
     pub(super) fn add(&mut self, ms: u64) {
         let log2 = (u64::BITS - ms.saturating_sub(1).leading_zeros()) as usize;
         self.buckets[log2.min(BUCKETS)] += 1;
         self.total_ms += ms;
     }
 
-    /// The buckets: their bounds in milliseconds, `None` for the last one, and the requests in each.
+    /// Each bucket's upper bound in milliseconds (`None` for the last), and its count.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<u64>, u64)> {
         let bound = |index| (index < BUCKETS).then(|| 1u64 << index);
         self.buckets.iter().enumerate().map(move |(index, &count)| (bound(index), count))
     }
 }
 
-/// The counts since the start.
+/// The request metrics since startup.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Measures {
-    /// Requests that change nothing.
-    pub reads: Latencies,
-    /// Requests that change something.
-    pub writes: Latencies,
-    /// Answers with an error.
+pub struct Metrics {
+    /// The latencies of reads.
+    pub reads: LatencyHistogram,
+    /// The latencies of writes.
+    pub writes: LatencyHistogram,
+    /// The number of error replies, by code.
     pub errors: HashMap<ErrorCode, u64>,
 }
 
-impl Measures {
-    /// A request with this operation was answered after `ms`.
-    pub(super) fn answered(&mut self, operation: i32, ms: u64, error: Option<ErrorCode>) {
+impl Metrics {
+    /// Records a reply to this operation after `ms`.
+    pub(super) fn record_reply(&mut self, operation: i32, ms: u64, error: Option<ErrorCode>) {
         let latencies = if is_write(operation) { &mut self.writes } else { &mut self.reads };
         latencies.add(ms);
         if let Some(error) = error {
@@ -72,14 +72,14 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_kind_latency_and_error() {
-        let mut measures = Measures::default();
-        measures.answered(op::CREATE, 0, None);
-        measures.answered(op::CREATE, 5, Some(ErrorCode::NodeExists));
-        measures.answered(op::GET_DATA, u64::from(u32::MAX), Some(ErrorCode::NoNode));
+        let mut metrics = Metrics::default();
+        metrics.record_reply(op::CREATE, 0, None);
+        metrics.record_reply(op::CREATE, 5, Some(ErrorCode::NodeExists));
+        metrics.record_reply(op::GET_DATA, u64::from(u32::MAX), Some(ErrorCode::NoNode));
         let filled =
-            |latencies: &Latencies| latencies.buckets().filter(|(_, count)| *count > 0).collect::<Vec<_>>();
-        assert_eq!(filled(&measures.writes), [(Some(1), 1), (Some(8), 1)]);
-        assert_eq!(filled(&measures.reads), [(None, 1)]);
-        assert_eq!(measures.errors, HashMap::from([(ErrorCode::NodeExists, 1), (ErrorCode::NoNode, 1)]));
+            |latencies: &LatencyHistogram| latencies.buckets().filter(|(_, count)| *count > 0).collect::<Vec<_>>();
+        assert_eq!(filled(&metrics.writes), [(Some(1), 1), (Some(8), 1)]);
+        assert_eq!(filled(&metrics.reads), [(None, 1)]);
+        assert_eq!(metrics.errors, HashMap::from([(ErrorCode::NodeExists, 1), (ErrorCode::NoNode, 1)]));
     }
 }

@@ -1,24 +1,23 @@
-//! The core of the keeper: sessions, the order of requests, and watches. It takes inputs and returns effects,
+//! The keeper's state machine: sessions, request ordering and watches. It takes inputs and returns effects,
 //! and owns no clock, random source, socket, file or task.
 //!
-//! A request that changes something goes to the leader, which may be this very server. It decides at once
-//! what that comes to, which fixes its place in the order of all changes. When the change is committed, every
-//! server applies it and notifies its watchers, and the one that was asked answers.
+//! A write goes to the leader, which may be this server. The leader evaluates it at once, which fixes its
+//! position in the total order. When it is committed, every server applies it and notifies its watchers, and
+//! the server that received it replies.
 //!
-//! A request that changes nothing is answered at once, unless the same connection still waits for an earlier
-//! answer: each client is answered in the order of its requests. So nobody ever sees anything that a crash
-//! could take back.
+//! A read is answered from the applied state at once, unless its connection still waits for an earlier reply:
+//! replies are in FIFO order. So no client ever observes a change that a crash could undo.
 
-mod answers;
-mod asks;
+mod replies;
+mod forwarder;
 mod connection;
 mod interface;
-mod lanes;
+mod forwarding;
 mod leader;
-mod lists;
-mod measures;
-mod out;
-mod pipeline;
+mod server_list;
+mod metrics;
+mod send_buffer;
+mod apply;
 mod read_only;
 mod reads;
 mod reconfig;
@@ -38,9 +37,9 @@ use quorumkv_protocol::{Epoch, NodeId};
 
 pub use connection::{Latency, Statistics};
 pub use interface::{ConnectionId, Effects, Input, Notice, Now};
-pub use lanes::{Ask, Refused, Tell};
+pub use forwarding::{Forward, Refusal, LeaderReply};
 pub(crate) use lists::CONFIG_VERSION;
-pub use measures::{Latencies, Measures};
+pub use metrics::{LatencyHistogram, Metrics};
 pub use settings::Settings;
 pub use views::ConnectionView;
 pub use watches::WatchSummary;
@@ -49,81 +48,81 @@ use crate::acl::Subject;
 use crate::ensemble::Servers;
 use crate::state::State;
 use crate::tree::Tree;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 use crate::wire::Id;
-use asks::Asks;
+use forwarder::Forwarder;
 use connection::{Connection, Item, Phase};
 use leader::Leader;
-use pipeline::Telling;
+use apply::Delivery;
 use watches::Watches;
 
-/// If more bytes than this wait for one connection between two flushes, nothing more is read from it.
+/// Backpressure: a connection with this many bytes of output since the last flush is not read.
 const OUT_BYTES: usize = 1 << 20;
 
-/// A server without a leader keeps its clients for so long, or for a tick if that is longer.
+/// A server without a leader keeps its clients for this long, or for a tick if that is longer.
 const MIN_LEADERLESS_MS: u64 = 2_000;
 
-/// A server; see the [module](self).
+/// The state machine of one server; see the [module](self).
 #[derive(Debug)]
 pub struct Keeper {
     settings: Settings,
     now: Now,
     state: State,
     /// Committed entries that are not applied yet.
-    committed: VecDeque<Arc<Entry<Logged>>>,
+    committed: VecDeque<Arc<Entry<LoggedTxn>>>,
     /// The epoch of the last opening entry that was applied.
     opened: Epoch,
     /// The epoch for which this server was elected, if it was not deposed since.
     elected: Option<Epoch>,
-    /// The part of this server that leads, while it does.
+    /// Present while this server leads.
     leader: Option<Leader>,
-    /// The number of the last lane that this server has opened as a leader. None is used again.
-    lanes: u32,
-    /// When this server has certainly led.
+    /// The number of the last link that this server accepted as leader. Numbers are never reused.
+    links: u32,
+    /// The latest time at which this server is known to have been the leader.
     lease_ms: u64,
-    /// The last lane that a leader has opened.
-    welcome: Option<(Epoch, u32)>,
-    asks: Asks,
-    /// Since when there is no way to a leader.
+    /// The last link that a leader accepted from this server.
+    accepted_link: Option<(Epoch, u32)>,
+    forwarder: Forwarder,
+    /// Since when no leader has been reachable.
     leaderless_since_ms: Option<u64>,
-    /// Whether the leader has been silent for too long, although the lane to it is open.
-    is_cut_off: bool,
-    /// The connections that serve sessions.
+    /// Whether the leader has been silent for too long, although the link to it is open.
+    is_partitioned: bool,
+    /// The connection of each session that this server owns.
     attached: HashMap<i64, ConnectionId>,
     watches: Watches,
     connections: HashMap<ConnectionId, Connection>,
     disk_full: bool,
-    is_rearranging: bool,
-    /// An applied change of which not all watchers were notified yet.
-    telling: Option<Telling>,
-    /// The bytes of events, and those of answers, since the last flush.
-    told: usize,
-    answered: usize,
-    /// Connections whose next answer waits for a transaction of another client.
+    is_membership_changing: bool,
+    /// An applied change whose watch events are not all delivered yet.
+    delivery: Option<Delivery>,
+    /// The bytes of events, and of replies, since the last flush.
+    event_bytes: usize,
+    reply_bytes: usize,
+    /// Connections whose next reply waits for another client's transaction.
     waiting: BTreeMap<i64, Vec<ConnectionId>>,
-    /// Requests for everything that was committed before.
+    /// Outstanding `sync` requests.
     syncs: BTreeMap<u64, ConnectionId>,
     next_sync: u64,
-    /// The number for the next session.
+    /// The id of the next session.
     next_session: i64,
-    /// Connections with something to send.
+    /// Connections with pending output.
     dirty: Vec<ConnectionId>,
-    /// Connections whose answers were interrupted, because there were too many bytes.
+    /// Connections whose replies were paused because of their volume.
     full: BTreeSet<ConnectionId>,
-    tells: Vec<(u32, Tell)>,
+    leader_replies: Vec<(u32, LeaderReply)>,
     to_sync: Vec<u64>,
     closes: Vec<ConnectionId>,
     notices: Vec<Notice>,
     latency: Latency,
-    measures: Measures,
+    metrics: Metrics,
 }
 
 impl Keeper {
     /// A server that starts with this state.
     #[must_use]
     pub fn new(state: State, settings: Settings, now: Now) -> Self {
-        // As in ZooKeeper, the upper bits are the server's number and milliseconds since 1970. So ids of an
-        // earlier run, or of another server, are not used again.
+        // As in ZooKeeper, the upper bits are the server id and the time in milliseconds. So the ids of an
+        // earlier run, or of another server, are not reused.
         let next_session =
             (((now.wall_ms << 24) & i64::MAX) >> 8) | (i64::from(Servers::short_id(settings.server)) << 56);
         Self {
@@ -133,32 +132,32 @@ impl Keeper {
             committed: VecDeque::new(),
             elected: None,
             leader: None,
-            lanes: lanes::OWN,
+            links: forwarding::LOCAL_LINK,
             lease_ms: now.steady_ms,
-            welcome: None,
-            asks: Asks::default(),
+            accepted_link: None,
+            forwarder: Forwarder::default(),
             leaderless_since_ms: Some(now.steady_ms),
-            is_cut_off: false,
+            is_partitioned: false,
             attached: HashMap::new(),
             watches: Watches::default(),
             connections: HashMap::new(),
             disk_full: false,
-            is_rearranging: false,
-            telling: None,
-            told: 0,
-            answered: 0,
+            is_membership_changing: false,
+            delivery: None,
+            event_bytes: 0,
+            reply_bytes: 0,
             waiting: BTreeMap::new(),
             syncs: BTreeMap::new(),
             next_sync: 0,
             next_session,
             dirty: Vec::new(),
             full: BTreeSet::new(),
-            tells: Vec::new(),
+            leader_replies: Vec::new(),
             to_sync: Vec::new(),
             closes: Vec::new(),
             notices: Vec::new(),
             latency: Latency::default(),
-            measures: Measures::default(),
+            metrics: Metrics::default(),
             settings,
         }
     }
@@ -172,18 +171,18 @@ impl Keeper {
             }
             Input::Frame { connection, frame } => self.frame(connection, &frame),
             Input::Alive { connection } => self.alive(connection),
-            Input::Closed { connection } => self.forget(connection),
+            Input::Closed { connection } => self.remove_connection(connection),
             Input::Committed(entries) => self.committed(entries),
-            Input::Elected(epoch) => self.elected(epoch),
-            Input::StoodDown => self.stood_down(),
+            Input::Elected(epoch) => self.on_elected(epoch),
+            Input::SteppedDown => self.on_step_down(),
             Input::Lease(age_ms) => self.lease_ms = self.now.steady_ms.saturating_sub(age_ms),
-            Input::Welcomed(epoch, lane) => self.welcomed(epoch, lane),
-            Input::LaneLost => self.lane_lost(),
+            Input::LinkOpened(epoch, link) => self.on_link_opened(epoch, link),
+            Input::LinkLost => self.on_link_lost(),
             Input::LeaderSilence(silence_ms) => self.leader_silence(silence_ms),
-            Input::Told(tell) => self.told(tell),
-            Input::Asked(lane, ask) => self.asked(lane, ask),
+            Input::LeaderReplied(reply) => self.on_leader_reply(reply),
+            Input::Forwarded(link, forward) => self.on_forward(link, forward),
             Input::Synced(number, is_fresh) => self.synced(number, is_fresh),
-            Input::Rearranging(is_rearranging) => self.rearranging(is_rearranging),
+            Input::MembershipChanging(is_membership_changing) => self.set_membership_changing(is_membership_changing),
             Input::DiskFull(full) => self.disk_full = full,
             Input::Tick => self.tick(),
         }
@@ -194,11 +193,11 @@ impl Keeper {
 
     /// The effects of all inputs since the last call.
     pub fn flush(&mut self) -> Effects {
-        (self.told, self.answered) = (0, 0);
+        (self.event_bytes, self.reply_bytes) = (0, 0);
         let mut sends = Vec::with_capacity(self.dirty.len());
         let mut silent = Vec::new();
         for id in std::mem::take(&mut self.dirty) {
-            if !self.may_speak(id) {
+            if !self.may_send(id) {
                 silent.push(id);
                 continue;
             }
@@ -214,12 +213,12 @@ impl Keeper {
         let waiting = std::mem::take(&mut self.full).into_iter().collect();
         let closes = std::mem::take(&mut self.closes);
         for &id in &closes {
-            self.forget(id);
+            self.remove_connection(id);
         }
         Effects {
             log: self.leader.as_mut().map(Leader::take_log).unwrap_or_default(),
-            asks: self.asks.take_out(),
-            tells: std::mem::take(&mut self.tells),
+            forwards: self.forwarder.take_outgoing(),
+            leader_replies: std::mem::take(&mut self.leader_replies),
             syncs: std::mem::take(&mut self.to_sync),
             sends,
             closes,
@@ -228,7 +227,7 @@ impl Keeper {
         }
     }
 
-    /// Continues with the answers of a connection that was in [`Effects::waiting`].
+    /// Continues the replies of a connection that was in [`Effects::waiting`].
     pub fn resume(&mut self, connection: ConnectionId) {
         self.drain(connection);
     }
@@ -245,35 +244,34 @@ impl Keeper {
         &self.state.tree
     }
 
-    /// Whether there are no other servers.
+    /// Whether this server is the only member.
     #[must_use]
-    pub fn is_alone(&self) -> bool {
-        self.state.is_alone(self.settings.node)
+    pub fn is_standalone(&self) -> bool {
+        self.state.is_standalone(self.settings.node)
     }
 
-    /// Whether this server leads.
+    /// Whether this server is the leader.
     #[must_use]
-    pub const fn leads(&self) -> bool {
+    pub const fn is_leader(&self) -> bool {
         self.leader.is_some()
     }
 
-    /// Whether requests of clients reach a leader.
+    /// Whether client requests reach a leader.
     #[must_use]
-    pub const fn is_led(&self) -> bool {
-        self.asks.is_open() && !self.is_cut_off
+    pub const fn has_leader(&self) -> bool {
+        self.forwarder.is_open() && !self.is_partitioned
     }
 
-    /// The number for another server's lane, and the epoch that it belongs to, if this server leads the other
-    /// one.
-    pub fn open_lane(&mut self, server: NodeId) -> Option<(Epoch, u32)> {
+    /// Accepts a member's forwarding link, if this server leads. Returns the link's epoch and number.
+    pub fn open_link(&mut self, server: NodeId) -> Option<(Epoch, u32)> {
         let leader = self.leader.as_mut().filter(|_| self.state.members.member(server).is_some())?;
-        self.lanes += 1;
-        leader.open_lane(self.lanes, server);
-        Some((self.opened, self.lanes))
+        self.links += 1;
+        leader.open_link(self.links, server);
+        Some((self.opened, self.links))
     }
 
-    /// Whether so many requests of a connection are unanswered, or so many bytes wait for it since the last
-    /// flush, that no more should be read from it; or whether it is not known yet if its session lives.
+    /// Whether reading from a connection should pause: it has too many outstanding requests or too much
+    /// output since the last flush, or its session is still being resumed.
     #[must_use]
     pub fn is_busy(&self, connection: ConnectionId) -> bool {
         self.connections.get(&connection).is_some_and(|connection| {
@@ -284,15 +282,15 @@ impl Keeper {
         })
     }
 
-    /// Whether a client may hear from this server. A client that hears nothing for two thirds of its
-    /// session's timeout takes the connection for broken, and stops relying on its session. So the server
-    /// must be silent once the session may have less time left than that.
-    fn may_speak(&self, id: ConnectionId) -> bool {
+    /// Whether anything may be sent to a client. A client that receives nothing for two thirds of its session
+    /// timeout considers the connection broken, and stops relying on its session. So the server must be
+    /// silent once the session may have less time left than that.
+    fn may_send(&self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get(&id) else { return false };
-        if connection.session().is_none() || self.is_alone() {
+        if connection.session().is_none() || self.is_standalone() {
             return true;
         }
-        let led_ms = if self.leads() { self.lease_ms } else { u64::MAX };
+        let led_ms = if self.is_leader() { self.lease_ms } else { u64::MAX };
         let confirmed_ms = connection.confirmed_ms.min(led_ms);
         let third = u64::try_from(connection.timeout_ms / 3).unwrap_or_default();
         mutant!(SpeaksWithoutLease => true, else self.now.steady_ms.saturating_sub(confirmed_ms) <= third)
@@ -308,10 +306,10 @@ impl Keeper {
         let mut ids = vec![Id::new("ip", address.ip().to_canonical().to_string())];
         ids.extend(certificate.into_iter().flat_map(Subject::ids));
         let before = self.connections.insert(id, Connection::new(address, ids, entropy, self.now.wall_ms));
-        assert!(before.is_none(), "every connection has its own name");
+        assert!(before.is_none(), "connection ids are unique");
     }
 
-    /// All connections, in an order that is the same in every run of a simulation.
+    /// All connections, in a deterministic order.
     fn all_connections(&self) -> Vec<ConnectionId> {
         let mut ids: Vec<_> = self.connections.keys().copied().collect();
         ids.sort_unstable();
@@ -320,12 +318,12 @@ impl Keeper {
 
     fn alive(&mut self, id: ConnectionId) {
         if let Some(session) = self.connections.get(&id).and_then(Connection::session) {
-            self.heard(session);
+            self.touch(session);
         }
     }
 
-    /// A connection has ended, and with it its watches. Its session lives on for a while.
-    fn forget(&mut self, id: ConnectionId) {
+    /// Removes a closed connection and its watches. Its session survives until it times out.
+    fn remove_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.remove(&id) else { return };
         if let Some(session) = connection.session() {
             self.detach(session, id);
@@ -341,12 +339,12 @@ impl Keeper {
     }
 
     /// Sends the remaining bytes of a connection, and then closes it.
-    fn leave(&mut self, id: ConnectionId) {
+    fn close_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        match std::mem::replace(&mut connection.phase, Phase::Leaving) {
-            Phase::Leaving => return,
+        match std::mem::replace(&mut connection.phase, Phase::Closing) {
+            Phase::Closing => return,
             Phase::Attached(session) => self.detach(session, id),
-            Phase::Fresh | Phase::Resuming(_) | Phase::ReadOnly => {}
+            Phase::New | Phase::Resuming(_) | Phase::ReadOnly => {}
         }
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.queue.clear();
@@ -385,35 +383,35 @@ impl Keeper {
     fn tick(&mut self) {
         let Self { leader, state, settings, now, notices, .. } = self;
         if let Some(leader) = leader {
-            leader::Deciding { leader, state, settings, now: *now }.tick(notices);
+            leader::LeaderContext { leader, state, settings, now: *now }.tick(notices);
         }
-        self.go_on_reconfiguring();
+        self.advance_reconfig();
         self.report();
-        if self.is_led() {
+        if self.has_leader() {
             self.leaderless_since_ms = None;
         } else {
             self.leaderless_since_ms.get_or_insert(self.now.steady_ms);
         }
         if self.has_no_quorum() {
-            // Other servers may have one.
+            // Other servers may have a leader.
             let is_read_only = self.is_read_only();
-            let stays = |phase| is_read_only && matches!(phase, Phase::Fresh | Phase::ReadOnly);
+            let stays = |phase| is_read_only && matches!(phase, Phase::New | Phase::ReadOnly);
             for id in self.all_connections() {
                 if !self.connections.get(&id).is_some_and(|connection| stays(connection.phase)) {
-                    self.leave(id);
+                    self.close_connection(id);
                 }
             }
         }
     }
 
-    /// Another state has taken the place of this server's: it was too far behind. Nobody can tell what became
-    /// of the requests of its clients, or which events they have missed, so they have to come again.
+    /// Replaces the state with an installed snapshot. The outcome of outstanding requests and the missed
+    /// watch events are unknown, so all clients have to reconnect.
     pub fn replace(&mut self, state: State) {
         self.state = state;
         self.committed.clear();
-        self.telling = None;
+        self.delivery = None;
         self.waiting.clear();
-        self.all_connections().into_iter().for_each(|id| self.leave(id));
+        self.all_connections().into_iter().for_each(|id| self.close_connection(id));
         let epoch = self.state.applied.epoch;
         if epoch > self.opened {
             self.epoch_opened(epoch);

@@ -1,4 +1,4 @@
-//! The bytes to send over one connection.
+//! The output of one connection.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,28 +6,28 @@ use bytes::{Bytes, BytesMut};
 /// shorter ones.
 const MIN_SHARED_BYTES: usize = 1024;
 
-/// The usual length of an answer.
-const USUAL_ANSWER_BYTES: usize = 256;
+/// The typical length of a reply.
+const TYPICAL_REPLY_BYTES: usize = 256;
 
 /// Complete packets, in order.
 #[derive(Debug, Default)]
-pub(super) struct Out {
+pub(super) struct SendBuffer {
     /// The packets before `last`.
-    pieces: Vec<Bytes>,
-    pieces_bytes: usize,
+    chunks: Vec<Bytes>,
+    chunk_bytes: usize,
     last: BytesMut,
 }
 
-impl Out {
+impl SendBuffer {
     /// The number of bytes.
     pub(super) fn len(&self) -> usize {
-        self.pieces_bytes + self.last.len()
+        self.chunk_bytes + self.last.len()
     }
 
     /// The buffer for a packet that only this connection gets.
     pub(super) fn end(&mut self) -> &mut BytesMut {
         if self.last.capacity() == 0 {
-            self.last.reserve(USUAL_ANSWER_BYTES);
+            self.last.reserve(TYPICAL_REPLY_BYTES);
         }
         &mut self.last
     }
@@ -45,14 +45,14 @@ impl Out {
         self.push(packet.clone());
     }
 
-    fn push(&mut self, piece: Bytes) {
-        self.pieces_bytes += piece.len();
-        self.pieces.push(piece);
+    fn push(&mut self, chunk: Bytes) {
+        self.chunk_bytes += chunk.len();
+        self.chunks.push(chunk);
     }
 
-    /// Takes everything, and gives back the memory of a long queue.
+    /// Takes all packets, and releases the buffer's memory.
     pub(super) fn take(&mut self) -> impl Iterator<Item = Bytes> {
-        let Self { pieces, last, .. } = std::mem::take(self);
-        pieces.into_iter().chain((!last.is_empty()).then(|| last.freeze()))
+        let Self { chunks, last, .. } = std::mem::take(self);
+        chunks.into_iter().chain((!last.is_empty()).then(|| last.freeze()))
     }
 }

@@ -1,4 +1,4 @@
-//! The way of a change after it is committed: into the tree, to the watchers and to the caller.
+//! Applies committed transactions: to the tree, then to the watchers, then to the caller.
 
 use std::collections::btree_set;
 use std::sync::Arc;
@@ -10,84 +10,83 @@ use quorumkv_protocol::entry::{Body, Entry};
 use super::connection::Phase;
 use super::{ConnectionId, Keeper};
 use crate::acl::permits;
-use crate::txn::{Applied, Asked, Change, Event, Logged, Outcome, Txn};
+use crate::txn::{ApplyResult, Origin, Change, Event, LoggedTxn, Outcome, Txn};
 use crate::wire::{Acl, notification, permission};
 
-/// The approximate number of bytes of events between two flushes. The rest waits for the next flush.
+/// The approximate bytes of events per flush. The rest waits for the next one.
 const MAX_EVENT_BYTES_PER_TURN: usize = 4 << 20;
 
-/// The cost of applying a transaction, and of notifying one watcher, besides the bytes of events.
+/// The fixed costs of applying a transaction and of notifying one watcher, in addition to the event bytes.
 const APPLY_COST: usize = 1024;
 const NOTIFY_COST: usize = 64;
 
-/// An applied change of which not all watchers were notified. No request is answered until then, because an
-/// answer could reveal the change.
+/// An applied change whose watch events are not all delivered. No request is answered until they are, because
+/// a reply could reveal the change.
 #[derive(Debug)]
-pub(super) struct Telling {
-    entry: Arc<Entry<Logged>>,
-    /// The caller, and its name for the request.
+pub(super) struct Delivery {
+    entry: Arc<Entry<LoggedTxn>>,
+    /// The caller's connection, and the request's ticket.
     ticket: Option<(ConnectionId, u64)>,
     outcome: Outcome,
     /// The remaining events.
     events: std::vec::IntoIter<Event>,
-    /// The present event, encoded once for all watchers, and its ACL.
+    /// The current event, encoded once for all watchers, and its ACL.
     packet: Bytes,
     acl: Arc<[Acl]>,
-    /// The watchers that were not notified of it yet.
+    /// The watchers that have not been notified of it yet.
     watchers: btree_set::IntoIter<ConnectionId>,
 }
 
 impl Keeper {
-    /// These entries are committed. Applies them, notifies the watchers, and answers the callers. Work beyond
-    /// one turn is left for later: see [`Self::is_behind`].
-    pub(super) fn committed(&mut self, entries: Vec<Arc<Entry<Logged>>>) {
+    /// Applies committed entries, notifies the watchers, and replies to the callers. Work beyond one turn is
+    /// deferred: see [`Self::has_backlog`].
+    pub(super) fn committed(&mut self, entries: Vec<Arc<Entry<LoggedTxn>>>) {
         self.committed.extend(entries);
-        while self.told < MAX_EVENT_BYTES_PER_TURN
-            && let Some(mut telling) = self.telling.take().or_else(|| self.apply())
+        while self.event_bytes < MAX_EVENT_BYTES_PER_TURN
+            && let Some(mut delivery) = self.delivery.take().or_else(|| self.apply())
         {
-            if self.notify_watchers(&mut telling) {
-                self.answer_caller(telling);
+            if self.notify_watchers(&mut delivery) {
+                self.reply_to_caller(delivery);
             } else {
-                self.telling = Some(telling);
+                self.delivery = Some(delivery);
             }
         }
         if let Some(leader) = &mut self.leader {
             leader.applied(self.state.tree.last_zxid());
         }
-        self.go_on_reconfiguring();
+        self.advance_reconfig();
     }
 
-    /// Whether committed entries remain to be applied or reported, because they were too much for one turn.
-    /// In that case, call [`Self::handle`] with `Input::Committed` again (without entries if there are no
-    /// further ones) as soon as the effects of the last turn are carried out, and accept no other inputs
-    /// until nothing remains.
+    /// Whether committed entries remain to be applied or delivered, because they exceeded one turn. If so,
+    /// call [`Self::handle`] with `Input::Committed` again (empty if there are no new entries) after
+    /// executing the last turn's effects, and accept no other input until the backlog is gone.
     #[must_use]
-    pub fn is_behind(&self) -> bool {
-        self.telling.is_some() || !self.committed.is_empty()
+    pub fn has_backlog(&self) -> bool {
+        self.delivery.is_some() || !self.committed.is_empty()
     }
 
-    /// Applies the next transaction, and the entries before it that have none.
-    fn apply(&mut self) -> Option<Telling> {
+    /// Applies the entries up to and including the next transaction.
+    fn apply(&mut self) -> Option<Delivery> {
         while let Some(entry) = self.committed.pop_front() {
             self.state.applied = entry.id;
             match &*entry.body {
                 Body::Open => self.epoch_opened(entry.id.epoch),
                 Body::Configure(change) => {
-                    let was_alone = self.is_alone();
+                    let was_alone = self.is_standalone();
                     self.state.members = change.configuration.clone();
-                    let has_company = was_alone && !self.is_alone();
-                    if let Some(leader) = self.leader.as_mut().filter(|_| has_company) {
+                    let has_peers = was_alone && !self.is_standalone();
+                    if let Some(leader) = self.leader.as_mut().filter(|_| has_peers) {
                         leader.joined(&self.settings, self.now);
                     }
                     self.members_changed();
                 }
-                Body::Write(Logged { txn, asked }) => {
-                    let Applied { outcome, events } = self.state.tree.apply(txn);
-                    self.told += APPLY_COST;
-                    let ticket = asked.and_then(|Asked { lane, ticket }| {
-                        Some((self.asks.take(entry.id.epoch, lane, ticket)?, ticket))
+                Body::Write(LoggedTxn { txn, origin }) => {
+                    let ApplyResult { outcome, events } = self.state.tree.apply(txn);
+                    self.event_bytes += APPLY_COST;
+                    let ticket = origin.and_then(|Origin { link, ticket }| {
+                        Some((self.forwarder.take(entry.id.epoch, link, ticket)?, ticket))
                     });
-                    return Some(Telling {
+                    return Some(Delivery {
                         ticket,
                         outcome,
                         events: events.into_iter(),
@@ -103,34 +102,34 @@ impl Keeper {
     }
 
     /// Notifies as many watchers as one turn permits. Returns whether all were notified.
-    fn notify_watchers(&mut self, telling: &mut Telling) -> bool {
+    fn notify_watchers(&mut self, delivery: &mut Delivery) -> bool {
         loop {
-            for watcher in &mut telling.watchers {
+            for watcher in &mut delivery.watchers {
                 let Some(connection) = self.connections.get_mut(&watcher) else { continue };
-                if connection.phase != Phase::Leaving
-                    && permits(&telling.acl, permission::READ, &connection.ids)
+                if connection.phase != Phase::Closing
+                    && permits(&delivery.acl, permission::READ, &connection.ids)
                 {
-                    connection.notify(&telling.packet);
+                    connection.notify(&delivery.packet);
                     connection.mark(watcher, &mut self.dirty);
                 }
-                self.told += telling.packet.len() + NOTIFY_COST;
-                if self.told >= MAX_EVENT_BYTES_PER_TURN {
+                self.event_bytes += delivery.packet.len() + NOTIFY_COST;
+                if self.event_bytes >= MAX_EVENT_BYTES_PER_TURN {
                     return false;
                 }
             }
-            let Some(event) = telling.events.next() else { return true };
+            let Some(event) = delivery.events.next() else { return true };
             let watchers = self.watches.fire(&event);
             if !watchers.is_empty() {
-                telling.packet = notification(telling.zxid(), event.kind, &event.path);
-                telling.acl = event.acl;
-                telling.watchers = watchers.into_iter();
+                delivery.packet = notification(delivery.zxid(), event.kind, &event.path);
+                delivery.acl = event.acl;
+                delivery.watchers = watchers.into_iter();
             }
         }
     }
 
-    /// All watchers were notified. Answers the caller, and the connections that waited for the change.
-    fn answer_caller(&mut self, Telling { entry, ticket, outcome, .. }: Telling) {
-        let Body::Write(Logged { txn, .. }) = &*entry.body else { return };
+    /// Completes a delivery: replies to the caller, and to the connections that waited for the change.
+    fn reply_to_caller(&mut self, Delivery { entry, ticket, outcome, .. }: Delivery) {
+        let Body::Write(LoggedTxn { txn, .. }) = &*entry.body else { return };
         let ended = match txn.change {
             Change::CloseSession { .. } => {
                 if let Some(leader) = &mut self.leader {
@@ -150,33 +149,32 @@ impl Keeper {
         if let Some(connection) = ended
             && ticket.is_none_or(|(caller, _)| caller != connection)
         {
-            self.leave(connection);
+            self.close_connection(connection);
         }
     }
 }
 
 impl Keeper {
-    /// A session is served from now on by the server that has asked for it, over this connection if that is
-    /// this server.
+    /// Moves a session to the server that resumed it. `connection` is given if that is this server.
     fn session_resumed(&mut self, txn: &Txn, connection: Option<ConnectionId>) {
         if let Some(&before) = self.attached.get(&txn.session)
             && Some(before) != connection
         {
-            self.leave(before);
+            self.close_connection(before);
         }
         let Some(id) = connection else { return };
-        if let Some(Phase::Resuming(resumption)) =
+        if let Some(Phase::Resuming(params)) =
             self.connections.get(&id).map(|connection| connection.phase)
         {
-            self.resumed(id, resumption, true, txn.zxid);
+            self.resumed(id, params, true, txn.zxid);
         }
     }
 }
 
-impl Telling {
+impl Delivery {
     fn zxid(&self) -> i64 {
         match &*self.entry.body {
-            Body::Write(Logged { txn, .. }) => txn.zxid,
+            Body::Write(LoggedTxn { txn, .. }) => txn.zxid,
             Body::Open | Body::Configure(_) => 0,
         }
     }

@@ -1,11 +1,11 @@
-//! Answers requests that change nothing, from the durable part of the tree.
+//! Serves reads from the applied tree.
 
 use bytes::Bytes;
 
 use super::connection::Connection;
 use super::watches::Watches;
-use super::{ConnectionId, Settings, lists};
-use crate::acl::{permits, redacted, told};
+use super::{ConnectionId, Settings, server_list};
+use crate::acl::{permits, redacted, visible_ids};
 use crate::path::CONFIG;
 use crate::state::State;
 use crate::tree::{Node, Tree};
@@ -38,8 +38,8 @@ pub(super) fn read(
     request: &Request,
 ) -> Result<Reply, ErrorCode> {
     let tree = &state.tree;
-    if let Request::SetWatches(brought) = request {
-        set_watches(tree, watches, id, connection, brought);
+    if let Request::SetWatches(restored) = request {
+        set_watches(tree, watches, id, connection, restored);
         return Ok(Reply::Empty);
     }
     let session = connection.session().unwrap_or(0);
@@ -52,7 +52,7 @@ impl Reader<'_> {
             Request::Exists { path, watch } => self.exists(path, *watch),
             Request::GetData { path, watch } => {
                 let node = self.readable(path, permission::READ)?;
-                let servers = if path == CONFIG { lists::shown(self.state, self.settings) } else { None };
+                let servers = if path == CONFIG { server_list::shown(self.state, self.settings) } else { None };
                 let reply = match servers {
                     Some(data) => {
                         let data_length = i32::try_from(data.len()).unwrap_or(i32::MAX);
@@ -89,7 +89,7 @@ impl Reader<'_> {
                 Ok(Reply::Names(paths.filter(|path| path.starts_with(prefix)).collect()))
             }
             Request::MultiRead(ops) => Ok(self.multi_read(ops)),
-            Request::WhoAmI => Ok(Reply::Ids(told(self.ids).map(shown).collect())),
+            Request::WhoAmI => Ok(Reply::Ids(visible_ids(self.ids).map(shown).collect())),
             Request::AddWatch { path, mode } => {
                 self.watches.add(path, self.connection, *mode);
                 // In this case, ZooKeeper puts an error code into the body as well.
@@ -108,11 +108,11 @@ impl Reader<'_> {
             | Request::Sync { .. }
             | Request::Auth { .. }
             | Request::SetWatches(_)
-            | Request::CloseSession => unreachable!("it is handled where it comes in"),
+            | Request::CloseSession => unreachable!("handled on receipt"),
         }
     }
 
-    /// A znode, if the caller may see it.
+    /// A znode, if the caller has the permission.
     fn readable(&self, path: &str, permission: i32) -> Result<&Node, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
         if permits(node.acl(), permission, self.ids) { Ok(node) } else { Err(ErrorCode::NoAuth) }
@@ -134,7 +134,7 @@ impl Reader<'_> {
         self.tree.get(path).map(|node| Reply::Stat(node.stat())).ok_or(ErrorCode::NoNode)
     }
 
-    /// Once the results are too long for one reply, the remaining operations are skipped.
+    /// Once the results exceed the reply limit, the remaining operations are skipped.
     fn multi_read(&self, ops: &[ReadOp]) -> Reply {
         let mut bytes = 0;
         let result = |op| {
@@ -173,50 +173,50 @@ fn shown(id: &Id) -> Id {
     }
 }
 
-/// Takes over the watches of an earlier connection. Events since then are sent at once.
+/// Restores the watches of an earlier connection. Missed events are sent at once.
 ///
 /// As with a live watch, only clients that may read a znode are notified of its events. The watch is removed
-/// in any case. Everybody is told that a path does not exist.
+/// in any case. The absence of a path is reported to every client.
 fn set_watches(
     tree: &Tree,
     watches: &mut Watches,
     id: ConnectionId,
     connection: &mut Connection,
-    brought: &SetWatches,
+    restored: &SetWatches,
 ) {
-    let mut tell = |kind, path: &str, node: Option<&Node>| {
+    let mut notify = |kind, path: &str, node: Option<&Node>| {
         if node.is_none_or(|node| permits(node.acl(), permission::READ, &connection.ids)) {
             connection.notify(&notification(tree.last_zxid(), kind, path));
         }
     };
-    for path in &brought.data {
+    for path in &restored.data {
         match tree.get(path) {
-            None => tell(EventKind::Deleted, path, None),
-            Some(node) if node.stat().mzxid > brought.relative_zxid => {
-                tell(EventKind::DataChanged, path, Some(node));
+            None => notify(EventKind::Deleted, path, None),
+            Some(node) if node.stat().mzxid > restored.relative_zxid => {
+                notify(EventKind::DataChanged, path, Some(node));
             }
             Some(_) => watches.watch_data(path, id),
         }
     }
-    for path in &brought.exist {
+    for path in &restored.exist {
         match tree.get(path) {
-            Some(node) => tell(EventKind::Created, path, Some(node)),
+            Some(node) => notify(EventKind::Created, path, Some(node)),
             None => watches.watch_data(path, id),
         }
     }
-    for path in &brought.child {
+    for path in &restored.child {
         match tree.get(path) {
-            None => tell(EventKind::Deleted, path, None),
-            Some(node) if node.stat().pzxid > brought.relative_zxid => {
-                tell(EventKind::ChildrenChanged, path, Some(node));
+            None => notify(EventKind::Deleted, path, None),
+            Some(node) if node.stat().pzxid > restored.relative_zxid => {
+                notify(EventKind::ChildrenChanged, path, Some(node));
             }
             Some(_) => watches.watch_children(path, id),
         }
     }
-    for path in &brought.persistent {
+    for path in &restored.persistent {
         watches.add(path, id, WatchMode::Persistent);
     }
-    for path in &brought.recursive {
+    for path in &restored.recursive {
         watches.add(path, id, WatchMode::Recursive);
     }
 }

@@ -1,81 +1,81 @@
-//! Changes of the servers that clients ask for with `reconfig`.
+//! Membership changes that clients request with `reconfig`.
 //!
-//! The leader changes the members of the replicated log first ([`Roster`]), and then logs the new list as the
-//! data of `/zookeeper/config`, which answers the client. If the leader changes before that, the next one
-//! goes back to the old list, unless the client's server asks it again.
+//! The leader first changes the members of the replicated log ([`Roster`]), and then logs the new list as the
+//! data of `/zookeeper/config`, which triggers the reply. If the leader changes before that, its successor
+//! reverts to the old list, unless the client's server resubmits the request.
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Change as Step;
 
-use super::lanes::{OWN, Refused, Tell};
-use super::leader::Deciding;
-use super::lists::{self, CONFIG_VERSION, List};
+use super::forwarding::{LOCAL_LINK, Refusal, LeaderReply};
+use super::leader::LeaderContext;
+use super::server_list::{self, CONFIG_VERSION, List};
 use super::{Keeper, Notice};
 use crate::acl::permits;
 use crate::ensemble::{Roster, Servers};
 use crate::path::CONFIG;
-use crate::txn::{Asked, Change};
+use crate::txn::{Origin, Change};
 use crate::wire::{ErrorCode, Id, Reconfig, permission};
 
-/// Within so many milliseconds a server has to be found, or the next change to be possible.
+/// The timeout for discovering a server, or for the next membership change, in milliseconds.
 const JOIN_MS: u64 = 10_000;
 
-/// A new server has to get all data within so many.
+/// The timeout for a new server to catch up, in milliseconds.
 const CATCH_UP_MS: u64 = 600_000;
 
-/// A reconfiguration under way.
+/// A reconfiguration in progress.
 #[derive(Debug)]
-pub(super) struct Reconfiguring {
-    asked: Asked,
+pub(super) struct PendingReconfig {
+    origin: Origin,
     session: i64,
     servers: Servers,
-    /// When it began, or the members changed last.
-    moved_ms: u64,
-    /// The transaction with the new list, once that is logged, with which the client is answered.
+    /// When it began, or the members last changed.
+    progress_ms: u64,
+    /// The transaction that stores the new list and answers the client, once it is proposed.
     logged: Option<i64>,
-    /// The transaction with the same list from before the leader itself goes. Nobody but the client's server,
-    /// if that stays, would tell the next leader of it.
-    noted: Option<i64>,
+    /// The transaction that stores the same list before the leader removes itself. Otherwise the next leader
+    /// would learn of the list only from the client's server, which may be leaving too.
+    stored_early: Option<i64>,
 }
 
-impl Deciding<'_> {
-    /// A client wants other servers. `None`: it is answered when they are the members, or cannot be.
+impl LeaderContext<'_> {
+    /// Starts a reconfiguration. `None`: the reply follows when it completes or is aborted.
     pub(super) fn reconfigure(
         &mut self,
-        asked: Asked,
+        origin: Origin,
         session: i64,
         ids: &[Id],
         reconfig: &Reconfig,
-    ) -> Option<Refused> {
-        match self.reconfigured(ids, reconfig) {
+    ) -> Option<Refusal> {
+        match self.requested_servers(ids, reconfig) {
             Ok(servers) => {
-                let moved_ms = self.now.monotonic_ms;
-                self.leader.reconfiguring =
-                    Some(Reconfiguring { asked, session, servers, moved_ms, logged: None, noted: None });
+                let progress_ms = self.now.monotonic_ms;
+                self.leader.pending_reconfig =
+                    Some(PendingReconfig { origin, session, servers, progress_ms, logged: None, stored_early: None });
                 None
             }
             Err(code) => Some(self.leader.refused(code)),
         }
     }
 
-    /// The servers that are wanted. The checks are in ZooKeeper's order.
-    fn reconfigured(&self, ids: &[Id], reconfig: &Reconfig) -> Result<Servers, ErrorCode> {
+    /// The requested server list. The checks are in ZooKeeper's order.
+    fn requested_servers(&self, ids: &[Id], reconfig: &Reconfig) -> Result<Servers, ErrorCode> {
         if !self.settings.reconfig_enabled {
             return Err(ErrorCode::ReconfigDisabled);
         }
-        let present = self.leader.reports.present(self.state, self.settings);
-        let List { mut servers, version, is_stored } = present.ok_or(ErrorCode::Unimplemented)?;
+        let current = self.leader.reports.current(self.state, self.settings);
+        let List { mut servers, version, is_stored } = current.ok_or(ErrorCode::Unimplemented)?;
         if !is_stored {
             // The change applies to the servers that the client sees, which this server's list may lack.
-            let members = lists::members(&servers, self.state, self.settings).0;
+            let members = server_list::members(&servers, self.state, self.settings).0;
             for (slot, member) in members.into_iter().filter(|(slot, _)| *slot != 0) {
                 servers.0.entry(slot).or_insert(member);
             }
         }
-        if self.leader.reconfiguring.is_some() {
+        if self.leader.pending_reconfig.is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
-        // The last leader may have come so far already.
+        // The previous leader may have completed it already.
         let is_done =
             || reconfig.version < version && servers.changed(reconfig).is_ok_and(|next| next == servers);
         if reconfig.version != -1 && reconfig.version != version && !is_done() {
@@ -94,16 +94,16 @@ impl Deciding<'_> {
 }
 
 impl Keeper {
-    /// The servers that the ensemble is to have, if this one leads it.
+    /// The target membership, if this server leads.
     #[must_use]
-    pub fn wanted(&self) -> Option<Roster> {
+    pub fn target_members(&self) -> Option<Roster> {
         let (leader, now_ms) = (self.leader.as_ref()?, self.now.monotonic_ms);
-        if let Some(reconfiguring) = &leader.reconfiguring {
-            return Some(Roster::new(&reconfiguring.servers, true));
+        if let Some(pending_reconfig) = &leader.pending_reconfig {
+            return Some(Roster::new(&pending_reconfig.servers, true));
         }
-        let List { servers, is_stored, .. } = leader.reports.present(&self.state, &self.settings)?;
-        // A reconfiguration that the last leader has begun may go on here: nobody whom it has added is
-        // removed before.
+        let List { servers, is_stored, .. } = leader.reports.current(&self.state, &self.settings)?;
+        // A reconfiguration of the previous leader may be resubmitted here, so the servers that it added are
+        // not removed at once.
         let is_settled = now_ms.saturating_sub(leader.begun_ms) >= JOIN_MS
             || !(is_stored || self.settings.reconfig_enabled);
         let is_agreed =
@@ -111,81 +111,81 @@ impl Keeper {
         Some(Roster::new(&servers, is_agreed && is_settled))
     }
 
-    /// Changes of the members that this server can make at once, as the leader. It goes last itself, and not
-    /// before the list without it is applied.
+    /// The membership changes that this leader can propose now. It removes itself last, and only after the
+    /// list without it is applied.
     #[must_use]
     pub fn steps(&self) -> Vec<Step> {
-        let Some(wanted) = self.wanted() else { return Vec::new() };
-        let reconfiguring = self.leader.as_ref().and_then(|leader| leader.reconfiguring.as_ref());
+        let Some(target) = self.target_members() else { return Vec::new() };
+        let pending_reconfig = self.leader.as_ref().and_then(|leader| leader.pending_reconfig.as_ref());
         let applied = self.state.tree.last_zxid();
-        let may_leave = reconfiguring.is_none_or(|it| it.noted.is_some_and(|zxid| zxid <= applied));
-        let mut steps = wanted.steps(&self.state.members, self.settings.node);
+        let may_leave = pending_reconfig.is_none_or(|it| it.stored_early.is_some_and(|zxid| zxid <= applied));
+        let mut steps = target.steps(&self.state.members, self.settings.node);
         steps.retain(|step| may_leave || *step != Step::Remove(self.settings.node));
         steps
     }
 
-    /// The members have changed.
+    /// Handles an applied membership change.
     pub(super) fn members_changed(&mut self) {
         let now = self.now;
-        if let Some(reconfiguring) = self.leader.as_mut().and_then(|leader| leader.reconfiguring.as_mut()) {
-            reconfiguring.moved_ms = now.monotonic_ms;
+        if let Some(pending_reconfig) = self.leader.as_mut().and_then(|leader| leader.pending_reconfig.as_mut()) {
+            pending_reconfig.progress_ms = now.monotonic_ms;
         }
-        self.go_on_reconfiguring();
+        self.advance_reconfig();
     }
 
-    /// Whether the log has a change of the members that is not committed.
-    pub(super) fn rearranging(&mut self, is_rearranging: bool) {
-        self.is_rearranging = is_rearranging;
-        self.go_on_reconfiguring();
+    /// Records whether the log has an uncommitted membership change.
+    pub(super) fn set_membership_changing(&mut self, is_membership_changing: bool) {
+        self.is_membership_changing = is_membership_changing;
+        self.advance_reconfig();
     }
 
-    /// Ends a reconfiguration whose servers are the members, or that takes too long.
-    pub(super) fn go_on_reconfiguring(&mut self) {
+    /// Completes a reconfiguration that has reached its target, or aborts one that has timed out.
+    pub(super) fn advance_reconfig(&mut self) {
         let (members, applied) = (&self.state.members, self.state.tree.last_zxid());
-        let Some(leader) = self.leader.as_mut().filter(|leader| leader.reconfiguring.is_some()) else {
+        let Some(leader) = self.leader.as_mut().filter(|leader| leader.pending_reconfig.is_some()) else {
             return;
         };
-        leader.reconfiguring.take_if(|it| it.logged.is_some_and(|zxid| zxid <= applied));
+        leader.pending_reconfig.take_if(|it| it.logged.is_some_and(|zxid| zxid <= applied));
         let zxid = leader.next_zxid();
         let refused = leader.refused(ErrorCode::NewConfigNoQuorum);
-        let Some(under_way) = leader.reconfiguring.as_mut().filter(|it| it.logged.is_none()) else { return };
-        let (asked, session) = (under_way.asked, under_way.session);
-        let wanted = Roster::new(&under_way.servers, true);
-        // A change that is logged already may bring back a server that is not wanted.
-        let is_settled = !self.is_rearranging;
-        if mutant!(ReconfigAnsweredEarly => true, else is_settled && wanted.is_reached(members)) {
+        let Some(pending) = leader.pending_reconfig.as_mut().filter(|it| it.logged.is_none()) else { return };
+        let (origin, session) = (pending.origin, pending.session);
+        let target = Roster::new(&pending.servers, true);
+        // A change that is already logged may bring back an unwanted server.
+        let is_settled = !self.is_membership_changing;
+        if mutant!(ReconfigAnsweredEarly => true, else is_settled && target.is_reached(members)) {
             // The next reconfiguration is compared with this list, so it has to wait until that is applied.
-            under_way.logged = Some(zxid);
-            let data = Some(format!("{}version={zxid:x}", under_way.servers).into());
+            pending.logged = Some(zxid);
+            let data = Some(format!("{}version={zxid:x}", pending.servers).into());
             let change = Change::SetData { path: CONFIG.into(), data, version: CONFIG_VERSION };
-            if let Some(mut deciding) = self.deciding() {
-                deciding.propose(session, change, Some(asked));
+            if let Some(mut leader_context) = self.leader_context() {
+                leader_context.propose(session, change, Some(origin));
             }
             return;
         }
         if is_settled
-            && under_way.noted.is_none()
-            && wanted.is_reached_but_for(members, Some(self.settings.node))
+            && pending.stored_early.is_none()
+            && target.is_reached_except(members, Some(self.settings.node))
         {
-            under_way.noted = Some(zxid);
-            let data = Some(format!("{}version={zxid:x}", under_way.servers).into());
+            pending.stored_early = Some(zxid);
+            let data = Some(format!("{}version={zxid:x}", pending.servers).into());
             let change = Change::SetData { path: CONFIG.into(), data, version: CONFIG_VERSION };
-            if let Some(mut deciding) = self.deciding() {
-                deciding.propose(0, change, None);
+            if let Some(mut leader_context) = self.leader_context() {
+                leader_context.propose(0, change, None);
             }
             return;
         }
-        let limit_ms = if wanted.are_catching_up(members) { CATCH_UP_MS } else { JOIN_MS };
-        if self.now.monotonic_ms.saturating_sub(under_way.moved_ms) < limit_ms {
+        let limit_ms = if target.is_catching_up(members) { CATCH_UP_MS } else { JOIN_MS };
+        if self.now.monotonic_ms.saturating_sub(pending.progress_ms) < limit_ms {
             return;
         }
-        let missing = wanted.missing(members).into_iter().map(|slot| under_way.servers.id_of(slot)).collect();
-        leader.reconfiguring = None;
-        self.notices.push(Notice::NotJoined { missing });
-        if asked.lane == OWN {
-            self.refused(asked.ticket, refused);
+        let missing = target.missing(members).into_iter().map(|slot| pending.servers.id_of(slot)).collect();
+        leader.pending_reconfig = None;
+        self.notices.push(Notice::ReconfigAborted { missing });
+        if origin.link == LOCAL_LINK {
+            self.on_refused(origin.ticket, refused);
         } else {
-            self.tells.push((asked.lane, Tell::Refused { ticket: asked.ticket, refused }));
+            self.leader_replies.push((origin.link, LeaderReply::Refused { ticket: origin.ticket, refused }));
         }
     }
 }

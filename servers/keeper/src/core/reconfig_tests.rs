@@ -1,9 +1,9 @@
-//! The super user changes the servers.
+//! Membership changes by the super user.
 
 use quorumkv_protocol::entry::{Body, Reconfiguration};
 use quorumkv_protocol::membership::{Change, Configuration, Member};
 
-use super::tests::{Bench, failed, ok};
+use super::tests::{Harness, failed, ok};
 use super::*;
 use crate::acl::digest;
 use crate::path::CONFIG;
@@ -16,16 +16,16 @@ fn members(numbers: &[u64]) -> Configuration {
     Configuration::first(numbers.iter().map(member).collect())
 }
 
-impl Bench {
+impl Harness {
     fn of_two() -> (Self, ConnectionId) {
-        let mut bench = Self::with(State::first(members(&[1, 2])));
-        bench.keeper.settings.configuration = Some(LIST.into());
-        bench.keeper.settings.super_digest = Some(digest("super:secret"));
-        bench.keeper.settings.server = 1;
-        bench.keeper.settings.node = NodeId::new(1 << 56);
-        bench.input(Input::Lease(0));
-        let (client, _) = bench.client(1);
-        (bench, client)
+        let mut harness = Self::with(State::first(members(&[1, 2])));
+        harness.keeper.settings.configuration = Some(LIST.into());
+        harness.keeper.settings.super_digest = Some(digest("super:secret"));
+        harness.keeper.settings.server = 1;
+        harness.keeper.settings.node = NodeId::new(1 << 56);
+        harness.input(Input::Lease(0));
+        let (client, _) = harness.client(1);
+        (harness, client)
     }
 
     fn reconfigure(&mut self, client: ConnectionId, xid: i32, joining: &str, leaving: &str, version: i64) {
@@ -53,64 +53,64 @@ impl Bench {
 }
 
 #[test]
-fn a_reconfiguration_is_answered_when_the_members_are_those() {
-    let (mut bench, client) = Bench::of_two();
-    bench.reconfigure(client, 1, "server.3=h3:1:2;3", "", -1);
-    bench.keeper.settings.reconfig_enabled = true;
-    bench.reconfigure(client, 2, "server.3=h3:1:2;3", "", -1);
-    assert_eq!(bench.packets(client), [failed(1, ErrorCode::ReconfigDisabled), failed(2, ErrorCode::NoAuth)]);
-    bench.become_super(client);
-    bench.reconfigure(client, 3, "server.3=h3:1:2;3", "", 7);
-    bench.reconfigure(client, 4, "nonsense", "", 0);
-    assert_eq!(bench.packets(client), [failed(3, ErrorCode::BadVersion), failed(4, ErrorCode::BadArguments)]);
+fn a_reconfiguration_is_answered_when_its_target_is_reached() {
+    let (mut harness, client) = Harness::of_two();
+    harness.reconfigure(client, 1, "server.3=h3:1:2;3", "", -1);
+    harness.keeper.settings.reconfig_enabled = true;
+    harness.reconfigure(client, 2, "server.3=h3:1:2;3", "", -1);
+    assert_eq!(harness.packets(client), [failed(1, ErrorCode::ReconfigDisabled), failed(2, ErrorCode::NoAuth)]);
+    harness.become_super(client);
+    harness.reconfigure(client, 3, "server.3=h3:1:2;3", "", 7);
+    harness.reconfigure(client, 4, "nonsense", "", 0);
+    assert_eq!(harness.packets(client), [failed(3, ErrorCode::BadVersion), failed(4, ErrorCode::BadArguments)]);
 
-    bench.reconfigure(client, 5, "server.3=h3:1:2;3", "2", 0);
-    bench.reconfigure(client, 6, "", "3", -1);
-    assert_eq!(bench.packets(client), [], "answers keep the order of the requests");
-    let wanted = bench.keeper.wanted().expect("it leads");
-    assert!(wanted.is_exact && wanted.servers.keys().eq([&1, &3]));
-    bench.members_are(&[1, 2, 3]);
-    assert_eq!(bench.packets(client), [], "one has to go");
-    bench.members_are(&[1, 3]);
-    assert_eq!(bench.packets(client), [ok(5), failed(6, ErrorCode::ReconfigInProgress)]);
+    harness.reconfigure(client, 5, "server.3=h3:1:2;3", "2", 0);
+    harness.reconfigure(client, 6, "", "3", -1);
+    assert_eq!(harness.packets(client), [], "replies are in request order");
+    let target = harness.keeper.target_members().expect("it is the leader");
+    assert!(target.is_exact && target.servers.keys().eq([&1, &3]));
+    harness.members_are(&[1, 2, 3]);
+    assert_eq!(harness.packets(client), [], "server 2 is still a member");
+    harness.members_are(&[1, 3]);
+    assert_eq!(harness.packets(client), [ok(5), failed(6, ErrorCode::ReconfigInProgress)]);
 
-    let node = bench.keeper.tree().get(CONFIG).expect("it is always there");
+    let node = harness.keeper.tree().get(CONFIG).expect("it is always there");
     let text = String::from_utf8_lossy(node.data().expect("the list")).into_owned();
     let version = format!("version={:x}", node.stat().mzxid);
     assert!(text.contains("server.3=h3:1:2:participant;0.0.0.0:3\n") && text.ends_with(&version), "{text}");
     assert!(!text.contains("server.2") && node.stat().version == -1);
-    bench.reconfigure(client, 7, "", "3", node.stat().mzxid);
-    bench.members_are(&[1]);
-    assert_eq!(bench.packets(client), [ok(7)]);
+    harness.reconfigure(client, 7, "", "3", node.stat().mzxid);
+    harness.members_are(&[1]);
+    assert_eq!(harness.packets(client), [ok(7)]);
 
-    bench.frame(client, |encoder| {
+    harness.frame(client, |encoder| {
         encoder.int(8).int(op::SET_DATA).string(CONFIG).buffer(Some(b"")).int(-1);
     });
-    bench.durable();
-    assert_eq!(bench.packets(client), [failed(8, ErrorCode::BadArguments)], "the stored list stays");
+    harness.durable();
+    assert_eq!(harness.packets(client), [failed(8, ErrorCode::BadArguments)], "the stored list stays");
 }
 
 #[test]
-fn a_server_that_does_not_come_is_given_up() {
-    let (mut bench, client) = Bench::of_two();
-    bench.keeper.settings.reconfig_enabled = true;
-    bench.become_super(client);
-    bench.reconfigure(client, 1, "server.3=h3:1:2;3", "", -1);
+fn a_reconfiguration_with_an_unreachable_server_is_aborted() {
+    let (mut harness, client) = Harness::of_two();
+    harness.keeper.settings.reconfig_enabled = true;
+    harness.become_super(client);
+    harness.reconfigure(client, 1, "server.3=h3:1:2;3", "", -1);
     for _ in 0..9 {
-        bench.pass(1000);
-        bench.input(Input::Lease(0));
-        bench.bare(client, -2, op::PING);
-        assert_eq!(bench.packets(client), [ok(-2)], "its client has to know that this server lives");
+        harness.advance(1000);
+        harness.input(Input::Lease(0));
+        harness.bare(client, -2, op::PING);
+        assert_eq!(harness.packets(client), [ok(-2)], "pings are answered meanwhile");
     }
-    bench.pass(2000);
-    bench.input(Input::Lease(0));
-    bench.bare(client, -2, op::PING);
-    assert_eq!(bench.packets(client), [failed(1, ErrorCode::NewConfigNoQuorum), ok(-2)]);
-    assert!(bench.keeper.wanted().is_some_and(|wanted| wanted.servers.len() == 2 && !wanted.is_exact));
+    harness.advance(2000);
+    harness.input(Input::Lease(0));
+    harness.bare(client, -2, op::PING);
+    assert_eq!(harness.packets(client), [failed(1, ErrorCode::NewConfigNoQuorum), ok(-2)]);
+    assert!(harness.keeper.target_members().is_some_and(|target| target.servers.len() == 2 && !target.is_exact));
 }
 
-fn shown(bench: &Bench) -> String {
-    String::from_utf8_lossy(&bench.keeper.configuration().expect("it has a list")).into_owned()
+fn shown(harness: &Harness) -> String {
+    String::from_utf8_lossy(&harness.keeper.configuration().expect("it has a list")).into_owned()
 }
 
 fn list(numbers: &[u8]) -> BTreeMap<u8, String> {
@@ -119,50 +119,50 @@ fn list(numbers: &[u8]) -> BTreeMap<u8, String> {
 
 #[test]
 fn an_unlisted_voter_is_shown_until_all_listed_servers_agree_to_remove_it() {
-    let (mut bench, _) = Bench::of_two();
-    bench.members_are(&[1, 2, 3]);
-    assert_eq!(shown(&bench), LIST.replace("version", "server.3=h3:1:1:participant\nversion"));
-    assert_eq!(bench.keeper.steps(), []);
-    bench.keeper.report_list(2, list(&[1, 2, 3]));
-    assert_eq!(bench.keeper.steps(), [], "a longer list may be on its way to this server");
-    bench.keeper.report_list(2, list(&[1, 2]));
-    assert_eq!(bench.keeper.steps(), [Change::Remove(NodeId::new(3 << 56))]);
-    bench.members_are(&[1, 2, 3, 4]);
-    assert_eq!(bench.keeper.steps(), [], "the listed servers are no majority");
-    bench.members_are(&[1, 2, 3]);
-    bench.pass(6000);
-    assert_eq!(bench.keeper.steps(), [], "the other server may have been restarted since");
-    bench.members_are(&[1]);
-    assert_eq!(shown(&bench), "server.1=h1:1:2:participant\nversion=0", "only members are shown");
+    let (mut harness, _) = Harness::of_two();
+    harness.members_are(&[1, 2, 3]);
+    assert_eq!(shown(&harness), LIST.replace("version", "server.3=h3:1:1:participant\nversion"));
+    assert_eq!(harness.keeper.steps(), []);
+    harness.keeper.report_list(2, list(&[1, 2, 3]));
+    assert_eq!(harness.keeper.steps(), [], "a longer list may be on its way to this server");
+    harness.keeper.report_list(2, list(&[1, 2]));
+    assert_eq!(harness.keeper.steps(), [Change::Remove(NodeId::new(3 << 56))]);
+    harness.members_are(&[1, 2, 3, 4]);
+    assert_eq!(harness.keeper.steps(), [], "the listed servers are not a majority");
+    harness.members_are(&[1, 2, 3]);
+    harness.advance(6000);
+    assert_eq!(harness.keeper.steps(), [], "the other server may have been restarted since");
+    harness.members_are(&[1]);
+    assert_eq!(shown(&harness), "server.1=h1:1:2:participant\nversion=0", "only members are shown");
 }
 
 #[test]
-fn a_reconfiguration_keeps_unlisted_voters_and_takes_no_vote_from_a_member() {
-    let (mut bench, client) = Bench::of_two();
-    bench.keeper.settings.reconfig_enabled = true;
-    bench.become_super(client);
-    bench.members_are(&[1, 2, 3, 4]);
-    bench.reconfigure(client, 1, "server.2=h2:1:2:observer", "", -1);
-    assert_eq!(bench.packets(client), [failed(1, ErrorCode::BadArguments)]);
-    bench.reconfigure(client, 2, "", "4", -1);
-    assert_eq!(bench.keeper.wanted().expect("it leads").servers, list(&[1, 2, 3]));
+fn a_reconfiguration_keeps_unlisted_voters_and_demotes_no_voter() {
+    let (mut harness, client) = Harness::of_two();
+    harness.keeper.settings.reconfig_enabled = true;
+    harness.become_super(client);
+    harness.members_are(&[1, 2, 3, 4]);
+    harness.reconfigure(client, 1, "server.2=h2:1:2:observer", "", -1);
+    assert_eq!(harness.packets(client), [failed(1, ErrorCode::BadArguments)]);
+    harness.reconfigure(client, 2, "", "4", -1);
+    assert_eq!(harness.keeper.target_members().expect("it is the leader").servers, list(&[1, 2, 3]));
 }
 
 #[test]
 fn a_wildcard_as_the_own_address_stays_out_of_the_log() {
-    let (mut bench, _) = Bench::of_two();
-    bench.keeper.settings.configuration = Some(LIST.replace("h1", "0.0.0.0").into());
-    assert_eq!(bench.keeper.wanted().expect("it leads").servers, list(&[1, 2]));
-    bench.keeper.report_list(2, BTreeMap::from([(1, "moved:5".to_owned())]));
-    assert_eq!(bench.keeper.wanted().expect("it leads").servers[&1], "moved:5");
+    let (mut harness, _) = Harness::of_two();
+    harness.keeper.settings.configuration = Some(LIST.replace("h1", "0.0.0.0").into());
+    assert_eq!(harness.keeper.target_members().expect("it is the leader").servers, list(&[1, 2]));
+    harness.keeper.report_list(2, BTreeMap::from([(1, "moved:5".to_owned())]));
+    assert_eq!(harness.keeper.target_members().expect("it is the leader").servers[&1], "moved:5");
 }
 
 #[test]
 fn voters_that_are_listed_as_observers_count_for_a_removal_only_if_they_agree() {
-    let (mut bench, _) = Bench::of_two();
-    bench.keeper.settings.configuration = Some("server.1=h1:1:2 server.2=h2:1:2:observer".into());
-    bench.members_are(&[1, 2, 3]);
-    assert_eq!(bench.keeper.steps(), []);
-    bench.keeper.report_list(2, list(&[1, 2]));
-    assert_eq!(bench.keeper.steps(), [Change::Remove(NodeId::new(3 << 56))]);
+    let (mut harness, _) = Harness::of_two();
+    harness.keeper.settings.configuration = Some("server.1=h1:1:2 server.2=h2:1:2:observer".into());
+    harness.members_are(&[1, 2, 3]);
+    assert_eq!(harness.keeper.steps(), []);
+    harness.keeper.report_list(2, list(&[1, 2]));
+    assert_eq!(harness.keeper.steps(), [Change::Remove(NodeId::new(3 << 56))]);
 }

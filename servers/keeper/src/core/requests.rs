@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
 
-use super::answers::Shape;
-use super::connection::{Asked, Connection, Item, Phase, Queued, Wanted};
-use super::leader::{Leader, Resumption};
+use super::replies::ReplyShape;
+use super::connection::{RequestMeta, Connection, Item, Phase, QueuedRequest, LeaderOp};
+use super::leader::{Leader, SessionParams};
 use super::{ConnectionId, Keeper, Notice};
 use crate::acl::authenticate;
 use crate::wire::{
     ConnectRequest, ConnectResponse, ErrorCode, Id, Reply, Request, RequestError, RequestHeader,
 };
 
-/// The limits for the identities of one client. They multiply the length of every ACL that says `auth`.
+/// The limits on one client's identities, which multiply the length of every ACL that uses `auth`.
 const MAX_IDS: usize = 64;
 const MAX_ID_BYTES: usize = 16 << 10;
 
@@ -22,17 +22,17 @@ impl Keeper {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.statistics.received += 1;
         match connection.phase {
-            // Packets wait until it is known whether the session lives: see `Keeper::is_busy`.
-            Phase::Leaving | Phase::Resuming(_) => {}
-            Phase::Fresh => match ConnectRequest::decode(frame) {
+            // Packets wait until the session is confirmed: see `Keeper::is_busy`.
+            Phase::Closing | Phase::Resuming(_) => {}
+            Phase::New => match ConnectRequest::decode(frame) {
                 Ok(request) => self.connect(id, &request),
-                Err(error) => self.malformed(id, &format!("it is no connect request: {error}")),
+                Err(error) => self.malformed(id, &format!("malformed connect request: {error}")),
             },
             Phase::Attached(session) => {
                 if self.leader.is_some() {
                     connection.confirmed_ms = self.now.steady_ms;
                 }
-                self.heard(session);
+                self.touch(session);
                 self.packet(id, frame);
             }
             Phase::ReadOnly => self.packet(id, frame),
@@ -42,7 +42,7 @@ impl Keeper {
     fn packet(&mut self, id: ConnectionId, frame: &Bytes) {
         match Request::decode(frame) {
             Ok((header, request)) => self.request(id, frame, header, request),
-            Err(error) => self.malformed(id, &format!("it is no request: {error}")),
+            Err(error) => self.malformed(id, &format!("malformed request: {error}")),
         }
     }
 
@@ -51,61 +51,61 @@ impl Keeper {
             let address = connection.address;
             self.notices.push(Notice::Malformed { address, problem: problem.to_owned() });
         }
-        self.leave(id);
+        self.close_connection(id);
     }
 
-    /// The client has seen a state that this server does not have. It must not see an older one. It gets no
-    /// explanation, and will try the next server.
-    pub(super) fn turn_away(&mut self, id: ConnectionId) {
-        if let Some(&Connection { address, seen: zxid, .. }) = self.connections.get(&id) {
-            self.notices.push(Notice::FromTheFuture { address, zxid });
+    /// Disconnects a client that has seen a newer state than this server has, and must not see an older one.
+    /// It gets no reply, and will try the next server.
+    pub(super) fn refuse_client_ahead(&mut self, id: ConnectionId) {
+        if let Some(&Connection { address, last_zxid_seen: zxid, .. }) = self.connections.get(&id) {
+            self.notices.push(Notice::ClientAhead { address, zxid });
         }
-        self.leave(id);
+        self.close_connection(id);
     }
 
-    /// A client asks for a new session, or for an earlier one.
+    /// Creates or resumes a session.
     fn connect(&mut self, id: ConnectionId, request: &ConnectRequest) {
-        let (newest, is_led) = (self.leader.as_ref().map(Leader::last_zxid), !self.has_no_quorum());
+        let (newest, has_leader) = (self.leader.as_ref().map(Leader::last_zxid), !self.has_no_quorum());
         let (min, max) = (self.settings.min_session_ms, self.settings.max_session_ms);
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        connection.seen = request.last_zxid_seen;
+        connection.last_zxid_seen = request.last_zxid_seen;
         connection.timeout_ms = request.timeout_ms.clamp(min, max);
         connection.read_only = request.read_only.map(|_| false);
         let (session, timeout_ms) = (request.session, connection.timeout_ms);
         if newest.is_some_and(|newest| request.last_zxid_seen > newest) {
-            return self.turn_away(id);
+            return self.refuse_client_ahead(id);
         }
-        if !is_led {
-            // Another server may have one.
-            return if self.is_read_only() { self.connect_read_only(id, request) } else { self.leave(id) };
+        if !has_leader {
+            // Another server may have a leader.
+            return if self.is_read_only() { self.connect_read_only(id, request) } else { self.close_connection(id) };
         }
         if session == 0 {
             return self.begin_session(id);
         }
         let Ok(password) = request.password[..].try_into() else {
-            let resumption = Resumption { session, timeout_ms, password: [0; 16] };
-            return self.resumed(id, resumption, false, request.last_zxid_seen);
+            let params = SessionParams { session, timeout_ms, password: [0; 16] };
+            return self.resumed(id, params, false, request.last_zxid_seen);
         };
-        let resumption = Resumption { session, timeout_ms, password };
-        connection.phase = Phase::Resuming(resumption);
-        self.ask_to_resume(id, resumption);
+        let params = SessionParams { session, timeout_ms, password };
+        connection.phase = Phase::Resuming(params);
+        self.submit_resume(id, params);
     }
 
-    /// The leader says whether the session of a client lives. Everything up to the transaction `after` may
-    /// have been asked by it.
+    /// Handles the leader's decision on a resumption. Transactions up to `after` may contain requests of the
+    /// session.
     pub(super) fn resumed(
         &mut self,
         id: ConnectionId,
-        Resumption { session, timeout_ms, password }: Resumption,
-        lives: bool,
+        SessionParams { session, timeout_ms, password }: SessionParams,
+        is_alive: bool,
         after: i64,
     ) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        if after < connection.seen {
-            return self.turn_away(id);
+        if after < connection.last_zxid_seen {
+            return self.refuse_client_ahead(id);
         }
         let (address, read_only) = (connection.address, connection.read_only);
-        if !lives {
+        if !is_alive {
             self.notices.push(Notice::SessionRefused { session, address });
             connection.connect_reply(&ConnectResponse {
                 timeout_ms: 0,
@@ -114,17 +114,17 @@ impl Keeper {
                 read_only,
             });
             connection.mark(id, &mut self.dirty);
-            return self.leave(id);
+            return self.close_connection(id);
         }
         connection.phase = Phase::Attached(session);
-        connection.sees = after;
+        connection.read_barrier = after;
         connection.connect_reply(&ConnectResponse { timeout_ms, session, password, read_only });
         connection.mark(id, &mut self.dirty);
         if let Some(before) = self.attached.insert(session, id) {
-            self.leave(before);
+            self.close_connection(before);
         }
         if after > self.state.tree.last_zxid() {
-            // Reads wait for that transaction, and no other event would make this connection go on.
+            // Reads wait for that transaction, and no other event would wake this connection.
             self.waiting.entry(after).or_default().push(id);
         }
     }
@@ -142,10 +142,10 @@ impl Keeper {
         connection.confirmed_ms = steady_ms;
         self.attached.insert(session, id);
         let response = ConnectResponse { timeout_ms, session, password, read_only };
-        let item = self.ask(id, Wanted::Begin(response), None);
+        let item = self.submit(id, LeaderOp::CreateSession(response), None);
         self.notices.push(Notice::SessionOpened { session, timeout_ms, address });
-        let asked = Asked { xid: 0, op: 0, received_ms: self.now.monotonic_ms, bytes: 0 };
-        self.enqueue(id, Queued { asked, item });
+        let meta = RequestMeta { xid: 0, op: 0, received_ms: self.now.monotonic_ms, bytes: 0 };
+        self.enqueue(id, QueuedRequest { meta, item });
     }
 
     fn is_taken(&self, session: i64) -> bool {
@@ -165,8 +165,8 @@ impl Keeper {
             && let Some(connection) = self.connections.get_mut(&id)
             && connection.awaits_reconfiguration()
         {
-            // That may take longer than clients live without an answer. Theirs to a ping may come at any
-            // time.
+            // A reconfiguration can outlast the client's read timeout, and ping replies may be sent out of
+            // order.
             connection.reply(header.xid, self.state.tree.last_zxid(), &Ok(Reply::Empty));
             return connection.mark(id, &mut self.dirty);
         }
@@ -177,15 +177,15 @@ impl Keeper {
         let item = match request {
             _ if let Some(item) = refused => item,
             Ok(Request::Write(write)) => {
-                let wanted = Wanted::Write { shape: Shape::of(&write), packet: packet.clone() };
-                self.ask(id, wanted, Some(write))
+                let operation = LeaderOp::Write { shape: ReplyShape::of(&write), packet: packet.clone() };
+                self.submit(id, operation, Some(write))
             }
-            Ok(Request::Sync { path }) if mutant!(SyncAnsweredAtOnce => true, else self.is_alone()) => {
+            Ok(Request::Sync { path }) if mutant!(SyncAnsweredAtOnce => true, else self.is_standalone()) => {
                 self.after(Ok(Reply::Path(path.into())))
             }
             Ok(Request::Sync { path }) => self.sync(id, path),
             Ok(Request::Auth { scheme, auth }) => self.authenticate(id, &scheme, auth.as_deref()),
-            Ok(Request::CloseSession) => self.ask(id, Wanted::End, None),
+            Ok(Request::CloseSession) => self.submit(id, LeaderOp::CloseSession, None),
             Ok(read) => Item::Read(read),
             Err(error @ RequestError::UnknownOperation(_)) => {
                 Item::After { zxid: self.newest(), result: Err(error.code()), last: true }
@@ -193,11 +193,11 @@ impl Keeper {
             Err(error) => self.after(Err(error.code())),
         };
         let received_ms = self.now.monotonic_ms;
-        let asked = Asked { xid: header.xid, op: header.op, received_ms, bytes: packet.len() };
-        self.enqueue(id, Queued { asked, item });
+        let meta = RequestMeta { xid: header.xid, op: header.op, received_ms, bytes: packet.len() };
+        self.enqueue(id, QueuedRequest { meta, item });
     }
 
-    /// An answer that may depend on changes that are not committed yet.
+    /// A reply that may depend on uncommitted changes.
     pub(super) fn after(&self, result: Result<Reply, ErrorCode>) -> Item {
         Item::After { zxid: self.newest(), result, last: false }
     }
@@ -207,7 +207,7 @@ impl Keeper {
         self.leader.as_ref().map_or(self.state.tree.last_zxid(), Leader::last_zxid)
     }
 
-    /// Adds identities, which count for all later requests of the client.
+    /// Adds identities, which apply to all later requests of the client.
     fn authenticate(&mut self, id: ConnectionId, scheme: &str, auth: Option<&[u8]>) -> Item {
         let Some(connection) = self.connections.get_mut(&id) else {
             return self.after(Err(ErrorCode::SessionExpired));

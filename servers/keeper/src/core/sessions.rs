@@ -1,33 +1,33 @@
-//! The living sessions: when they expire, and which servers serve them.
+//! The session tracker: when sessions expire, and which servers own them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::NodeId;
 
-/// A living session.
+/// A live session.
 #[derive(Debug)]
-struct Live {
+struct LiveSession {
     timeout_ms: i32,
-    /// When it expires unless its client is heard, a multiple of the interval.
+    /// When it expires unless it is touched; a multiple of the interval.
     deadline_ms: u64,
     password: [u8; 16],
-    /// The server that serves it; `None` if that has not been heard yet since this leader began.
+    /// The server that owns it; `None` until one reports it to this leader.
     server: Option<NodeId>,
-    /// Whether its end is already in the log.
+    /// Whether its close is already in the log.
     closing: bool,
 }
 
-/// All living sessions, ordered by their deadlines.
+/// All live sessions, ordered by deadline.
 ///
-/// Deadlines are rounded up to a common interval. So hearing from a session seldom changes anything.
+/// Deadlines are rounded up to a common interval, so touching a session seldom changes anything.
 #[derive(Debug)]
 pub(super) struct Sessions {
     interval_ms: u64,
-    /// The time for which sessions outlive their timeout, since an answer that was sent in time may reach its
-    /// client late.
+    /// How long sessions outlive their timeout, since a reply that was sent in time may reach its client
+    /// late.
     grace_ms: u64,
-    live: HashMap<i64, Live>,
+    live: HashMap<i64, LiveSession>,
     by_deadline: BTreeMap<u64, BTreeSet<i64>>,
 }
 
@@ -36,13 +36,13 @@ impl Sessions {
         Self { interval_ms: interval_ms.max(1), grace_ms, live: HashMap::new(), by_deadline: BTreeMap::new() }
     }
 
-    /// When a session expires that is heard now.
+    /// The deadline of a session that is touched now.
     fn deadline((interval_ms, grace_ms): (u64, u64), timeout_ms: i32, now_ms: u64) -> u64 {
         let exact = now_ms + u64::try_from(timeout_ms).unwrap_or(0) + grace_ms;
         (exact / interval_ms + 1) * interval_ms
     }
 
-    /// Adds a session that begins, or that lived before a restart.
+    /// Adds a new session, or one recovered after a restart.
     pub(super) fn add(
         &mut self,
         id: i64,
@@ -52,13 +52,13 @@ impl Sessions {
         now_ms: u64,
     ) {
         let deadline_ms = Self::deadline((self.interval_ms, self.grace_ms), timeout_ms, now_ms);
-        let before = self.live.insert(id, Live { timeout_ms, deadline_ms, password, server, closing: false });
-        assert!(before.is_none(), "a session begins once");
+        let before = self.live.insert(id, LiveSession { timeout_ms, deadline_ms, password, server, closing: false });
+        assert!(before.is_none(), "a session is added once");
         self.by_deadline.entry(deadline_ms).or_default().insert(id);
     }
 
-    /// From now on sessions live for so long after their timeout. All have their whole time again.
-    pub(super) fn be_patient(&mut self, grace_ms: u64, now_ms: u64) {
+    /// Sets the grace period, and restarts the timeouts of all sessions.
+    pub(super) fn set_grace(&mut self, grace_ms: u64, now_ms: u64) {
         self.grace_ms = grace_ms;
         self.by_deadline.clear();
         for (&id, live) in self.live.iter_mut().filter(|(_, live)| !live.closing) {
@@ -71,13 +71,13 @@ impl Sessions {
         self.live.contains_key(&id)
     }
 
-    /// Whether the session lives, and its end has not begun.
+    /// Whether the session is alive and not closing.
     pub(super) fn is_open(&self, id: i64) -> bool {
         self.live.get(&id).is_some_and(|live| !live.closing)
     }
 
-    /// Whether the session is open, and this server serves it.
-    pub(super) fn is_served_by(&self, id: i64, server: NodeId) -> Option<bool> {
+    /// Whether this server owns the session; `None` if the session is not open.
+    pub(super) fn is_owned_by(&self, id: i64, server: NodeId) -> Option<bool> {
         let live = self.live.get(&id).filter(|live| !live.closing)?;
         Some(mutant!(SessionServedAnywhere => true, else live.server.is_none_or(|at| at == server)))
     }
@@ -90,17 +90,16 @@ impl Sessions {
         Some(self.live.get(&id)?.timeout_ms)
     }
 
-    /// A client resumes its session at this server.
+    /// Moves a resumed session to this server.
     pub(super) fn attach(&mut self, id: i64, server: NodeId, timeout_ms: i32, now_ms: u64) {
-        let live = self.live.get_mut(&id).expect("only sessions that live are attached");
+        let live = self.live.get_mut(&id).expect("only live sessions are attached");
         live.timeout_ms = timeout_ms;
         live.server = Some(server);
-        self.heard_by(id, server, now_ms);
+        self.touch(id, server, now_ms);
     }
 
-    /// This server has heard the session's client. False if another server serves the session: then it does
-    /// not count.
-    pub(super) fn heard_by(&mut self, id: i64, server: NodeId, now_ms: u64) -> bool {
+    /// Extends a session on behalf of a server. Returns false, and does nothing, if another server owns it.
+    pub(super) fn touch(&mut self, id: i64, server: NodeId, now_ms: u64) -> bool {
         let Some(live) = self.live.get_mut(&id) else { return true };
         if *live.server.get_or_insert(server) != server {
             return false;
@@ -123,7 +122,7 @@ impl Sessions {
         }
     }
 
-    /// The session's end goes into the log, and it accepts no more requests. Returns false if it is not open.
+    /// Marks a session as closing, after which it accepts no requests. Returns false if it is not open.
     pub(super) fn close(&mut self, id: i64) -> bool {
         let Some(live) = self.live.get_mut(&id) else { return false };
         if std::mem::replace(&mut live.closing, true) {
@@ -134,14 +133,14 @@ impl Sessions {
         true
     }
 
-    /// The session is over.
+    /// Removes a closed session.
     pub(super) fn remove(&mut self, id: i64) {
         if let Some(live) = self.live.remove(&id) {
             self.unschedule(live.deadline_ms, id);
         }
     }
 
-    /// The sessions that were not heard in time.
+    /// The sessions whose deadline has passed.
     pub(super) fn expired(&self, now_ms: u64) -> Vec<i64> {
         self.by_deadline.range(..=now_ms).flat_map(|(_, ids)| ids.iter().copied()).collect()
     }
@@ -163,13 +162,13 @@ mod tests {
     const PASSWORD: [u8; 16] = [7; 16];
 
     #[test]
-    fn a_session_expires_only_after_its_timeout_without_a_sign_of_life() {
+    fn a_session_expires_only_after_its_timeout() {
         let mut sessions = Sessions::new(100, 0);
         sessions.add(1, 1000, PASSWORD, Some(HERE), 0);
         assert_eq!(sessions.expired(1000), [0; 0], "not before its timeout is over");
-        assert!(sessions.heard_by(1, HERE, 950) && !sessions.heard_by(1, THERE, 1999));
+        assert!(sessions.touch(1, HERE, 950) && !sessions.touch(1, THERE, 1999));
         assert_eq!(sessions.expired(1900), [0; 0]);
-        assert_eq!(sessions.expired(2000), [1], "only the server that serves it can say that it lives");
+        assert_eq!(sessions.expired(2000), [1], "only the owner can extend a session");
         assert!(sessions.close(1) && !sessions.close(1), "it is closed once");
         assert_eq!(sessions.expired(9000), [0; 0]);
         assert!(sessions.contains(1) && !sessions.is_open(1));
@@ -178,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn sessions_live_longer_once_others_serve_them_too() {
+    fn sessions_get_a_grace_period_in_an_ensemble() {
         let mut sessions = Sessions::new(100, 0);
         sessions.add(1, 1000, PASSWORD, Some(HERE), 0);
         sessions.add(2, 1000, PASSWORD, Some(HERE), 0);
         assert!(sessions.close(2));
-        sessions.be_patient(500, 600);
+        sessions.set_grace(500, 600);
         assert_eq!(sessions.expired(2100), [0; 0]);
-        assert_eq!(sessions.expired(2200), [1], "the end of the other has begun");
+        assert_eq!(sessions.expired(2200), [1], "the other session is closing");
     }
 
     #[test]
@@ -193,8 +192,8 @@ mod tests {
         let mut sessions = Sessions::new(100, 0);
         sessions.add(1, 1000, PASSWORD, Some(HERE), 0);
         sessions.attach(1, THERE, 4000, 500);
-        assert_eq!(sessions.is_served_by(1, HERE), Some(false));
-        assert_eq!((sessions.is_served_by(1, THERE), sessions.password(1)), (Some(true), Some(PASSWORD)));
+        assert_eq!(sessions.is_owned_by(1, HERE), Some(false));
+        assert_eq!((sessions.is_owned_by(1, THERE), sessions.password(1)), (Some(true), Some(PASSWORD)));
         assert_eq!(sessions.expired(4500), [0; 0]);
         assert_eq!(sessions.expired(4600), [1]);
     }

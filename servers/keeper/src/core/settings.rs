@@ -3,35 +3,32 @@
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
 
-use super::lanes::SELF;
+use super::forwarding::SELF;
 
 /// The settings of a keeper.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// The slot of this server, from which the sessions that it begins have their highest byte.
+    /// The slot of this server, which determines the highest byte of its session ids.
     pub server: u8,
     /// ZooKeeper's tick, the unit of session timeouts, in milliseconds.
     pub tick_ms: u32,
-    /// The shortest session timeout, in milliseconds; two ticks in ZooKeeper.
+    /// The minimum session timeout, in milliseconds; two ticks in ZooKeeper.
     pub min_session_ms: i32,
-    /// The longest session timeout, in milliseconds; twenty ticks in ZooKeeper.
+    /// The maximum session timeout, in milliseconds; twenty ticks in ZooKeeper.
     pub max_session_ms: i32,
-    /// `user:digest` of the super user, to whom every ACL permits everything.
+    /// `user:digest` of the super user, who bypasses ACLs.
     pub super_digest: Option<String>,
-    /// Whether there is a port where clients can show certificates. Without one, ZooKeeper does not know the
-    /// scheme `x509`.
-    pub knows_x509: bool,
-    /// How often to look for empty containers and expired TTL znodes, in milliseconds.
+    /// Whether there is a TLS port. Without one, ZooKeeper rejects the `x509` scheme.
+    pub x509_enabled: bool,
+    /// The interval between checks for empty containers and expired TTL znodes, in milliseconds.
     pub reap_ms: u64,
-    /// The most unanswered requests of one connection. Beyond it, nothing more should be read from the
-    /// connection.
+    /// The maximum number of outstanding requests per connection, at which reading from it pauses.
     pub outstanding: usize,
-    /// The list of servers that counts until there is a reconfiguration; `None` if this server was started
-    /// without one.
+    /// The server list that applies until a reconfiguration; `None` if this server was started without one.
     pub configuration: Option<Bytes>,
-    /// Whether the super user may change the servers.
+    /// Whether the super user may change the membership.
     pub reconfig_enabled: bool,
-    /// Whether clients that accept it may read while there is no leader.
+    /// Whether read-only clients are served while there is no leader.
     pub read_only_mode: bool,
     /// The identity of this server among the members of its ensemble.
     pub node: NodeId,
@@ -51,7 +48,7 @@ impl Settings {
             min_session_ms: ticks(2),
             max_session_ms: ticks(20),
             super_digest: None,
-            knows_x509: false,
+            x509_enabled: false,
             reap_ms: 60_000,
             outstanding: 1000,
             configuration: None,

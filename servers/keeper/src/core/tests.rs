@@ -1,5 +1,5 @@
-//! The order of things: changes are durable before they are reported, events come before replies, and each
-//! client's requests are answered in order.
+//! Ordering guarantees: changes are durable before they are visible, events precede replies, and replies are
+//! in FIFO order.
 
 use std::net::SocketAddr;
 
@@ -14,11 +14,11 @@ use crate::wire::{ErrorCode, op};
 
 const TIMEOUT_MS: i32 = 4_000;
 
-/// A keeper that is alone, and whose log is durable when the test says so.
-pub(super) struct Bench {
+/// A standalone keeper whose log commits when the test says so.
+pub(super) struct Harness {
     pub(super) keeper: Keeper,
-    /// The entries that are in the log and not committed.
-    log: VecDeque<Arc<Entry<Logged>>>,
+    /// The uncommitted entries.
+    log: VecDeque<Arc<Entry<LoggedTxn>>>,
     last: EntryId,
     pub(super) now: Now,
     pub(super) logged: i64,
@@ -34,7 +34,7 @@ pub(super) enum Packet {
     Reply { xid: i32, error: i32 },
 }
 
-impl Bench {
+impl Harness {
     pub(super) fn new() -> Self {
         Self::with(State::first(Configuration::UNKNOWN))
     }
@@ -46,15 +46,15 @@ impl Bench {
         let last = EntryId::new(epoch, state.applied.version.next());
         let keeper = Keeper::new(state, Settings::with_tick(400), now);
         let (sent, closed, notices) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut bench = Self { keeper, log: VecDeque::new(), last, now, logged, sent, closed, notices };
-        bench.input(Input::Elected(epoch));
-        bench.input(Input::Committed(vec![Arc::new(Entry { id: last, body: Body::Open.into() })]));
-        bench
+        let mut harness = Self { keeper, log: VecDeque::new(), last, now, logged, sent, closed, notices };
+        harness.input(Input::Elected(epoch));
+        harness.input(Input::Committed(vec![Arc::new(Entry { id: last, body: Body::Open.into() })]));
+        harness
     }
 
     /// The input that commits the log up to this zxid.
     fn upto(&mut self, zxid: i64) -> Input {
-        let is_durable = |entry: &Arc<Entry<Logged>>| match &*entry.body {
+        let is_durable = |entry: &Arc<Entry<LoggedTxn>>| match &*entry.body {
             Body::Write(logged) => logged.txn.zxid <= zxid,
             Body::Open | Body::Configure(_) => true,
         };
@@ -63,28 +63,28 @@ impl Bench {
     }
 
     /// The next entry of the log.
-    pub(super) fn entry(&mut self, body: Body<Logged>) -> Arc<Entry<Logged>> {
+    pub(super) fn entry(&mut self, body: Body<LoggedTxn>) -> Arc<Entry<LoggedTxn>> {
         self.last.version = self.last.version.next();
         Arc::new(Entry { id: self.last, body: body.into() })
     }
 
     /// The opening entry of an epoch.
-    pub(super) fn opening(&mut self, epoch: Epoch) -> Arc<Entry<Logged>> {
+    pub(super) fn opening(&mut self, epoch: Epoch) -> Arc<Entry<LoggedTxn>> {
         self.last.epoch = epoch;
         self.entry(Body::Open)
     }
 
-    /// The log is durable up to this zxid; carries out no effects.
+    /// Commits the log up to this zxid, without executing the effects.
     pub(super) fn commit(&mut self, zxid: i64) {
         let committed = self.upto(zxid);
         self.keeper.handle(self.now, committed);
     }
 
-    /// Handles an input, and carries out all effects.
+    /// Handles an input, and executes all effects.
     pub(super) fn input(&mut self, input: Input) {
         self.keeper.handle(self.now, input);
         loop {
-            if self.keeper.is_behind() {
+            if self.keeper.has_backlog() {
                 self.keeper.handle(self.now, Input::Committed(Vec::new()));
             }
             let effects = self.keeper.flush();
@@ -99,7 +99,7 @@ impl Bench {
             }
             self.closed.extend(effects.closes);
             self.notices.extend(effects.notices);
-            if effects.waiting.is_empty() && !self.keeper.is_behind() {
+            if effects.waiting.is_empty() && !self.keeper.has_backlog() {
                 return;
             }
             for connection in effects.waiting {
@@ -113,7 +113,7 @@ impl Bench {
         self.input(committed);
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance(&mut self, ms: u64) {
         self.now.monotonic_ms += ms;
         self.now.steady_ms += ms;
         self.now.wall_ms += i64::try_from(ms).unwrap();
@@ -131,7 +131,7 @@ impl Bench {
         self.input(frame(connection, write));
     }
 
-    pub(super) fn greet(&mut self, connection: ConnectionId, session: i64, password: &[u8]) {
+    pub(super) fn connect(&mut self, connection: ConnectionId, session: i64, password: &[u8]) {
         self.frame(connection, |encoder| {
             encoder.int(0).long(0).int(TIMEOUT_MS).long(session).buffer(Some(password)).boolean(false);
         });
@@ -140,15 +140,15 @@ impl Bench {
     /// A connection with a session of its own.
     pub(super) fn client(&mut self, number: u64) -> (ConnectionId, i64) {
         let connection = self.open(number);
-        self.greet(connection, 0, &[0; 16]);
-        assert!(self.take(connection).is_empty(), "a session is told only when it is durable");
+        self.connect(connection, 0, &[0; 16]);
+        assert!(self.take(connection).is_empty(), "a session is acknowledged only when it is durable");
         self.durable();
-        let (timeout, session) = self.welcome(connection);
+        let (timeout, session) = self.connect_response(connection);
         assert_eq!(timeout, TIMEOUT_MS);
         (connection, session)
     }
 
-    pub(super) fn welcome(&mut self, connection: ConnectionId) -> (i32, i64) {
+    pub(super) fn connect_response(&mut self, connection: ConnectionId) -> (i32, i64) {
         let packets = self.take(connection);
         let mut decoder = Decoder::new(&packets[0]);
         assert_eq!(decoder.int(), Ok(0));
@@ -160,7 +160,7 @@ impl Bench {
     }
 
     pub(super) fn packets(&mut self, connection: ConnectionId) -> Vec<Packet> {
-        self.take(connection).iter().map(|packet| taken_apart(packet)).collect()
+        self.take(connection).iter().map(|packet| decode_packet(packet)).collect()
     }
 
     pub(super) fn create(&mut self, connection: ConnectionId, xid: i32, path: &str, flags: i32) {
@@ -175,7 +175,7 @@ impl Bench {
         self.input(Input::Tick);
     }
 
-    /// Handles a request, without carrying out its effects.
+    /// Handles a request, without executing its effects.
     pub(super) fn handle_watch(&mut self, connection: ConnectionId, xid: i32, op: i32, path: &str) {
         let frame = frame(connection, |encoder| {
             encoder.int(xid).int(op).string(path).boolean(true);
@@ -198,7 +198,7 @@ pub(super) fn frame(connection: ConnectionId, write: impl FnOnce(&mut Encoder<'_
 
 /// The packets in sent bytes.
 pub(super) fn packets(bytes: &[u8]) -> Vec<Packet> {
-    frames(bytes).iter().map(|packet| taken_apart(packet)).collect()
+    frames(bytes).iter().map(|packet| decode_packet(packet)).collect()
 }
 
 fn frames(mut bytes: &[u8]) -> Vec<Bytes> {
@@ -211,7 +211,7 @@ fn frames(mut bytes: &[u8]) -> Vec<Bytes> {
     frames
 }
 
-fn taken_apart(packet: &[u8]) -> Packet {
+fn decode_packet(packet: &[u8]) -> Packet {
     let mut decoder = Decoder::new(packet);
     let (xid, _, error) = (decoder.int().unwrap(), decoder.long().unwrap(), decoder.int().unwrap());
     if xid != -1 {
@@ -235,228 +235,228 @@ pub(super) fn event(kind: i32, path: &str) -> Packet {
 }
 
 #[test]
-fn nothing_is_told_before_it_is_durable_and_everything_in_order() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    let (you, _) = bench.client(2);
-    bench.create(me, 1, "/a", 0);
-    bench.watch(me, 2, op::GET_DATA, "/a");
-    bench.create(you, 1, "/a", 0);
-    bench.watch(you, 2, op::EXISTS, "/a");
-    bench.bare(you, -2, op::PING);
-    assert_eq!(bench.packets(me), []);
-    assert_eq!(bench.packets(you), [], "even a failure would tell that /a exists");
-    bench.durable();
-    assert_eq!(bench.packets(me), [ok(1), ok(2)]);
-    assert_eq!(bench.packets(you), [failed(1, ErrorCode::NodeExists), ok(2), ok(-2)]);
+fn replies_wait_for_durability_and_are_in_order() {
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    let (you, _) = harness.client(2);
+    harness.create(me, 1, "/a", 0);
+    harness.watch(me, 2, op::GET_DATA, "/a");
+    harness.create(you, 1, "/a", 0);
+    harness.watch(you, 2, op::EXISTS, "/a");
+    harness.bare(you, -2, op::PING);
+    assert_eq!(harness.packets(me), []);
+    assert_eq!(harness.packets(you), [], "even an error would reveal that /a exists");
+    harness.durable();
+    assert_eq!(harness.packets(me), [ok(1), ok(2)]);
+    assert_eq!(harness.packets(you), [failed(1, ErrorCode::NodeExists), ok(2), ok(-2)]);
 }
 
 #[test]
-fn reads_of_others_do_not_wait_and_see_only_what_is_durable() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    let (you, _) = bench.client(2);
-    bench.create(me, 1, "/a", 0);
-    bench.watch(you, 1, op::EXISTS, "/a");
-    assert_eq!(bench.packets(you), [failed(1, ErrorCode::NoNode)]);
-    bench.durable();
-    assert_eq!(bench.packets(you), [event(1, "/a")]);
+fn reads_of_other_clients_see_the_durable_state_without_waiting() {
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    let (you, _) = harness.client(2);
+    harness.create(me, 1, "/a", 0);
+    harness.watch(you, 1, op::EXISTS, "/a");
+    assert_eq!(harness.packets(you), [failed(1, ErrorCode::NoNode)]);
+    harness.durable();
+    assert_eq!(harness.packets(you), [event(1, "/a")]);
 }
 
 #[test]
 fn an_event_comes_before_the_reply_of_the_write_that_caused_it() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    bench.watch(me, 1, op::EXISTS, "/a");
-    bench.watch(me, 2, op::GET_CHILDREN, "/");
-    bench.create(me, 3, "/a", 0);
-    bench.durable();
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    harness.watch(me, 1, op::EXISTS, "/a");
+    harness.watch(me, 2, op::GET_CHILDREN, "/");
+    harness.create(me, 3, "/a", 0);
+    harness.durable();
     let expected = [failed(1, ErrorCode::NoNode), ok(2), event(1, "/a"), event(4, "/"), ok(3)];
-    assert_eq!(bench.packets(me), expected);
+    assert_eq!(harness.packets(me), expected);
 }
 
 #[test]
-fn a_closed_session_takes_its_ephemerals_along_and_is_answered_before_its_connection_closes() {
-    let mut bench = Bench::new();
-    let (me, session) = bench.client(1);
-    let (you, _) = bench.client(2);
-    bench.create(me, 1, "/e", 1);
-    bench.bare(me, 2, op::CLOSE_SESSION);
-    bench.create(me, 3, "/late", 1);
-    bench.durable();
-    assert_eq!(bench.packets(me), [ok(1), ok(2)]);
-    assert_eq!(bench.closed, [me]);
-    assert!(bench.keeper.tree().get("/e").is_none() && bench.keeper.tree().get("/late").is_none());
-    assert!(bench.keeper.tree().session(session).is_none());
-    bench.watch(you, 1, op::EXISTS, "/e");
-    assert_eq!(bench.packets(you), [failed(1, ErrorCode::NoNode)]);
+fn closing_a_session_deletes_its_ephemerals_and_replies_before_disconnecting() {
+    let mut harness = Harness::new();
+    let (me, session) = harness.client(1);
+    let (you, _) = harness.client(2);
+    harness.create(me, 1, "/e", 1);
+    harness.bare(me, 2, op::CLOSE_SESSION);
+    harness.create(me, 3, "/late", 1);
+    harness.durable();
+    assert_eq!(harness.packets(me), [ok(1), ok(2)]);
+    assert_eq!(harness.closed, [me]);
+    assert!(harness.keeper.tree().get("/e").is_none() && harness.keeper.tree().get("/late").is_none());
+    assert!(harness.keeper.tree().session(session).is_none());
+    harness.watch(you, 1, op::EXISTS, "/e");
+    assert_eq!(harness.packets(you), [failed(1, ErrorCode::NoNode)]);
 }
 
 #[test]
-fn a_session_that_is_not_heard_of_expires_and_cannot_be_taken_up_again() {
-    let mut bench = Bench::new();
-    let (me, session) = bench.client(1);
-    let (you, _) = bench.client(2);
-    bench.create(me, 1, "/e", 1);
-    bench.durable();
-    bench.input(Input::Closed { connection: me });
-    bench.pass(3_000);
-    bench.bare(you, -2, op::PING);
-    bench.watch(you, 1, op::EXISTS, "/e");
-    bench.pass(1_500);
-    bench.durable();
-    assert_eq!(bench.packets(you), [ok(-2), ok(1), event(2, "/e")]);
-    assert!(bench.notices.contains(&Notice::SessionExpired { session, timeout_ms: TIMEOUT_MS }));
-    let again = bench.open(3);
-    bench.greet(again, session, &[7; 16]);
-    assert_eq!(bench.welcome(again), (0, 0));
-    assert_eq!(bench.closed, [again]);
+fn an_idle_session_expires_and_cannot_be_resumed() {
+    let mut harness = Harness::new();
+    let (me, session) = harness.client(1);
+    let (you, _) = harness.client(2);
+    harness.create(me, 1, "/e", 1);
+    harness.durable();
+    harness.input(Input::Closed { connection: me });
+    harness.advance(3_000);
+    harness.bare(you, -2, op::PING);
+    harness.watch(you, 1, op::EXISTS, "/e");
+    harness.advance(1_500);
+    harness.durable();
+    assert_eq!(harness.packets(you), [ok(-2), ok(1), event(2, "/e")]);
+    assert!(harness.notices.contains(&Notice::SessionExpired { session, timeout_ms: TIMEOUT_MS }));
+    let again = harness.open(3);
+    harness.connect(again, session, &[7; 16]);
+    assert_eq!(harness.connect_response(again), (0, 0));
+    assert_eq!(harness.closed, [again]);
 }
 
 #[test]
-fn a_client_may_live_without_a_packet() {
-    let mut bench = Bench::new();
-    let (me, session) = bench.client(1);
-    bench.pass(3_000);
-    bench.input(Input::Alive { connection: me });
-    bench.pass(3_000);
-    assert_eq!(bench.notices.len(), 1, "it was opened, and has not expired: {:?}", bench.notices);
-    bench.pass(3_000);
-    assert!(bench.notices.contains(&Notice::SessionExpired { session, timeout_ms: TIMEOUT_MS }));
+fn an_alive_input_extends_the_session() {
+    let mut harness = Harness::new();
+    let (me, session) = harness.client(1);
+    harness.advance(3_000);
+    harness.input(Input::Alive { connection: me });
+    harness.advance(3_000);
+    assert_eq!(harness.notices.len(), 1, "it was opened, and has not expired: {:?}", harness.notices);
+    harness.advance(3_000);
+    assert!(harness.notices.contains(&Notice::SessionExpired { session, timeout_ms: TIMEOUT_MS }));
 }
 
 #[test]
-fn a_session_moves_with_its_password_and_only_with_it() {
-    let mut bench = Bench::new();
-    let (me, session) = bench.client(1);
-    let thief = bench.open(2);
-    bench.greet(thief, session, &[8; 16]);
-    assert_eq!(bench.welcome(thief), (0, 0));
-    let moved = bench.open(3);
-    bench.greet(moved, session, &[7; 16]);
-    assert_eq!(bench.welcome(moved), (TIMEOUT_MS, session));
-    assert_eq!(bench.closed, [thief, me], "the connection before is closed");
-    bench.create(moved, 1, "/a", 0);
-    bench.durable();
-    assert_eq!(bench.packets(moved), [ok(1)]);
+fn resuming_a_session_requires_its_password() {
+    let mut harness = Harness::new();
+    let (me, session) = harness.client(1);
+    let thief = harness.open(2);
+    harness.connect(thief, session, &[8; 16]);
+    assert_eq!(harness.connect_response(thief), (0, 0));
+    let moved = harness.open(3);
+    harness.connect(moved, session, &[7; 16]);
+    assert_eq!(harness.connect_response(moved), (TIMEOUT_MS, session));
+    assert_eq!(harness.closed, [thief, me], "the previous connection is closed");
+    harness.create(moved, 1, "/a", 0);
+    harness.durable();
+    assert_eq!(harness.packets(moved), [ok(1)]);
 }
 
 #[test]
-fn what_is_not_understood_is_answered_or_ends_the_connection() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    bench.bare(me, 1, op::GET_DATA);
-    bench.bare(me, 2, 9999);
-    bench.bare(me, 3, op::PING);
+fn a_malformed_request_gets_an_error_or_closes_the_connection() {
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    harness.bare(me, 1, op::GET_DATA);
+    harness.bare(me, 2, 9999);
+    harness.bare(me, 3, op::PING);
     assert_eq!(
-        bench.packets(me),
+        harness.packets(me),
         [failed(1, ErrorCode::MarshallingError), failed(2, ErrorCode::Unimplemented)]
     );
-    assert_eq!(bench.closed, [me]);
-    let (you, _) = bench.client(2);
-    bench.input(Input::Frame { connection: you, frame: Bytes::from_static(&[0, 0, 0]) });
-    assert_eq!(bench.packets(you), []);
-    assert_eq!(bench.closed, [me, you]);
-    let fresh = bench.open(3);
-    bench.input(Input::Frame { connection: fresh, frame: Bytes::from_static(&[1; 20]) });
-    assert_eq!(bench.closed, [me, you, fresh]);
+    assert_eq!(harness.closed, [me]);
+    let (you, _) = harness.client(2);
+    harness.input(Input::Frame { connection: you, frame: Bytes::from_static(&[0, 0, 0]) });
+    assert_eq!(harness.packets(you), []);
+    assert_eq!(harness.closed, [me, you]);
+    let fresh = harness.open(3);
+    harness.input(Input::Frame { connection: fresh, frame: Bytes::from_static(&[1; 20]) });
+    assert_eq!(harness.closed, [me, you, fresh]);
 }
 
 #[test]
-fn a_client_from_the_future_is_sent_away_without_an_answer() {
-    let mut bench = Bench::new();
-    let connection = bench.open(1);
-    bench.frame(connection, |encoder| {
+fn a_client_that_is_ahead_is_disconnected_without_a_reply() {
+    let mut harness = Harness::new();
+    let connection = harness.open(1);
+    harness.frame(connection, |encoder| {
         encoder.int(0).long(99).int(TIMEOUT_MS).long(0).buffer(Some(&[0; 16]));
     });
-    assert_eq!(bench.take(connection), Vec::<Bytes>::new());
-    assert_eq!(bench.closed, [connection]);
+    assert_eq!(harness.take(connection), Vec::<Bytes>::new());
+    assert_eq!(harness.closed, [connection]);
 }
 
 #[test]
 fn the_reply_to_connect_mirrors_a_missing_read_only_byte() {
-    let mut bench = Bench::new();
+    let mut harness = Harness::new();
     for (number, with_byte, length) in [(1, true, 37), (2, false, 36)] {
-        let connection = bench.open(number);
-        bench.frame(connection, |encoder| {
+        let connection = harness.open(number);
+        harness.frame(connection, |encoder| {
             encoder.int(0).long(0).int(TIMEOUT_MS).long(0).buffer(Some(&[0; 16]));
             if with_byte {
                 encoder.boolean(true);
             }
         });
-        bench.durable();
-        assert_eq!(bench.take(connection)[0].len(), length);
+        harness.durable();
+        assert_eq!(harness.take(connection)[0].len(), length);
     }
 }
 
 #[test]
-fn authentication_counts_from_then_on_and_a_wrong_one_ends_the_connection() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    let auth = |bench: &mut Bench, scheme: &str| {
-        bench.frame(me, |encoder| {
+fn authentication_applies_to_later_requests_and_a_failure_disconnects() {
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    let auth = |harness: &mut Harness, scheme: &str| {
+        harness.frame(me, |encoder| {
             encoder.int(-4).int(op::AUTH).int(0).string(scheme).buffer(Some(b"user:secret"));
         });
     };
-    auth(&mut bench, "digest");
-    assert_eq!(bench.packets(me), [ok(-4)]);
-    let view = bench.keeper.connections().next().unwrap();
+    auth(&mut harness, "digest");
+    assert_eq!(harness.packets(me), [ok(-4)]);
+    let view = harness.keeper.connections().next().unwrap();
     assert_eq!((view.statistics.received, view.statistics.sent), (2, 2));
-    auth(&mut bench, "nonsense");
-    assert_eq!(bench.packets(me), [failed(-4, ErrorCode::AuthFailed)]);
-    assert_eq!(bench.closed, [me]);
+    auth(&mut harness, "nonsense");
+    assert_eq!(harness.packets(me), [failed(-4, ErrorCode::AuthFailed)]);
+    assert_eq!(harness.closed, [me]);
 }
 
 #[test]
 fn sessions_outlive_a_restart_and_expire_after_it() {
-    let mut bench = Bench::new();
-    let (me, session) = bench.client(1);
-    bench.create(me, 1, "/e", 1);
-    bench.durable();
-    let mut after = Bench::with(bench.keeper.state().clone());
+    let mut harness = Harness::new();
+    let (me, session) = harness.client(1);
+    harness.create(me, 1, "/e", 1);
+    harness.durable();
+    let mut after = Harness::with(harness.keeper.state().clone());
     assert_eq!(after.keeper.session_count(), 1);
-    after.pass(3_900);
+    after.advance(3_900);
     assert!(after.keeper.tree().get("/e").is_some());
-    after.pass(400);
+    after.advance(400);
     after.durable();
     assert!(after.keeper.tree().get("/e").is_none() && after.keeper.tree().session(session).is_none());
 }
 
 #[test]
-fn while_the_disk_is_nearly_full_only_what_makes_the_data_smaller_is_done() {
-    let mut bench = Bench::new();
-    let (me, _) = bench.client(1);
-    bench.create(me, 1, "/a", 0);
-    bench.durable();
-    bench.input(Input::DiskFull(true));
-    bench.create(me, 2, "/b", 0);
-    bench.watch(me, 3, op::GET_DATA, "/a");
-    bench.frame(me, |encoder| {
+fn a_nearly_full_disk_refuses_only_requests_that_add_data() {
+    let mut harness = Harness::new();
+    let (me, _) = harness.client(1);
+    harness.create(me, 1, "/a", 0);
+    harness.durable();
+    harness.input(Input::DiskFull(true));
+    harness.create(me, 2, "/b", 0);
+    harness.watch(me, 3, op::GET_DATA, "/a");
+    harness.frame(me, |encoder| {
         encoder.int(4).int(op::DELETE).string("/a").int(-1);
     });
-    bench.durable();
+    harness.durable();
     let expected = [ok(1), failed(2, ErrorCode::SystemError), ok(3), event(2, "/a"), ok(4)];
-    assert_eq!(bench.packets(me), expected);
-    let (you, _) = bench.client(2);
-    bench.bare(you, 1, op::CLOSE_SESSION);
-    bench.input(Input::DiskFull(false));
-    bench.create(me, 5, "/b", 0);
-    bench.durable();
-    assert_eq!((bench.packets(you), bench.packets(me)), (vec![ok(1)], vec![ok(5)]));
+    assert_eq!(harness.packets(me), expected);
+    let (you, _) = harness.client(2);
+    harness.bare(you, 1, op::CLOSE_SESSION);
+    harness.input(Input::DiskFull(false));
+    harness.create(me, 5, "/b", 0);
+    harness.durable();
+    assert_eq!((harness.packets(you), harness.packets(me)), (vec![ok(1)], vec![ok(5)]));
 }
 
 #[test]
-fn a_leader_whose_lease_is_old_holds_its_answers_back() {
+fn a_leader_with_a_stale_lease_withholds_replies() {
     let member = |node| Member { node: NodeId::new(node), address: format!("h{node}:1") };
-    let mut bench = Bench::with(State::first(Configuration::first(vec![member(1), member(2)])));
-    bench.input(Input::Lease(0));
-    let (client, _) = bench.client(1);
-    bench.pass(u64::from(TIMEOUT_MS.unsigned_abs() / 3));
-    bench.bare(client, -2, op::PING);
-    assert_eq!(bench.packets(client), [ok(-2)]);
-    bench.pass(1);
-    bench.bare(client, -2, op::PING);
-    assert_eq!(bench.packets(client), [], "another leader may end the session before the client doubts it");
-    bench.input(Input::Lease(0));
-    assert_eq!(bench.packets(client), [ok(-2)]);
+    let mut harness = Harness::with(State::first(Configuration::first(vec![member(1), member(2)])));
+    harness.input(Input::Lease(0));
+    let (client, _) = harness.client(1);
+    harness.advance(u64::from(TIMEOUT_MS.unsigned_abs() / 3));
+    harness.bare(client, -2, op::PING);
+    assert_eq!(harness.packets(client), [ok(-2)]);
+    harness.advance(1);
+    harness.bare(client, -2, op::PING);
+    assert_eq!(harness.packets(client), [], "another leader could expire the session while the client relies on it");
+    harness.input(Input::Lease(0));
+    assert_eq!(harness.packets(client), [ok(-2)]);
 }

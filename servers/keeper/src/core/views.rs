@@ -5,24 +5,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::connection::{Latency, Statistics};
-use super::measures::Measures;
+use super::metrics::Metrics;
 use super::watches::WatchSummary;
 use super::{ConnectionId, Keeper};
 
 /// A connection in the four-letter words.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectionView {
-    /// Which.
+    /// The connection's id.
     pub connection: ConnectionId,
-    /// Where it comes from.
+    /// The client's address.
     pub address: SocketAddr,
     /// Its session, if it has one.
     pub session: Option<i64>,
     /// The session's timeout, in milliseconds.
     pub timeout_ms: Option<i32>,
-    /// The number of unanswered requests.
+    /// The number of outstanding requests.
     pub queued: usize,
-    /// How it has been.
+    /// Its statistics.
     pub statistics: Statistics,
 }
 
@@ -44,13 +44,13 @@ impl Keeper {
         })
     }
 
-    /// The number of living sessions.
+    /// The number of live sessions.
     #[must_use]
     pub fn session_count(&self) -> usize {
         self.state.tree.sessions_len()
     }
 
-    /// When sessions expire unless they are heard of, in milliseconds from now. Only the leader knows that.
+    /// The sessions' deadlines, in milliseconds from now. Only the leader knows them.
     pub fn session_schedule(&self) -> impl Iterator<Item = (u64, Vec<i64>)> + '_ {
         self.leader.iter().flat_map(|leader| leader.sessions().schedule(self.now.monotonic_ms))
     }
@@ -61,13 +61,13 @@ impl Keeper {
         self.watches.len()
     }
 
-    /// The numbers of watches on znodes themselves.
+    /// The counts of data watches.
     #[must_use]
     pub fn watch_summary(&self) -> WatchSummary {
         self.watches.summary()
     }
 
-    /// The znodes that each session watches, except those of which it watches only the children.
+    /// The znodes that each session watches, excluding child watches.
     #[must_use]
     pub fn watches_by_session(&self) -> BTreeMap<i64, BTreeSet<Arc<str>>> {
         let session = |id: ConnectionId| self.connections.get(&id)?.session();
@@ -75,25 +75,25 @@ impl Keeper {
         watches.filter_map(|(id, paths)| Some((session(*id)?, paths.clone()))).collect()
     }
 
-    /// The number of unanswered requests.
+    /// The number of outstanding requests.
     #[must_use]
     pub fn outstanding(&self) -> usize {
         self.connections.values().map(|connection| connection.queue.len()).sum()
     }
 
-    /// How long requests took, since the start or [`Self::reset_statistics`].
+    /// Request latency since startup or [`Self::reset_statistics`].
     #[must_use]
     pub const fn latency(&self) -> Latency {
         self.latency
     }
 
-    /// The counts for monitoring, since the start.
+    /// The request metrics since startup.
     #[must_use]
-    pub const fn measures(&self) -> &Measures {
-        &self.measures
+    pub const fn metrics(&self) -> &Metrics {
+        &self.metrics
     }
 
-    /// Packets received and sent, over the connections that are open.
+    /// Packets received and sent over the open connections.
     #[must_use]
     pub fn packets(&self) -> (u64, u64) {
         let statistics = self.connections.values().map(|connection| &connection.statistics);

@@ -123,9 +123,9 @@ impl Table {
 
     /// The watchers of an event at `path`, in order. One-time watches are removed.
     fn fire(&mut self, path: &str) -> BTreeSet<ConnectionId> {
-        let mut concerned = BTreeSet::new();
+        let mut fired = BTreeSet::new();
         if let Some(watchers) = self.by_path.get(path) {
-            concerned.extend(watchers.keys().copied());
+            fired.extend(watchers.keys().copied());
             let once: Vec<(ConnectionId, Modes)> = watchers
                 .iter()
                 .filter(|(_, modes)| modes.has(WatchMode::Standard))
@@ -140,11 +140,11 @@ impl Table {
             self.recursive.range::<str, _>(upto).next_back().map(|(path, _)| &**path)
         };
         let mut above = path::parent(path);
-        while let Some(found) = above.and_then(|above| path::deepest_above(above, last_upto)) {
-            concerned.extend(&self.recursive[found]);
+        while let Some(found) = above.and_then(|above| path::deepest_ancestor(above, last_upto)) {
+            fired.extend(&self.recursive[found]);
             above = path::parent(found);
         }
-        concerned
+        fired
     }
 }
 
@@ -155,7 +155,7 @@ pub(super) struct Watches {
     child: Table,
 }
 
-/// The numbers of watches on znodes themselves. ZooKeeper reports no others here.
+/// The counts of data watches. ZooKeeper's summary omits child watches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WatchSummary {
     /// Connections that have or had a watch.
@@ -209,7 +209,7 @@ impl Watches {
         }
     }
 
-    /// A connection has ended.
+    /// Removes all watches of a closed connection.
     pub(super) fn remove_watcher(&mut self, watcher: ConnectionId) {
         self.data.remove_watcher(watcher);
         self.child.remove_watcher(watcher);
@@ -221,9 +221,9 @@ impl Watches {
             EventKind::Created | EventKind::DataChanged => self.data.fire(&event.path),
             EventKind::ChildrenChanged => self.child.fire(&event.path),
             EventKind::Deleted => {
-                let mut concerned = self.data.fire(&event.path);
-                concerned.append(&mut self.child.fire(&event.path));
-                concerned
+                let mut fired = self.data.fire(&event.path);
+                fired.append(&mut self.child.fire(&event.path));
+                fired
             }
         }
     }
@@ -238,7 +238,7 @@ impl Watches {
         self.data.len() + self.child.len()
     }
 
-    /// The watched paths of each connection, in order, without those of children.
+    /// The watched paths of each connection, in order, excluding child watches.
     pub(super) const fn by_watcher(&self) -> &BTreeMap<ConnectionId, BTreeSet<Arc<str>>> {
         &self.data.by_watcher
     }
@@ -256,42 +256,42 @@ mod tests {
         Event { kind, path: path.into(), acl: Acl::open().into() }
     }
 
-    fn told(watches: &mut Watches, kind: EventKind, path: &str) -> Vec<u64> {
+    fn notified(watches: &mut Watches, kind: EventKind, path: &str) -> Vec<u64> {
         watches.fire(&event(kind, path)).into_iter().map(|watcher| watcher.0).collect()
     }
 
     #[test]
-    fn standard_watches_fire_once_and_a_deletion_is_told_once() {
+    fn standard_watches_fire_once_and_a_deletion_is_reported_once() {
         let mut watches = Watches::default();
         watches.watch_data("/a", ME);
         watches.watch_children("/a", ME);
         watches.watch_children("/a", YOU);
         assert_eq!(watches.summary(), WatchSummary { connections: 1, paths: 1, total: 1 });
         assert_eq!(watches.len(), 3);
-        assert_eq!(told(&mut watches, EventKind::Deleted, "/a"), [1, 2]);
-        assert_eq!(told(&mut watches, EventKind::Deleted, "/a"), [0; 0]);
+        assert_eq!(notified(&mut watches, EventKind::Deleted, "/a"), [1, 2]);
+        assert_eq!(notified(&mut watches, EventKind::Deleted, "/a"), [0; 0]);
         assert_eq!(watches.summary(), WatchSummary { connections: 1, paths: 0, total: 0 });
         watches.remove_watcher(ME);
         assert_eq!(watches.summary(), WatchSummary { connections: 0, paths: 0, total: 0 });
     }
 
     #[test]
-    fn persistent_watches_stay_and_recursive_ones_cover_all_below_but_no_children_events() {
+    fn persistent_watches_remain_and_recursive_ones_skip_child_events() {
         let mut watches = Watches::default();
         watches.add("/a", ME, WatchMode::Persistent);
         watches.add("/", YOU, WatchMode::Recursive);
         for _ in 0..2 {
-            assert_eq!(told(&mut watches, EventKind::DataChanged, "/a"), [1, 2]);
-            assert_eq!(told(&mut watches, EventKind::ChildrenChanged, "/a"), [1]);
-            assert_eq!(told(&mut watches, EventKind::Created, "/a/b"), [2]);
+            assert_eq!(notified(&mut watches, EventKind::DataChanged, "/a"), [1, 2]);
+            assert_eq!(notified(&mut watches, EventKind::ChildrenChanged, "/a"), [1]);
+            assert_eq!(notified(&mut watches, EventKind::Created, "/a/b"), [2]);
         }
         assert!(watches.remove("/", YOU, WatchKind::Recursive));
         assert!(!watches.remove("/", YOU, WatchKind::Any));
-        assert_eq!(told(&mut watches, EventKind::Created, "/a/b"), [0; 0]);
+        assert_eq!(notified(&mut watches, EventKind::Created, "/a/b"), [0; 0]);
     }
 
     #[test]
-    fn all_recursive_watches_above_a_path_are_found_however_deep_it_is() {
+    fn recursive_watches_on_all_ancestors_fire_at_any_depth() {
         let mut watches = Watches::default();
         let deep = "/a".repeat(200_000);
         for (number, path) in
@@ -299,9 +299,9 @@ mod tests {
         {
             watches.add(path, ConnectionId(number), WatchMode::Recursive);
         }
-        assert_eq!(told(&mut watches, EventKind::DataChanged, &deep), [1, 3, 4, 7]);
-        assert_eq!(told(&mut watches, EventKind::DataChanged, "/a/a!/b"), [1, 3, 6]);
-        assert_eq!(told(&mut watches, EventKind::DataChanged, "/a!"), [1, 2]);
+        assert_eq!(notified(&mut watches, EventKind::DataChanged, &deep), [1, 3, 4, 7]);
+        assert_eq!(notified(&mut watches, EventKind::DataChanged, "/a/a!/b"), [1, 3, 6]);
+        assert_eq!(notified(&mut watches, EventKind::DataChanged, "/a!"), [1, 2]);
     }
 
     #[test]
@@ -310,7 +310,7 @@ mod tests {
         watches.watch_data("/a", ME);
         watches.add("/a", ME, WatchMode::Persistent);
         watches.add("/a", ME, WatchMode::Recursive);
-        assert_eq!(told(&mut watches, EventKind::DataChanged, "/a"), [1]);
+        assert_eq!(notified(&mut watches, EventKind::DataChanged, "/a"), [1]);
         assert!(!watches.contains("/a", ME, WatchKind::Data), "it has fired");
         assert!(watches.contains("/a", ME, WatchKind::Persistent));
         assert!(!watches.remove("/a", ME, WatchKind::Data));

@@ -1,20 +1,20 @@
-//! The operator's list of servers, and the steps by which they become an ensemble.
+//! The ensemble: the operator's server list, server identities, bootstrap, and the target membership.
 
-mod formation;
+mod bootstrap;
 mod members;
 mod roster;
 mod servers;
 
-pub use formation::{Formation, Introduction, Step, introduce};
-pub use members::Wanted;
+pub use bootstrap::{Bootstrap, Introduction, Step, introduce};
+pub use members::TargetMembers;
 pub use roster::Roster;
-pub use servers::{Address, NoServers, Servers, is_wildcard};
+pub use servers::{Address, ServerListError, Servers, is_wildcard};
 
-/// The settings of a server that has others beside it.
+/// The settings of a server that belongs to an ensemble.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     /// The [slot](Servers::slot_of) of this server.
     pub server: u8,
-    /// All servers, this one among them.
+    /// All servers, including this one.
     pub servers: Servers,
 }

@@ -1,4 +1,4 @@
-//! The voters and observers that an ensemble is to have. An observer is a learner that is never promoted.
+//! The target voters and observers of an ensemble. An observer is a learner that is never promoted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,29 +6,29 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Change, Configuration, Member};
 
-use super::{Servers, Wanted};
+use super::{Servers, TargetMembers};
 
-/// [`Wanted`] for a list that can have observers.
+/// [`TargetMembers`] for a list that can have observers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Roster {
-    /// Where servers reach each other, by their slots.
+    /// The peer address of each server, by slot.
     pub servers: BTreeMap<u8, String>,
-    /// Whether all other members have to go.
+    /// Whether all other members are to be removed.
     pub is_exact: bool,
     observers: BTreeSet<u8>,
 }
 
 impl Roster {
-    /// That of a list.
+    /// The roster of a server list.
     #[must_use]
     pub fn new(servers: &Servers, is_exact: bool) -> Self {
         Self { servers: servers.addresses(), is_exact, observers: servers.observers() }
     }
 
-    /// The slot of a member, if that can be told.
+    /// The slot of a member, if known.
     #[must_use]
     pub fn slot_of(&self, member: &Member) -> Option<u8> {
-        self.all().number(member)
+        self.all().slot_of(member)
     }
 
     /// Whether the list has this member.
@@ -37,8 +37,8 @@ impl Roster {
         self.all().includes(member)
     }
 
-    /// The listed observers that vote, or replace a voter. They stay voters, because a vote can be taken only
-    /// by removing the member.
+    /// The listed observers that are voters, or replace one. They remain voters, because a voter cannot be
+    /// demoted, only removed.
     #[must_use]
     pub fn voting_observers(&self, members: &Configuration) -> BTreeSet<u8> {
         let successors =
@@ -54,27 +54,27 @@ impl Roster {
         voters.missing(&others).chain(self.missing_observers(members)).collect()
     }
 
-    /// See [`Wanted::are_catching_up`].
+    /// See [`TargetMembers::is_catching_up`].
     #[must_use]
-    pub fn are_catching_up(&self, members: &Configuration) -> bool {
+    pub fn is_catching_up(&self, members: &Configuration) -> bool {
         let (voters, others) = self.without_observers(members);
-        voters.are_catching_up(&others)
+        voters.is_catching_up(&others)
     }
 
-    /// See [`Wanted::is_reached`].
+    /// See [`TargetMembers::is_reached`].
     #[must_use]
     pub fn is_reached(&self, members: &Configuration) -> bool {
-        self.is_reached_but_for(members, None)
+        self.is_reached_except(members, None)
     }
 
-    /// See [`Wanted::is_reached_but_for`].
+    /// See [`TargetMembers::is_reached_except`].
     #[must_use]
-    pub fn is_reached_but_for(&self, members: &Configuration, last: Option<NodeId>) -> bool {
+    pub fn is_reached_except(&self, members: &Configuration, last: Option<NodeId>) -> bool {
         let (voters, others) = self.without_observers(members);
-        voters.is_reached_but_for(&others, last) && self.missing_observers(members).is_empty()
+        voters.is_reached_except(&others, last) && self.missing_observers(members).is_empty()
     }
 
-    /// See [`Wanted::steps`].
+    /// See [`TargetMembers::steps`].
     #[must_use]
     pub fn steps(&self, members: &Configuration, me: NodeId) -> Vec<Change> {
         mutant!(ObserverPromoted => return self.all().steps(members, me));
@@ -82,26 +82,26 @@ impl Roster {
         voters.steps(&others, me)
     }
 
-    /// See [`Wanted::found`].
+    /// See [`TargetMembers::found`].
     #[must_use]
-    pub fn found(&self, members: &Configuration, server: u8, node: NodeId) -> Option<Change> {
+    pub fn change_for(&self, members: &Configuration, server: u8, node: NodeId) -> Option<Change> {
         // An observer must not inherit the vote of an unlisted server whose address it has.
         let gives_vote =
             |change: &Change| matches!(change, Change::Replace { old, .. } if members.is_voter(*old));
-        let is_observer = self.true_observers(members).contains(&server);
-        self.all().found(members, server, node).filter(|change| !(is_observer && gives_vote(change)))
+        let is_observer = self.non_voting_observers(members).contains(&server);
+        self.all().change_for(members, server, node).filter(|change| !(is_observer && gives_vote(change)))
     }
 
-    fn all(&self) -> Wanted {
-        Wanted { servers: self.servers.clone(), is_exact: self.is_exact }
+    fn all(&self) -> TargetMembers {
+        TargetMembers { servers: self.servers.clone(), is_exact: self.is_exact }
     }
 
-    fn true_observers(&self, members: &Configuration) -> BTreeSet<u8> {
+    fn non_voting_observers(&self, members: &Configuration) -> BTreeSet<u8> {
         &self.observers - &self.voting_observers(members)
     }
 
     fn missing_observers(&self, members: &Configuration) -> BTreeSet<u8> {
-        let mut missing = self.true_observers(members);
+        let mut missing = self.non_voting_observers(members);
         for learner in &members.learners {
             if let Some(slot) = self.slot_of(learner)
                 && self.servers.get(&slot) == Some(&learner.address)
@@ -112,9 +112,9 @@ impl Roster {
         missing
     }
 
-    /// The wanted servers and the members, both without the observers.
-    fn without_observers(&self, members: &Configuration) -> (Wanted, Configuration) {
-        let observers = self.true_observers(members);
+    /// The target and the members, both without the observers.
+    fn without_observers(&self, members: &Configuration) -> (TargetMembers, Configuration) {
+        let observers = self.non_voting_observers(members);
         let (mut voters, mut others) = (self.all(), members.clone());
         voters.servers.retain(|slot, _| !observers.contains(slot));
         others.learners.retain(|learner| self.slot_of(learner).is_none_or(|slot| !observers.contains(&slot)));
@@ -135,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_is_added_and_gets_no_vote_until_the_list_gives_it_one() {
+    fn an_observer_is_added_and_promoted_only_if_the_list_changes() {
         let (observing, me, other) = (roster("server.2=h2:1:2:observer"), member(1).node, member(2).node);
         let mut members = Configuration::first(vec![member(1)]);
         assert_eq!(observing.missing(&members), [2]);
-        assert_eq!(observing.found(&members, 2, other), Some(Change::AddLearner(member(2))));
+        assert_eq!(observing.change_for(&members, 2, other), Some(Change::AddLearner(member(2))));
         members.learners.push(member(2));
-        assert!(observing.is_reached(&members) && !observing.are_catching_up(&members));
+        assert!(observing.is_reached(&members) && !observing.is_catching_up(&members));
         assert_eq!(observing.steps(&members, me), []);
         assert_eq!(roster("server.2=h2:1:2").steps(&members, me), [Change::Promote(other)]);
         assert_eq!(roster("").steps(&members, me), [Change::Remove(other)]);
@@ -151,7 +151,7 @@ mod tests {
     fn an_observer_at_the_address_of_an_unlisted_voter_waits_for_its_removal() {
         let (observing, members) =
             (roster("server.3=h2:1:2:observer"), Configuration::first(vec![member(1), member(2)]));
-        assert_eq!(observing.found(&members, 3, member(3).node), None);
+        assert_eq!(observing.change_for(&members, 3, member(3).node), None);
         assert_eq!(observing.steps(&members, member(1).node), [Change::Remove(member(2).node)]);
     }
 

@@ -1,4 +1,4 @@
-//! The list of servers, in ZooKeeper's own syntax: `server.1=host:2888:3888;2181`.
+//! The server list, in ZooKeeper's syntax: `server.1=host:2888:3888;2181`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,52 +9,51 @@ use thiserror::Error;
 
 use crate::wire::Reconfig;
 
-/// The most voters of a list.
+/// The maximum number of voters of a list.
 const MAX_VOTERS: usize = 9;
 
-/// The most observers of a list.
+/// The maximum number of observers of a list.
 const MAX_OBSERVERS: usize = 32;
 
-/// The slot of the server with the id 0. Slot 0 marks an identity that was made without a list.
+/// The slot of the server with id 0. Slot 0 marks an identity that was created without a list.
 const SLOT_OF_ZERO: u8 = 255;
 
-/// A server of a list.
+/// An entry of the server list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
-    /// The number that the operator has given it.
+    /// The id that the operator assigned.
     pub id: u64,
-    /// Its name or IP address, in brackets if that is one of version 6.
+    /// The host name or IP address; an IPv6 address is in brackets.
     pub host: String,
-    /// The port for other servers.
+    /// The peer port.
     pub port: u16,
-    /// ZooKeeper's port for elections. It is kept for those who read the list, and not used.
+    /// ZooKeeper's election port. Unused, but preserved for clients that read the list.
     pub election_port: u16,
     /// Whether it serves clients without a vote.
     pub is_observer: bool,
-    /// The name or IP address for clients, unless that is `0.0.0.0` or the list has none.
+    /// The host for clients, unless that is `0.0.0.0` or omitted.
     pub client_host: Option<String>,
-    /// The port for clients, if the list has it.
+    /// The client port, if listed.
     pub client_port: Option<u16>,
 }
 
 impl Address {
-    /// A voter of which only the address for other servers is known. That port stands in for the election
-    /// port.
+    /// A voter of which only the peer address is known. The peer port stands in for the election port.
     #[must_use]
     pub fn participant(id: u64, host: &str, port: u16) -> Self {
         let host = host.to_owned();
         Self { id, host, port, election_port: port, is_observer: false, client_host: None, client_port: None }
     }
 
-    /// Where other servers reach it.
+    /// The address at which peers reach it.
     #[must_use]
-    pub fn of_peers(&self) -> String {
+    pub fn peer_address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 }
 
-/// Whether `host:port` stands for all interfaces. A server's own entry may, and then says nothing about where
-/// the others reach it.
+/// Whether `host:port` stands for all interfaces. A server's own entry may, and then does not say where its
+/// peers reach it.
 #[must_use]
 pub fn is_wildcard(address: &str) -> bool {
     address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
@@ -64,57 +63,56 @@ pub fn is_wildcard(address: &str) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Servers(pub BTreeMap<u8, Address>);
 
-/// A list of servers that is none.
+/// An invalid server list.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum NoServers {
-    /// A part is not a server.
+pub enum ServerListError {
+    /// An entry is malformed.
     #[error("{0:?} is not a server (write server.1=host:2888:3888;2181)")]
     Part(String),
-    /// A number is not one of a server.
-    #[error("{0:?} is not the number of a server (write 0, 1, 2 and so on)")]
+    /// A server id is malformed.
+    #[error("{0:?} is not a server id (write 0, 1, 2 and so on)")]
     Number(String),
-    /// Two numbers have one slot.
+    /// Two ids map to the same slot.
     #[error(
-        "the numbers {0} and {1} cannot be used together: give one of these servers another, best below 128"
+        "the ids {0} and {1} cannot be used together: change one of them, preferably to an id below 128"
     )]
     Slot(u64, u64),
     /// There are too many observers.
-    #[error("an ensemble has at most {MAX_OBSERVERS} observers, and this list has {0}")]
+    #[error("an ensemble has at most {MAX_OBSERVERS} observers, but this list has {0}")]
     Observers(usize),
-    /// Two servers have one number.
-    #[error("there are two servers with the number {0}")]
+    /// Two servers have the same id.
+    #[error("there are two servers with the id {0}")]
     Twice(u64),
-    /// Two servers have one address.
+    /// Two servers have the same address.
     #[error("two servers have the address {0}")]
     Place(String),
-    /// There are none, or too many.
-    #[error("an ensemble has 1 to {MAX_VOTERS} servers that vote, and this list has {0}")]
+    /// There are no voters, or too many.
+    #[error("an ensemble has 1 to {MAX_VOTERS} voters, but this list has {0}")]
     Count(usize),
 }
 
 impl FromStr for Servers {
-    type Err = NoServers;
+    type Err = ServerListError;
 
-    /// Parses servers with spaces, commas or lines between them. The version in `/zookeeper/config` is
-    /// skipped.
-    fn from_str(text: &str) -> Result<Self, NoServers> {
+    /// Parses entries separated by whitespace or commas. The version line of `/zookeeper/config` is skipped.
+    fn from_str(text: &str) -> Result<Self, ServerListError> {
         let mut servers = Self(BTreeMap::new());
         for part in split(text).filter(|part| !part.starts_with("version=")) {
             let address = server(part)?;
-            if servers.0.values().any(|known| known.of_peers() == address.of_peers()) {
-                return Err(NoServers::Place(address.of_peers()));
+            if servers.0.values().any(|known| known.peer_address() == address.peer_address()) {
+                return Err(ServerListError::Place(address.peer_address()));
             }
             if let Some(before) = servers.insert(address)? {
-                return Err(NoServers::Twice(before.id));
+                return Err(ServerListError::Twice(before.id));
             }
         }
         let observers = servers.observers().len();
         let voters = servers.0.len() - observers;
         if !(1..=MAX_VOTERS).contains(&voters) {
-            return Err(NoServers::Count(voters));
+            return Err(ServerListError::Count(voters));
         }
         if observers > MAX_OBSERVERS {
-            return Err(NoServers::Observers(observers));
+            return Err(ServerListError::Observers(observers));
         }
         Ok(servers)
     }
@@ -125,9 +123,9 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Servers {
-    /// The byte that stands for a server's id in its identity and in messages between servers. It depends on
-    /// the id alone, so that it outlasts changes of the list, and is the id itself from 1 to 254. Larger ids
-    /// share the slots from 128 on, which few lists use.
+    /// The byte that represents a server id in node ids and peer messages. It depends on the id alone, so it
+    /// is stable across changes of the list, and equals the id from 1 to 254. Larger ids share the slots from
+    /// 128 on, which few lists use.
     #[must_use]
     pub fn slot_of(id: u64) -> u8 {
         match u8::try_from(id) {
@@ -162,19 +160,19 @@ impl Servers {
     }
 
     /// Adds a server, and returns the one with the same id that it replaces.
-    fn insert(&mut self, server: Address) -> Result<Option<Address>, NoServers> {
+    fn insert(&mut self, server: Address) -> Result<Option<Address>, ServerListError> {
         let slot = Self::slot_of(server.id);
         match self.0.get(&slot) {
-            Some(other) if other.id != server.id => Err(NoServers::Slot(other.id, server.id)),
+            Some(other) if other.id != server.id => Err(ServerListError::Slot(other.id, server.id)),
             _ => Ok(self.0.insert(slot, server)),
         }
     }
 
-    /// These servers after a reconfiguration.
+    /// The list after a reconfiguration.
     ///
     /// # Errors
-    /// It names something that is no server, or leaves none, or too many.
-    pub fn changed(&self, reconfig: &Reconfig) -> Result<Self, NoServers> {
+    /// The request has a malformed entry, or leaves no voters or too many.
+    pub fn changed(&self, reconfig: &Reconfig) -> Result<Self, ServerListError> {
         if let Some(members) = &reconfig.members {
             return members.parse();
         }
@@ -190,21 +188,21 @@ impl Servers {
         next.to_string().parse()
     }
 
-    /// Where servers reach each other.
+    /// The peer address of each slot.
     #[must_use]
     pub fn addresses(&self) -> BTreeMap<u8, String> {
-        self.0.iter().map(|(&server, address)| (server, address.of_peers())).collect()
+        self.0.iter().map(|(&server, address)| (server, address.peer_address())).collect()
     }
 }
 
-/// Parses an id. In ZooKeeper it is a signed number of 64 bits.
-fn id(text: &str) -> Result<u64, NoServers> {
+/// Parses an id, which is a signed 64-bit integer in ZooKeeper.
+fn id(text: &str) -> Result<u64, ServerListError> {
     let id = text.parse::<i64>().ok().and_then(|id| u64::try_from(id).ok());
-    id.ok_or_else(|| NoServers::Number(text.to_owned()))
+    id.ok_or_else(|| ServerListError::Number(text.to_owned()))
 }
 
-fn server(part: &str) -> Result<Address, NoServers> {
-    let no_server = || NoServers::Part(part.to_owned());
+fn server(part: &str) -> Result<Address, ServerListError> {
+    let no_server = || ServerListError::Part(part.to_owned());
     let (name, place) = part.split_once('=').ok_or_else(no_server)?;
     let id = id(name.strip_prefix("server.").ok_or_else(no_server)?)?;
     let (peers, client) =

@@ -1,22 +1,22 @@
 //! Prepares a `multi`: all of its operations succeed, or none.
 
-use super::{At, Caller, Pending, Rejected};
+use super::{TxnContext, Caller, PendingChanges, Rejection};
 use crate::tree::Tree;
 use crate::txn::Change;
 use crate::wire::{ErrorCode, MAX_PACKET, MultiOp};
 
-/// The most bytes of ACLs in one `multi`, as for a single znode. Together with the rest of its packet, this
-/// is below the limit of one log record.
+/// The maximum size of the ACLs in one `multi`, as for a single znode. Together with the rest of its packet,
+/// this is below the limit of one log record.
 const MAX_ACL_BYTES: usize = MAX_PACKET as usize;
 
-impl Pending {
+impl PendingChanges {
     pub(super) fn multi(
         &mut self,
         tree: &Tree,
         ops: Vec<MultiOp>,
         caller: &Caller<'_>,
-        at: At,
-    ) -> Result<Change, Rejected> {
+        at: TxnContext,
+    ) -> Result<Change, Rejection> {
         let count = ops.len();
         let (mut changes, mut acl_bytes) = (Vec::with_capacity(count), 0);
         self.begin();
@@ -27,7 +27,7 @@ impl Pending {
                 MultiOp::SetData(set) => self.set_data(tree, set, caller, at),
                 MultiOp::Check(check) => self.check(tree, &check, caller),
             };
-            // The change is about as long as its packet, except for ACLs that say `auth`.
+            // The change is about as long as its packet, except for ACLs that use `auth`.
             let change = change.and_then(|change| {
                 acl_bytes += change.acl_bytes();
                 if acl_bytes > MAX_ACL_BYTES { Err(ErrorCode::InvalidAcl) } else { Ok(change) }
@@ -38,12 +38,12 @@ impl Pending {
                     self.roll_back();
                     // A malformed operation fails the whole request, as if that was noticed while decoding.
                     if code == ErrorCode::MarshallingError {
-                        return Err(Rejected { code, results: Vec::new() });
+                        return Err(Rejection { code, results: Vec::new() });
                     }
                     let mut results = vec![0; changes.len()];
                     results.push(code.number());
                     results.resize(count, ErrorCode::RuntimeInconsistency.number());
-                    return Err(Rejected { code, results });
+                    return Err(Rejection { code, results });
                 }
             }
         }

@@ -2,23 +2,23 @@
 
 use bytes::Bytes;
 
-use super::Rejected;
+use super::Rejection;
 use super::tests::{World, create, event, sequential, set};
 use crate::acl;
 use crate::storage::Options;
-use crate::txn::{Applied, Change, Outcome, Txn};
+use crate::txn::{ApplyResult, Change, Outcome, Txn};
 use crate::wire::{
-    AskedAcl, Check, Create, CreateKind, Delete, ErrorCode, EventKind, Id, MAX_PACKET, MultiOp, SetData,
+    RequestedAcl, Check, Create, CreateKind, Delete, ErrorCode, EventKind, Id, MAX_PACKET, MultiOp, SetData,
     Stat, Write,
 };
 
 #[test]
-fn a_failed_multi_leaves_nothing_and_tells_of_each_operation() {
+fn a_failed_multi_rolls_back_and_reports_each_operation() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
+    world.create("/a").expect("the path is free");
     // Something is pending on every path that the multi touches.
-    world.prepare(1, &[], set("/a", b"1", 0)).expect("it is valid");
-    world.prepare(1, &[], sequential("/a/s-")).expect("it is valid");
+    world.prepare(1, &[], set("/a", b"1", 0)).expect("the request is valid");
+    world.prepare(1, &[], sequential("/a/s-")).expect("the request is valid");
     let before = world.pending.clone();
     let ops = vec![
         MultiOp::Create(Create { sequential: true, ..create("/a/s-") }),
@@ -27,11 +27,11 @@ fn a_failed_multi_leaves_nothing_and_tells_of_each_operation() {
         MultiOp::Check(Check { path: "/a".to_owned(), version: 0 }),
         MultiOp::Create(create("/b")),
     ];
-    let rejected = Rejected { code: ErrorCode::BadVersion, results: vec![0, 0, -103, -2, -2] };
+    let rejected = Rejection { code: ErrorCode::BadVersion, results: vec![0, 0, -103, -2, -2] };
     assert_eq!(world.prepare(1, &[], Write::Multi(ops)), Err(rejected));
     assert_eq!(world.pending, before);
     let Ok(Change::Create { path, .. }) = world.prepare(1, &[], sequential("/a/s-")) else {
-        panic!("it is valid")
+        panic!("the request is valid")
     };
     assert_eq!(&*path, "/a/s-0000000001");
 }
@@ -46,13 +46,13 @@ fn the_operations_of_a_multi_see_each_other() {
         MultiOp::Check(Check { path: "/a".to_owned(), version: 1 }),
         MultiOp::Delete(Delete { path: "/a/b".to_owned(), version: 0 }),
     ];
-    let applied = world.ask(Write::Multi(ops)).expect("each is valid after those before it");
+    let applied = world.execute(Write::Multi(ops)).expect("each is valid after those before it");
     let new =
         Stat { czxid: 1, mzxid: 1, ctime: 1000, mtime: 1000, data_length: 4, pzxid: 1, ..Stat::default() };
     let created = |path: &str, stat| Outcome::Created { path: path.into(), stat };
     assert_eq!(
         applied,
-        Applied {
+        ApplyResult {
             outcome: Outcome::Multi(vec![
                 created("/a", new),
                 created("/a/b", Stat { ephemeral_owner: 1, ..new }),
@@ -72,7 +72,7 @@ fn the_operations_of_a_multi_see_each_other() {
         }
     );
     assert_eq!(
-        world.ask(Write::Multi(Vec::new())).map(|applied| applied.outcome),
+        world.execute(Write::Multi(Vec::new())).map(|applied| applied.outcome),
         Ok(Outcome::Multi(Vec::new()))
     );
 }
@@ -89,20 +89,20 @@ fn logged_bytes(session: i64, change: Change) -> usize {
 }
 
 #[test]
-fn the_largest_requests_fit_into_one_file_of_the_log() {
+fn the_largest_requests_fit_into_one_log_segment() {
     let packet = MAX_PACKET as usize;
     // As many identities as a client can have, each as long as possible.
     let ids: Vec<_> = (0..64).map(|i| Id::new("digest", format!("{i:0>250}:"))).collect();
-    let auth = |permissions| AskedAcl { permissions, scheme: Some("auth".to_owned()), id: None };
+    let auth = |permissions| RequestedAcl { permissions, scheme: Some("auth".to_owned()), id: None };
     let mut world = World::new();
     let data = |length: usize| Some(Bytes::from(vec![b'x'; length]));
     let most = (1..)
-        .take_while(|n| acl::fix(&(0..*n).map(auth).collect::<Vec<_>>(), &ids, false).is_ok())
+        .take_while(|n| acl::fixup(&(0..*n).map(auth).collect::<Vec<_>>(), &ids, false).is_ok())
         .last()
         .expect("one");
     let acl: Vec<_> = (0..most).map(auth).collect();
     let single = Create { data: data(packet - 2_000), acl: acl.clone(), ..create("/a") };
-    let change = world.prepare(i64::MAX, &ids, Write::Create(single)).expect("it is valid");
+    let change = world.prepare(i64::MAX, &ids, Write::Create(single)).expect("the request is valid");
     let bytes = logged_bytes(i64::MAX, change);
     assert!(bytes > 19 << 16 && bytes < largest(), "{bytes}");
 
@@ -110,11 +110,11 @@ fn the_largest_requests_fit_into_one_file_of_the_log() {
         MultiOp::SetData(SetData { path: "/a".to_owned(), data: data(packet - 3_000), version: -1 }),
         MultiOp::Create(Create { acl, ..create("/b") }),
     ];
-    let change = world.prepare(i64::MAX, &ids, Write::Multi(both)).expect("it is valid");
+    let change = world.prepare(i64::MAX, &ids, Write::Multi(both)).expect("the request is valid");
     let bytes = logged_bytes(i64::MAX, change);
     assert!(bytes > 19 << 16 && bytes < largest(), "{bytes}");
 
-    // Lists that become long, until they are refused, beside data.
+    // Data together with ACLs that grow until they are refused.
     let set = SetData { path: "/a".to_owned(), data: data(packet - 30_000), version: -1 };
     let long = Create { acl: vec![auth(31)], sequential: true, ..create("/b-") };
     for count in (20..400).step_by(20) {
@@ -134,11 +134,11 @@ fn the_largest_requests_fit_into_one_file_of_the_log() {
         ..create("/")
     };
     let many = vec![MultiOp::Create(small); 21_000];
-    let change = world.prepare(i64::MAX, &id, Write::Multi(many)).expect("it is valid");
+    let change = world.prepare(i64::MAX, &id, Write::Multi(many)).expect("the request is valid");
     let bytes = logged_bytes(i64::MAX, change);
     assert!(bytes > 1 << 20 && bytes < largest(), "{bytes}");
 
-    // The end of their session.
+    // Closing their session.
     for change in world.pending.close_session(&world.tree, i64::MAX, i64::MAX - 100) {
         let bytes = logged_bytes(i64::MAX, change);
         assert!(bytes < largest(), "{bytes}");

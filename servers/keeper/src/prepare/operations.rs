@@ -1,10 +1,10 @@
-//! Prepares single operations: checks them, and decides their changes.
+//! Validates single operations, and computes their changes.
 
 use std::fmt::Write;
 use std::sync::Arc;
 
-use super::pending::State;
-use super::{At, Caller, Pending};
+use super::pending::NodeState;
+use super::{TxnContext, Caller, PendingChanges};
 use crate::core::CONFIG_VERSION;
 use crate::tree::Tree;
 use crate::txn::{Change, Owner};
@@ -14,16 +14,16 @@ use crate::{acl, path};
 /// The version in requests that means any version.
 const ANY_VERSION: i32 = -1;
 
-/// The longest time to live in milliseconds: the greatest number of five bytes.
+/// The maximum TTL in milliseconds: the largest five-byte integer.
 const MAX_TTL_MS: i64 = 0xff_ffff_ffff;
 
-impl Pending {
+impl PendingChanges {
     pub(super) fn create(
         &mut self,
         tree: &Tree,
         create: Create,
         caller: &Caller<'_>,
-        at: At,
+        at: TxnContext,
     ) -> Result<Change, ErrorCode> {
         let Create { mut path, data, acl, kind, sequential, with_stat: _ } = create;
         let owner = match kind {
@@ -35,29 +35,29 @@ impl Pending {
         };
         self.check_session(caller)?;
         check_shape(&path)?;
-        let acl = acl::fix(&acl, caller.ids, caller.knows_x509)?;
+        let acl = acl::fixup(&acl, caller.ids, caller.x509_enabled)?;
         // The root counts as its own child here, so the error is that it exists.
         let parent_path = path::parent(&path).unwrap_or(path::ROOT);
-        let (parent_path, mut parent) = self.look(tree, parent_path).ok_or(ErrorCode::NoNode)?;
+        let (parent_path, mut parent) = self.lookup(tree, parent_path).ok_or(ErrorCode::NoNode)?;
         check_permission(&parent, permission::CREATE, caller)?;
         if sequential {
-            write!(path, "{:010}", parent.creations).expect("a string takes everything");
+            write!(path, "{:010}", parent.creations).expect("writing to a string cannot fail");
         }
         check_path(&path)?;
-        if self.is_there(tree, &path) {
+        if self.exists(tree, &path) {
             return Err(ErrorCode::NodeExists);
         }
         if matches!(parent.owner, Owner::Session(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
-        check_room(caller)?;
+        check_free_space(caller)?;
 
         parent.creations = parent.creations.wrapping_add(1);
         parent.children += 1;
         let parent_creations = parent.creations;
         self.put(at.zxid, parent_path, Some(parent));
         let (path, acl): (Arc<str>, Arc<[Acl]>) = (path.into(), acl.into());
-        let state = State {
+        let state = NodeState {
             acl: Arc::clone(&acl),
             owner,
             mtime: at.now_ms,
@@ -75,7 +75,7 @@ impl Pending {
         tree: &Tree,
         delete: Delete,
         caller: &Caller<'_>,
-        at: At,
+        at: TxnContext,
     ) -> Result<Change, ErrorCode> {
         let Delete { path, version } = delete;
         self.check_session(caller)?;
@@ -84,9 +84,9 @@ impl Pending {
             return Err(ErrorCode::BadArguments);
         }
         let parent_path = path::parent(&path).ok_or(ErrorCode::BadArguments)?;
-        let (parent_path, parent) = self.look(tree, parent_path).ok_or(ErrorCode::NoNode)?;
+        let (parent_path, parent) = self.lookup(tree, parent_path).ok_or(ErrorCode::NoNode)?;
         check_permission(&parent, permission::DELETE, caller)?;
-        let (key, state) = self.look(tree, &path).ok_or(ErrorCode::NoNode)?;
+        let (key, state) = self.lookup(tree, &path).ok_or(ErrorCode::NoNode)?;
         check_version(version, state.version)?;
         if state.children > 0 {
             return Err(ErrorCode::NotEmpty);
@@ -95,8 +95,8 @@ impl Pending {
         Ok(Change::Delete { path: key })
     }
 
-    /// Remembers the deletion of a znode.
-    pub(super) fn put_deleted(&mut self, zxid: i64, parent: (Arc<str>, State), path: Arc<str>) {
+    /// Records the deletion of a znode.
+    pub(super) fn put_deleted(&mut self, zxid: i64, parent: (Arc<str>, NodeState), path: Arc<str>) {
         let (parent_path, mut parent) = parent;
         parent.children = parent.children.checked_sub(1).expect("a parent counts its children");
         self.put(zxid, parent_path, Some(parent));
@@ -108,19 +108,19 @@ impl Pending {
         tree: &Tree,
         set: SetData,
         caller: &Caller<'_>,
-        at: At,
+        at: TxnContext,
     ) -> Result<Change, ErrorCode> {
         let SetData { path, data, version } = set;
         self.check_session(caller)?;
         check_path(&path)?;
-        let (key, mut state) = self.look(tree, &path).ok_or(ErrorCode::NoNode)?;
+        let (key, mut state) = self.lookup(tree, &path).ok_or(ErrorCode::NoNode)?;
         check_permission(&state, permission::WRITE, caller)?;
         check_version(version, state.version)?;
         if path == path::CONFIG && state.version == CONFIG_VERSION {
-            // The list that a reconfiguration has stored there decides who is a member.
+            // The list that a reconfiguration has stored there determines the membership.
             return Err(ErrorCode::BadArguments);
         }
-        check_room(caller)?;
+        check_free_space(caller)?;
         let version = next(state.version);
         state.version = version;
         state.mtime = at.now_ms;
@@ -133,16 +133,16 @@ impl Pending {
         tree: &Tree,
         set: SetAcl,
         caller: &Caller<'_>,
-        at: At,
+        at: TxnContext,
     ) -> Result<Change, ErrorCode> {
         let SetAcl { path, acl, version } = set;
         self.check_session(caller)?;
         check_path(&path)?;
-        let acl = acl::fix(&acl, caller.ids, caller.knows_x509)?;
-        let (key, mut state) = self.look(tree, &path).ok_or(ErrorCode::NoNode)?;
+        let acl = acl::fixup(&acl, caller.ids, caller.x509_enabled)?;
+        let (key, mut state) = self.lookup(tree, &path).ok_or(ErrorCode::NoNode)?;
         check_permission(&state, permission::ADMIN, caller)?;
         check_version(version, state.aversion)?;
-        check_room(caller)?;
+        check_free_space(caller)?;
         let version = next(state.aversion);
         state.aversion = version;
         state.acl = acl.into();
@@ -154,7 +154,7 @@ impl Pending {
     pub(super) fn check(&self, tree: &Tree, check: &Check, caller: &Caller<'_>) -> Result<Change, ErrorCode> {
         self.check_session(caller)?;
         check_path(&check.path)?;
-        let (_, state) = self.look(tree, &check.path).ok_or(ErrorCode::NoNode)?;
+        let (_, state) = self.lookup(tree, &check.path).ok_or(ErrorCode::NoNode)?;
         check_permission(&state, permission::READ, caller)?;
         check_version(check.version, state.version)?;
         Ok(Change::Check)
@@ -165,8 +165,8 @@ impl Pending {
     }
 }
 
-/// Checks that come before a look at the parent. The rest of [`path::validate`] comes later or never, because
-/// no znode has an invalid path.
+/// The checks that precede the lookup of the parent. The rest of [`path::validate`] comes later or never,
+/// because no znode has an invalid path.
 fn check_shape(path: &str) -> Result<(), ErrorCode> {
     if path.contains('/') && !path.contains('\0') { Ok(()) } else { Err(ErrorCode::BadArguments) }
 }
@@ -175,7 +175,7 @@ fn check_path(path: &str) -> Result<(), ErrorCode> {
     path::validate(path).map_err(|_| ErrorCode::BadArguments)
 }
 
-fn check_permission(state: &State, permission: i32, caller: &Caller<'_>) -> Result<(), ErrorCode> {
+fn check_permission(state: &NodeState, permission: i32, caller: &Caller<'_>) -> Result<(), ErrorCode> {
     if acl::permits(&state.acl, permission, caller.ids) { Ok(()) } else { Err(ErrorCode::NoAuth) }
 }
 
@@ -183,10 +183,10 @@ const fn check_version(expected: i32, version: i32) -> Result<(), ErrorCode> {
     if expected == ANY_VERSION || expected == version { Ok(()) } else { Err(ErrorCode::BadVersion) }
 }
 
-/// ZooKeeper has no code for this. Every client understands this one correctly: the request was not carried
-/// out, and should not be repeated at once.
-const fn check_room(caller: &Caller<'_>) -> Result<(), ErrorCode> {
-    if caller.has_room { Ok(()) } else { Err(ErrorCode::SystemError) }
+/// ZooKeeper has no code for a full disk. Every client interprets this one correctly: the request was not
+/// executed, and should not be retried at once.
+const fn check_free_space(caller: &Caller<'_>) -> Result<(), ErrorCode> {
+    if caller.has_free_space { Ok(()) } else { Err(ErrorCode::SystemError) }
 }
 
 /// The next version. It is never -1, because in requests, that means any version.

@@ -9,15 +9,15 @@ use crate::wire::Acl;
 
 /// The effects of transactions that are logged but not applied yet.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Pending {
-    /// Znodes as they will be after the last of these transactions. Nothing walks the map, so its random
-    /// order decides nothing.
+pub struct PendingChanges {
+    /// Znodes as they will be after the last of these transactions. The map is never iterated, so its order
+    /// cannot affect determinism.
     records: HashMap<Arc<str>, Record>,
     /// The transaction that wrote each record, in order.
     queue: VecDeque<(i64, Arc<str>)>,
     /// The owner and the path of each ephemeral znode in `records`.
     ephemerals: BTreeSet<(i64, Arc<str>)>,
-    /// Sessions that end, each with the transaction of its end.
+    /// Closing sessions, each with the transaction that closes it.
     closing: BTreeMap<i64, i64>,
     /// During a `multi`: what to restore if it fails.
     undo: Option<Undo>,
@@ -28,7 +28,7 @@ struct Record {
     /// The last transaction that changes the znode.
     zxid: i64,
     /// The znode after it; `None` if it is deleted.
-    state: Option<State>,
+    state: Option<NodeState>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,9 +40,9 @@ struct Undo {
 /// The zxid that creates a znode, and the znode's path.
 pub(super) type Created<'a> = (i64, &'a Arc<str>);
 
-/// The part of a znode that decides on requests.
+/// The fields of a znode that requests are checked against.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct State {
+pub(super) struct NodeState {
     pub(super) acl: Arc<[Acl]>,
     pub(super) owner: Owner,
     pub(super) mtime: i64,
@@ -52,7 +52,7 @@ pub(super) struct State {
     pub(super) children: usize,
 }
 
-impl State {
+impl NodeState {
     fn of(node: &Node) -> Self {
         let stat = node.stat();
         Self {
@@ -67,8 +67,8 @@ impl State {
     }
 }
 
-impl Pending {
-    /// Nothing is pending.
+impl PendingChanges {
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -80,8 +80,8 @@ impl Pending {
         self.queue.is_empty() && self.closing.is_empty()
     }
 
-    /// Transactions up to this one were applied, so their effects are in the tree.
-    pub fn forget(&mut self, upto_zxid: i64) {
+    /// Drops the transactions up to this one, whose effects are in the tree now.
+    pub fn prune(&mut self, upto_zxid: i64) {
         while let Some((_, path)) = self.queue.pop_front_if(|(zxid, _)| *zxid <= upto_zxid) {
             if self.records.get(&path).is_some_and(|record| record.zxid <= upto_zxid) {
                 self.replace(&path, None);
@@ -98,20 +98,20 @@ impl Pending {
     }
 
     /// A znode after all pending transactions.
-    pub(super) fn look(&self, tree: &Tree, path: &str) -> Option<(Arc<str>, State)> {
+    pub(super) fn lookup(&self, tree: &Tree, path: &str) -> Option<(Arc<str>, NodeState)> {
         match self.records.get_key_value(path) {
             Some((path, record)) => Some((Arc::clone(path), record.state.clone()?)),
-            None => tree.entry(path).map(|(path, node)| (Arc::clone(path), State::of(node))),
+            None => tree.entry(path).map(|(path, node)| (Arc::clone(path), NodeState::of(node))),
         }
     }
 
     /// Whether a znode exists after all pending transactions.
-    pub(super) fn is_there(&self, tree: &Tree, path: &str) -> bool {
+    pub(super) fn exists(&self, tree: &Tree, path: &str) -> bool {
         self.records.get(path).map_or_else(|| tree.get(path).is_some(), |record| record.state.is_some())
     }
 
-    /// Remembers the future state of a znode.
-    pub(super) fn put(&mut self, zxid: i64, path: Arc<str>, state: Option<State>) {
+    /// Records the future state of a znode.
+    pub(super) fn put(&mut self, zxid: i64, path: Arc<str>, state: Option<NodeState>) {
         let before = self.replace(&path, Some(Record { zxid, state }));
         if let Some(undo) = &mut self.undo {
             undo.records.push((Arc::clone(&path), before));
@@ -143,7 +143,7 @@ impl Pending {
 
     /// Begins a group of changes that is kept or dropped as a whole.
     pub(super) fn begin(&mut self) {
-        assert!(self.undo.is_none(), "a multi is not within another");
+        assert!(self.undo.is_none(), "multis are not nested");
         self.undo = Some(Undo { queued: self.queue.len(), records: Vec::new() });
     }
 
@@ -161,12 +161,12 @@ impl Pending {
         self.queue.truncate(undo.queued);
     }
 
-    /// The session ends with this transaction.
+    /// Records that this transaction closes the session.
     pub(super) fn close(&mut self, session: i64, zxid: i64) {
         self.closing.insert(session, zxid);
     }
 
-    /// Whether a pending transaction ends the session.
+    /// Whether a pending transaction closes the session.
     pub(super) fn is_closing(&self, session: i64) -> bool {
         self.closing.contains_key(&session)
     }

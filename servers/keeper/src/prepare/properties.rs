@@ -1,18 +1,18 @@
-//! Random operations of several sessions: what they come to does not depend on when transactions are applied,
-//! and keeps every invariant of the tree.
+//! Random operations of several sessions: their results do not depend on when transactions are applied, and
+//! preserve the tree's invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::tests::{World, asked, create};
-use super::{Pending, Rejected};
+use super::tests::{World, requested_acl, create};
+use super::{PendingChanges, Rejection};
 use crate::path;
 use crate::tree::{Node, Tree};
 use crate::txn::Change;
 use crate::wire::{
-    AskedAcl, Check, Create, CreateKind, Delete, EventKind, Id, MultiOp, SetAcl, SetData, Write, permission,
+    RequestedAcl, Check, Create, CreateKind, Delete, EventKind, Id, MultiOp, SetAcl, SetData, Write, permission,
 };
 
 /// An event at a server.
@@ -23,7 +23,7 @@ enum Step {
         write: Write,
     },
     Close(i64),
-    /// A session begins again, once it is known to have ended.
+    /// Recreates a session once its close is applied.
     Open(i64),
     Reap(String),
     Time(i64),
@@ -44,11 +44,11 @@ fn data() -> impl Strategy<Value = Option<Bytes>> {
     prop_oneof![Just(None), "[a-z]{0,5}".prop_map(|text| Some(Bytes::from(text)))]
 }
 
-fn acls() -> impl Strategy<Value = Vec<AskedAcl>> {
-    let read = asked(permission::ALL - permission::WRITE, "world", "anyone");
-    let own = asked(permission::ALL, "auth", "");
-    let null = vec![AskedAcl { permissions: 1, scheme: Some("digest".to_owned()), id: None }];
-    prop_oneof![24 => Just(AskedAcl::open()), 2 => Just(read), 2 => Just(own), 1 => Just(Vec::new()), 1 => Just(null)]
+fn acls() -> impl Strategy<Value = Vec<RequestedAcl>> {
+    let read = requested_acl(permission::ALL - permission::WRITE, "world", "anyone");
+    let own = requested_acl(permission::ALL, "auth", "");
+    let null = vec![RequestedAcl { permissions: 1, scheme: Some("digest".to_owned()), id: None }];
+    prop_oneof![24 => Just(RequestedAcl::open()), 2 => Just(read), 2 => Just(own), 1 => Just(Vec::new()), 1 => Just(null)]
 }
 
 fn creates() -> impl Strategy<Value = Create> {
@@ -113,14 +113,14 @@ fn world() -> World {
     }
     for name in ["a", "a/zookeeper_limits", "a/zookeeper_stats"] {
         let write = Write::Create(create(&format!("/zookeeper/quota/{name}")));
-        world.prepare(1, &[], write).expect("it is new");
+        world.prepare(1, &[], write).expect("the path is free");
     }
     world.flush();
     world
 }
 
-/// The result of a step, unless it is one that a server does not take.
-fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Result<Change, Rejected>> {
+/// The result of a step, unless a server would never take it.
+fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Result<Change, Rejection>> {
     match step {
         Step::Write { session, write } if open.contains(session) => {
             let ids = [Id::new("ip", "127.0.0.1"), Id::new("digest", format!("user{session}:hash"))];
@@ -150,8 +150,8 @@ fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Resu
     }
 }
 
-/// Applies what waits, and checks everything that is true of each transaction. `creations` is how many
-/// children each znode has had, as far as events tell.
+/// Applies the waiting transactions, and checks each. `creations` counts the children that each znode has
+/// had, according to the events.
 fn apply(world: &mut World, creations: &mut BTreeMap<String, i32>) {
     for txn in std::mem::take(&mut world.waiting) {
         let snapshot = world.tree.clone();
@@ -160,7 +160,7 @@ fn apply(world: &mut World, creations: &mut BTreeMap<String, i32>) {
         assert!(snapshot == before, "a clone does not change");
         let mut again = world.tree.clone();
         again.redo(&txn);
-        assert_eq!(again, world.tree, "{txn:?} comes to the same when it is done twice");
+        assert_eq!(again, world.tree, "{txn:?} is idempotent");
         for event in applied.events {
             match event.kind {
                 EventKind::Created => {
@@ -173,8 +173,8 @@ fn apply(world: &mut World, creations: &mut BTreeMap<String, i32>) {
             }
         }
     }
-    world.pending.forget(world.zxid);
-    assert_eq!(world.pending, Pending::new());
+    world.pending.prune(world.zxid);
+    assert_eq!(world.pending, PendingChanges::new());
 }
 
 fn check(tree: &Tree, creations: &BTreeMap<String, i32>) {
@@ -188,13 +188,13 @@ fn check(tree: &Tree, creations: &BTreeMap<String, i32>) {
     assert_eq!(stats, Some(&Bytes::from(format!("count={},bytes={bytes}", subtree.len()))));
 
     let mut bytes = Vec::new();
-    tree.encode(&mut bytes).expect("memory takes everything");
+    tree.encode(&mut bytes).expect("writing to memory cannot fail");
     assert_eq!(&Tree::decode(&mut bytes.as_slice()).expect("it is a tree"), tree);
 }
 
 proptest! {
     #[test]
-    fn what_is_pending_counts_as_if_it_was_applied(steps in steps()) {
+    fn pending_changes_behave_as_if_applied(steps in steps()) {
         let (mut eager, mut lazy) = (world(), world());
         let (mut open, mut open_too) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3]));
         let mut creations = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Changes of the server itself: the ends of sessions, and the removal of unused znodes.
+//! Changes that the server initiates: closing sessions, and reaping unused znodes.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ fn delete(path: &str) -> Write {
 }
 
 #[test]
-fn a_session_takes_its_ephemerals_with_it_pending_or_not() {
+fn closing_a_session_deletes_applied_and_pending_ephemerals() {
     let mut world = World::new();
     for (session, path) in [(1, "/kept"), (1, "/deleted"), (1, "/again"), (2, "/other"), (2, "/taken")] {
-        world.prepare(session, &[], create_as(path, CreateKind::Ephemeral)).expect("it is new");
+        world.prepare(session, &[], create_as(path, CreateKind::Ephemeral)).expect("the path is free");
     }
     world.flush();
     for (session, write) in [
@@ -32,13 +32,13 @@ fn a_session_takes_its_ephemerals_with_it_pending_or_not() {
         (1, delete("/gone")),
         (1, create_as("/lasting", CreateKind::Persistent)),
     ] {
-        world.prepare(session, &[], write).expect("it is valid");
+        world.prepare(session, &[], write).expect("the request is valid");
     }
     let Change::CloseSession { mut ephemerals } = world.close(1) else { panic!("a session ends") };
     ephemerals.sort();
     assert_eq!(ephemerals, ["/again", "/kept", "/new", "/taken"].map(Arc::from));
 
-    // From then on, the session is over, and others can create its znodes.
+    // The session now accepts no requests, and others can create its paths.
     let late = world.prepare(1, &[], create_as("/late", CreateKind::Ephemeral));
     assert_eq!(late.map_err(|rejected| rejected.code), Err(ErrorCode::SessionExpired));
     world.prepare(2, &[], create_as("/kept", CreateKind::Ephemeral)).expect("it is free");
@@ -51,10 +51,10 @@ fn a_session_takes_its_ephemerals_with_it_pending_or_not() {
 }
 
 #[test]
-fn a_parent_is_empty_once_the_session_of_its_children_ends() {
+fn a_parent_is_empty_once_the_session_of_its_children_closes() {
     let mut world = World::new();
-    world.prepare(1, &[], create_as("/a", CreateKind::Persistent)).expect("it is new");
-    world.prepare(1, &[], create_as("/a/b", CreateKind::Ephemeral)).expect("it is new");
+    world.prepare(1, &[], create_as("/a", CreateKind::Persistent)).expect("the path is free");
+    world.prepare(1, &[], create_as("/a/b", CreateKind::Ephemeral)).expect("the path is free");
     world.close(1);
     world.prepare(2, &[], delete("/a")).expect("it is empty by then");
     world.flush();
@@ -64,7 +64,7 @@ fn a_parent_is_empty_once_the_session_of_its_children_ends() {
 /// The expected order is that of the events from Apache ZooKeeper 3.8 to a client that watched all of these
 /// znodes.
 #[test]
-fn ephemerals_are_deleted_in_the_order_of_zookeeper() {
+fn ephemerals_are_deleted_in_zookeepers_order() {
     let orders: [&[usize]; 4] = [
         &[1, 2, 4, 3, 0],
         &[3, 5, 7, 4, 2, 1, 10, 0, 9, 11, 8, 6],
@@ -83,7 +83,7 @@ fn ephemerals_are_deleted_in_the_order_of_zookeeper() {
         let expected: Vec<Arc<str>> = order.iter().map(|index| name(*index).into()).collect();
         let mut world = World::new();
         for index in 0..count {
-            world.prepare(1, &[], create_as(&name(index), CreateKind::Ephemeral)).expect("it is new");
+            world.prepare(1, &[], create_as(&name(index), CreateKind::Ephemeral)).expect("the path is free");
         }
         world.flush();
         assert_eq!(world.close(1), Change::CloseSession { ephemerals: expected });
@@ -91,29 +91,29 @@ fn ephemerals_are_deleted_in_the_order_of_zookeeper() {
 }
 
 #[test]
-fn a_container_goes_after_its_last_child() {
+fn a_container_is_reaped_after_its_last_child() {
     let mut world = World::new();
-    world.prepare(1, &[], create_as("/c", CreateKind::Container)).expect("it is new");
+    world.prepare(1, &[], create_as("/c", CreateKind::Container)).expect("the path is free");
     world.flush();
     assert_eq!(world.tree.get("/c").map(|node| node.stat().ephemeral_owner), Some(0));
     assert_eq!((world.tree.idle(i64::MAX, 9), world.reap("/c")), (vec![], None), "it never had a child");
-    world.prepare(1, &[], create_as("/c/a", CreateKind::Persistent)).expect("it is new");
+    world.prepare(1, &[], create_as("/c/a", CreateKind::Persistent)).expect("the path is free");
     world.flush();
     assert_eq!((world.tree.idle(i64::MAX, 9), world.reap("/c")), (vec![], None), "it has a child");
-    world.prepare(1, &[], delete("/c/a")).expect("it is there");
+    world.prepare(1, &[], delete("/c/a")).expect("it exists");
     world.flush();
     assert_eq!(world.tree.idle(0, 9), ["/c"]);
-    // Another child, and it is needed again.
+    // A new child keeps it alive.
     world.prepare(1, &[], create_as("/c/a", CreateKind::Persistent)).expect("it is free");
     world.flush();
     assert_eq!((world.tree.idle(i64::MAX, 9), world.reap("/c")), (vec![], None));
-    world.prepare(1, &[], delete("/c/a")).expect("it is there");
+    world.prepare(1, &[], delete("/c/a")).expect("it exists");
     world.flush();
     assert_eq!(world.tree.idle(0, 9), ["/c"]);
-    // A child that is pending keeps it.
-    world.prepare(1, &[], create_as("/c/b", CreateKind::Persistent)).expect("it is new");
+    // So does a pending child.
+    world.prepare(1, &[], create_as("/c/b", CreateKind::Persistent)).expect("the path is free");
     assert_eq!(world.reap("/c"), None);
-    world.prepare(1, &[], delete("/c/b")).expect("it is there");
+    world.prepare(1, &[], delete("/c/b")).expect("it exists");
     assert_eq!(world.reap("/c"), Some(Change::Delete { path: "/c".into() }));
     assert_eq!(world.reap("/c"), None, "it is gone by then");
     world.flush();
@@ -121,20 +121,20 @@ fn a_container_goes_after_its_last_child() {
 }
 
 #[test]
-fn a_ttl_znode_goes_when_nobody_has_set_it_for_long() {
+fn a_ttl_znode_is_reaped_if_it_is_not_modified_in_time() {
     let mut world = World::new();
-    world.prepare(1, &[], create_as("/t", CreateKind::Ttl(100))).expect("it is new");
-    world.prepare(1, &[], create_as("/u", CreateKind::Ttl(0xff_ffff_ffff))).expect("it is new");
+    world.prepare(1, &[], create_as("/t", CreateKind::Ttl(100))).expect("the path is free");
+    world.prepare(1, &[], create_as("/u", CreateKind::Ttl(0xff_ffff_ffff))).expect("the path is free");
     world.flush();
-    let node = world.tree.get("/t").expect("it is there");
+    let node = world.tree.get("/t").expect("it exists");
     assert_eq!((node.owner(), node.stat().ephemeral_owner), (Owner::Ttl(100), 0));
-    assert_eq!(world.tree.idle(1100, 9), [""; 0], "not longer than that");
+    assert_eq!(world.tree.idle(1100, 9), [""; 0], "the TTL is not exceeded yet");
     assert_eq!(world.tree.idle(1101, 9), ["/t"]);
     assert_eq!(world.tree.idle(1101, 0), [""; 0]);
 
     world.now_ms = 1101;
     let set = SetData { path: "/t".to_owned(), data: None, version: -1 };
-    world.prepare(1, &[], Write::SetData(set)).expect("it is there");
+    world.prepare(1, &[], Write::SetData(set)).expect("it exists");
     assert_eq!(world.reap("/t"), None, "it is about to be set");
     world.flush();
     assert_eq!(world.tree.idle(1201, 9), [""; 0]);
@@ -143,7 +143,7 @@ fn a_ttl_znode_goes_when_nobody_has_set_it_for_long() {
     world.prepare(1, &[], create_as("/t/a", CreateKind::Persistent)).expect("it may have children");
     world.flush();
     assert_eq!((world.tree.idle(1202, 9), world.reap("/t")), (vec![], None), "it has a child");
-    world.prepare(1, &[], delete("/t/a")).expect("it is there");
+    world.prepare(1, &[], delete("/t/a")).expect("it exists");
     world.flush();
     assert_eq!(world.tree.idle(1202, 9), ["/t"]);
     assert_eq!(world.reap("/t"), Some(Change::Delete { path: "/t".into() }));

@@ -1,25 +1,25 @@
-//! Prepares changes of the server itself: the ends of sessions, and the removal of containers and TTL znodes.
+//! Prepares the changes that the server initiates: closing sessions, and reaping containers and TTL znodes.
 
 use std::sync::Arc;
 
-use super::Pending;
+use super::PendingChanges;
 use super::pending::Created;
 use crate::path;
 use crate::tree::Tree;
 use crate::txn::{Change, Owner};
 
-/// The most bytes of paths to delete in one transaction when a session ends. This is below the limit of one
-/// log record.
+/// The maximum total length of the paths that one transaction deletes when a session closes. This is below
+/// the limit of one log record.
 const MAX_CLOSE_BYTES: usize = 1 << 20;
 
-/// The most bytes before each path in the log.
+/// The maximum encoding overhead of a path in the log.
 const PATH_OVERHEAD: usize = 6;
 
-impl Pending {
-    /// Ends a session, and deletes its ephemeral znodes, including pending ones. From then on, the session
+impl PendingChanges {
+    /// Closes a session, and deletes its ephemeral znodes, including pending ones. From then on, the session
     /// accepts no requests.
     ///
-    /// Returns the changes for the transactions from `zxid` on. The last one ends the session. There are
+    /// Returns the changes for the transactions from `zxid` on. The last one closes the session. There are
     /// others only if the paths are too long for one transaction.
     pub fn close_session(&mut self, tree: &Tree, session: i64, mut zxid: i64) -> Vec<Change> {
         self.check_order(tree, zxid);
@@ -34,8 +34,8 @@ impl Pending {
             }
             bytes += path.len() + PATH_OVERHEAD;
             ephemerals.push(Arc::clone(&path));
-            let parent = path::parent(&path).and_then(|parent| self.look(tree, parent));
-            self.put_deleted(zxid, parent.expect("what is there has a parent"), path);
+            let parent = path::parent(&path).and_then(|parent| self.lookup(tree, parent));
+            self.put_deleted(zxid, parent.expect("every znode has a parent"), path);
         }
         self.close(session, zxid);
         changes.push(Change::CloseSession { ephemerals });
@@ -46,7 +46,7 @@ impl Pending {
     /// if the znode is neither, after all pending transactions.
     pub fn reap(&mut self, tree: &Tree, path: &str, zxid: i64, now_ms: i64) -> Option<Change> {
         self.check_order(tree, zxid);
-        let (key, state) = self.look(tree, path)?;
+        let (key, state) = self.lookup(tree, path)?;
         let is_due = match state.owner {
             Owner::Container => state.creations != 0,
             Owner::Ttl(ttl) => state.mtime.saturating_add(ttl) < now_ms,
@@ -55,8 +55,8 @@ impl Pending {
         if !is_due || state.children > 0 {
             return None;
         }
-        let parent = path::parent(path).and_then(|parent| self.look(tree, parent));
-        self.put_deleted(zxid, parent.expect("what is there has a parent"), Arc::clone(&key));
+        let parent = path::parent(path).and_then(|parent| self.lookup(tree, parent));
+        self.put_deleted(zxid, parent.expect("every znode has a parent"), Arc::clone(&key));
         Some(Change::Delete { path: key })
     }
 }

@@ -1,36 +1,36 @@
-//! One test for each rule. The expected answers are those of Apache ZooKeeper 3.8.
+//! One test per rule. The expected results are those of Apache ZooKeeper 3.8.
 
 use bytes::Bytes;
 
-use super::{Caller, Pending, Rejected};
+use super::{Caller, PendingChanges, Rejection};
 use crate::acl::digest;
 use crate::path;
 use crate::tree::Tree;
-use crate::txn::{Applied, Change, Event, Outcome, Owner, Txn};
+use crate::txn::{ApplyResult, Change, Event, Outcome, Owner, Txn};
 use crate::wire::{
-    Acl, AskedAcl, Check, Create, CreateKind, Delete, ErrorCode, EventKind, Id, MultiOp, SetAcl, SetData,
+    Acl, RequestedAcl, Check, Create, CreateKind, Delete, ErrorCode, EventKind, Id, MultiOp, SetAcl, SetData,
     Stat, Write, permission,
 };
 
 /// A tree, and the pending changes.
 pub(super) struct World {
     pub(super) tree: Tree,
-    pub(super) pending: Pending,
+    pub(super) pending: PendingChanges,
     pub(super) waiting: Vec<Txn>,
     pub(super) zxid: i64,
     pub(super) now_ms: i64,
-    pub(super) has_room: bool,
+    pub(super) has_free_space: bool,
 }
 
 impl World {
     pub(super) fn new() -> Self {
-        let (tree, pending) = (Tree::new(), Pending::new());
-        Self { tree, pending, waiting: Vec::new(), zxid: 0, now_ms: 1000, has_room: true }
+        let (tree, pending) = (Tree::new(), PendingChanges::new());
+        Self { tree, pending, waiting: Vec::new(), zxid: 0, now_ms: 1000, has_free_space: true }
     }
 
-    /// Prepares, and leaves it waiting.
-    pub(super) fn prepare(&mut self, session: i64, ids: &[Id], write: Write) -> Result<Change, Rejected> {
-        let caller = Caller { session, ids, has_room: self.has_room, knows_x509: false };
+    /// Prepares a write, and leaves it pending.
+    pub(super) fn prepare(&mut self, session: i64, ids: &[Id], write: Write) -> Result<Change, Rejection> {
+        let caller = Caller { session, ids, has_free_space: self.has_free_space, x509_enabled: false };
         let change = self.pending.prepare(&self.tree, write, &caller, self.zxid + 1, self.now_ms)?;
         self.wait(session, change.clone());
         Ok(change)
@@ -41,7 +41,7 @@ impl World {
         self.waiting.push(Txn { zxid: self.zxid, session, time_ms: self.now_ms, change });
     }
 
-    /// Ends a session, and leaves that waiting.
+    /// Closes a session, and leaves that pending.
     pub(super) fn close(&mut self, session: i64) -> Change {
         let mut changes = self.pending.close_session(&self.tree, session, self.zxid + 1);
         assert_eq!(changes.len(), 1, "there are not that many ephemerals");
@@ -57,29 +57,29 @@ impl World {
     }
 
     /// Applies the pending changes.
-    pub(super) fn flush(&mut self) -> Vec<Applied> {
+    pub(super) fn flush(&mut self) -> Vec<ApplyResult> {
         let applied = self.waiting.drain(..).map(|txn| self.tree.apply(&txn)).collect();
-        self.pending.forget(self.zxid);
-        assert_eq!(self.pending, Pending::new());
+        self.pending.prune(self.zxid);
+        assert_eq!(self.pending, PendingChanges::new());
         applied
     }
 
     /// Prepares and applies.
-    pub(super) fn ask(&mut self, write: Write) -> Result<Applied, ErrorCode> {
-        self.ask_as(1, &[], write)
+    pub(super) fn execute(&mut self, write: Write) -> Result<ApplyResult, ErrorCode> {
+        self.execute_as(1, &[], write)
     }
 
-    fn ask_as(&mut self, session: i64, ids: &[Id], write: Write) -> Result<Applied, ErrorCode> {
+    fn execute_as(&mut self, session: i64, ids: &[Id], write: Write) -> Result<ApplyResult, ErrorCode> {
         self.prepare(session, ids, write).map_err(|rejected| rejected.code)?;
         Ok(self.flush().pop().expect("it was prepared"))
     }
 
-    pub(super) fn create(&mut self, path: &str) -> Result<Applied, ErrorCode> {
-        self.ask(Write::Create(create(path)))
+    pub(super) fn create(&mut self, path: &str) -> Result<ApplyResult, ErrorCode> {
+        self.execute(Write::Create(create(path)))
     }
 
     fn stat(&self, path: &str) -> Stat {
-        self.tree.get(path).expect("it is there").stat()
+        self.tree.get(path).expect("it exists").stat()
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn create(path: &str) -> Create {
     Create {
         path: path.to_owned(),
         data: Some(Bytes::from_static(b"data")),
-        acl: AskedAcl::open(),
+        acl: RequestedAcl::open(),
         kind: CreateKind::Persistent,
         sequential: false,
         with_stat: false,
@@ -110,7 +110,7 @@ pub(super) fn set(path: &str, data: &'static [u8], version: i32) -> Write {
     Write::SetData(SetData { path: path.to_owned(), data: Some(Bytes::from_static(data)), version })
 }
 
-fn set_acl(path: &str, acl: Vec<AskedAcl>, version: i32) -> Write {
+fn set_acl(path: &str, acl: Vec<RequestedAcl>, version: i32) -> Write {
     Write::SetAcl(SetAcl { path: path.to_owned(), acl, version })
 }
 
@@ -118,7 +118,7 @@ fn check(path: &str, version: i32) -> Write {
     Write::Multi(vec![MultiOp::Check(Check { path: path.to_owned(), version })])
 }
 
-pub(super) fn asked(permissions: i32, scheme: &str, id: &str) -> Vec<AskedAcl> {
+pub(super) fn requested_acl(permissions: i32, scheme: &str, id: &str) -> Vec<RequestedAcl> {
     vec![Acl { permissions, id: Id::new(scheme, id) }.into()]
 }
 
@@ -127,13 +127,13 @@ pub(super) fn event(kind: EventKind, path: &str) -> Event {
 }
 
 #[test]
-fn a_create_tells_its_path_and_stat_and_changes_its_parent() {
+fn a_create_returns_its_path_and_stat_and_updates_its_parent() {
     let mut world = World::new();
     let stat =
         Stat { czxid: 1, mzxid: 1, ctime: 1000, mtime: 1000, data_length: 4, pzxid: 1, ..Stat::default() };
     assert_eq!(
         world.create("/a"),
-        Ok(Applied {
+        Ok(ApplyResult {
             outcome: Outcome::Created { path: "/a".into(), stat },
             events: vec![event(EventKind::Created, "/a"), event(EventKind::ChildrenChanged, "/")],
         })
@@ -154,7 +154,7 @@ fn cversion_counts_creations_and_deletions() {
         sequential("/a/s-"),
         delete("/a/s-0000000002", 0),
     ] {
-        world.ask(write).expect("it is valid");
+        world.execute(write).expect("the request is valid");
     }
     let stat = world.stat("/a");
     assert_eq!((stat.cversion, stat.num_children, stat.pzxid), (5, 1, 6));
@@ -165,10 +165,10 @@ fn cversion_counts_creations_and_deletions() {
 }
 
 #[test]
-fn a_sequence_goes_on_below_zero_as_in_java() {
+fn a_sequence_number_wraps_around_as_in_java() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
-    let created = |applied: Result<Applied, ErrorCode>| match applied.map(|applied| applied.outcome) {
+    world.create("/a").expect("the path is free");
+    let created = |applied: Result<ApplyResult, ErrorCode>| match applied.map(|applied| applied.outcome) {
         Ok(Outcome::Created { path, .. }) => path.to_string(),
         other => panic!("{other:?}"),
     };
@@ -181,17 +181,17 @@ fn a_sequence_goes_on_below_zero_as_in_java() {
     };
     world.wait(1, change);
     world.flush();
-    assert_eq!(created(world.ask(sequential("/a/"))), "/a/2147483647");
-    assert_eq!(created(world.ask(sequential("/a/"))), "/a/-2147483648");
-    assert_eq!(created(world.ask(sequential("/a/"))), "/a/-2147483647");
+    assert_eq!(created(world.execute(sequential("/a/"))), "/a/2147483647");
+    assert_eq!(created(world.execute(sequential("/a/"))), "/a/-2147483648");
+    assert_eq!(created(world.execute(sequential("/a/"))), "/a/-2147483647");
 }
 
 #[test]
 fn a_create_is_checked_in_zookeepers_order() {
     let mut world = World::new();
-    world.ask(create_as("/e", CreateKind::Ephemeral)).expect("it is new");
-    let closed = Create { acl: asked(permission::READ, "world", "anyone"), ..create("/closed") };
-    world.ask(Write::Create(closed)).expect("it is new");
+    world.execute(create_as("/e", CreateKind::Ephemeral)).expect("the path is free");
+    let closed = Create { acl: requested_acl(permission::READ, "world", "anyone"), ..create("/closed") };
+    world.execute(Write::Create(closed)).expect("the path is free");
     let invalid_acl = |path: &str| Write::Create(Create { acl: Vec::new(), ..create(path) });
     let cases = [
         (create_as("", CreateKind::Ttl(0)), ErrorCode::BadArguments),
@@ -220,7 +220,7 @@ fn a_create_is_checked_in_zookeepers_order() {
     ];
     for (write, code) in cases {
         let before = world.tree.clone();
-        assert_eq!(world.ask(write.clone()), Err(code), "{write:?}");
+        assert_eq!(world.execute(write.clone()), Err(code), "{write:?}");
         assert_eq!((world.tree.clone(), world.pending.is_empty()), (before, true));
     }
 }
@@ -228,8 +228,8 @@ fn a_create_is_checked_in_zookeepers_order() {
 #[test]
 fn a_delete_is_checked_in_zookeepers_order() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
-    world.create("/a/b").expect("it is new");
+    world.create("/a").expect("the path is free");
+    world.create("/a/b").expect("the path is free");
     let cases = [
         ("", -1, ErrorCode::BadArguments),
         ("a", -1, ErrorCode::BadArguments),
@@ -247,20 +247,20 @@ fn a_delete_is_checked_in_zookeepers_order() {
         ("/a", 0, ErrorCode::NotEmpty),
     ];
     for (path, version, code) in cases {
-        assert_eq!(world.ask(delete(path, version)), Err(code), "{path:?}");
+        assert_eq!(world.execute(delete(path, version)), Err(code), "{path:?}");
     }
-    let deleted = Applied {
+    let deleted = ApplyResult {
         outcome: Outcome::Done,
         events: vec![event(EventKind::Deleted, "/a/b"), event(EventKind::ChildrenChanged, "/a")],
     };
-    assert_eq!(world.ask(delete("/a/b", 0)), Ok(deleted));
-    assert_eq!(world.ask(delete("/a/b", 0)), Err(ErrorCode::NoNode));
+    assert_eq!(world.execute(delete("/a/b", 0)), Ok(deleted));
+    assert_eq!(world.execute(delete("/a/b", 0)), Err(ErrorCode::NoNode));
 }
 
 #[test]
-fn data_is_set_if_the_version_is_right() {
+fn set_data_checks_the_version() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
+    world.create("/a").expect("the path is free");
     world.now_ms = 2000;
     let stat = Stat {
         czxid: 1,
@@ -272,48 +272,48 @@ fn data_is_set_if_the_version_is_right() {
         pzxid: 1,
         ..Stat::default()
     };
-    let applied = Applied { outcome: Outcome::Stat(stat), events: vec![event(EventKind::DataChanged, "/a")] };
-    assert_eq!(world.ask(set("/a", b"xy", 0)), Ok(applied));
-    assert_eq!(world.ask(set("/a", b"", 0)), Err(ErrorCode::BadVersion));
-    assert_eq!(world.ask(set("/no", b"", 0)), Err(ErrorCode::NoNode));
-    assert_eq!(world.ask(set("/a/", b"", 0)), Err(ErrorCode::BadArguments));
-    assert_eq!(world.ask(set("", b"", 0)), Err(ErrorCode::BadArguments));
-    assert_eq!(world.ask(set(path::CONFIG, b"", 9)), Err(ErrorCode::NoAuth));
+    let applied = ApplyResult { outcome: Outcome::Stat(stat), events: vec![event(EventKind::DataChanged, "/a")] };
+    assert_eq!(world.execute(set("/a", b"xy", 0)), Ok(applied));
+    assert_eq!(world.execute(set("/a", b"", 0)), Err(ErrorCode::BadVersion));
+    assert_eq!(world.execute(set("/no", b"", 0)), Err(ErrorCode::NoNode));
+    assert_eq!(world.execute(set("/a/", b"", 0)), Err(ErrorCode::BadArguments));
+    assert_eq!(world.execute(set("", b"", 0)), Err(ErrorCode::BadArguments));
+    assert_eq!(world.execute(set(path::CONFIG, b"", 9)), Err(ErrorCode::NoAuth));
     let null = SetData { path: "/a".to_owned(), data: None, version: -1 };
-    world.ask(Write::SetData(null)).expect("it is there");
+    world.execute(Write::SetData(null)).expect("it exists");
     assert_eq!(world.tree.get("/a").map(|node| node.data().cloned()), Some(None));
     assert_eq!(world.stat("/a").data_length, 0);
 }
 
 #[test]
-fn a_version_is_never_any() {
+fn a_version_skips_minus_one() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
+    world.create("/a").expect("the path is free");
     world.wait(1, Change::SetData { path: "/a".into(), data: None, version: -2 });
     world.flush();
-    world.ask(set("/a", b"", -2)).expect("the version is right");
+    world.execute(set("/a", b"", -2)).expect("the version is right");
     assert_eq!(world.stat("/a").version, 0);
 }
 
 #[test]
-fn an_acl_is_set_by_those_who_may() {
+fn set_acl_requires_the_admin_permission() {
     let mut world = World::new();
     let me = [Id::new("ip", "10.0.0.1"), Id::new("digest", digest("u:p"))];
-    world.create("/a").expect("it is new");
+    world.create("/a").expect("the path is free");
     let cases = [
         (set_acl("", Vec::new(), -1), ErrorCode::BadArguments),
         (set_acl("/no", Vec::new(), -1), ErrorCode::InvalidAcl),
-        (set_acl("/a", asked(31, "auth", ""), -1), ErrorCode::InvalidAcl),
-        (set_acl("/no", AskedAcl::open(), -1), ErrorCode::NoNode),
-        (set_acl(path::CONFIG, AskedAcl::open(), 7), ErrorCode::NoAuth),
-        (set_acl("/a", AskedAcl::open(), 1), ErrorCode::BadVersion),
+        (set_acl("/a", requested_acl(31, "auth", ""), -1), ErrorCode::InvalidAcl),
+        (set_acl("/no", RequestedAcl::open(), -1), ErrorCode::NoNode),
+        (set_acl(path::CONFIG, RequestedAcl::open(), 7), ErrorCode::NoAuth),
+        (set_acl("/a", RequestedAcl::open(), 1), ErrorCode::BadVersion),
     ];
     for (write, code) in cases {
-        assert_eq!(world.ask(write.clone()), Err(code), "{write:?}");
+        assert_eq!(world.execute(write.clone()), Err(code), "{write:?}");
     }
     let stat = Stat { aversion: 1, ..world.stat("/a") };
-    let applied = Applied { outcome: Outcome::Stat(stat), events: Vec::new() };
-    assert_eq!(world.ask_as(1, &me, set_acl("/a", asked(31, "auth", ""), 0)), Ok(applied));
+    let applied = ApplyResult { outcome: Outcome::Stat(stat), events: Vec::new() };
+    assert_eq!(world.execute_as(1, &me, set_acl("/a", requested_acl(31, "auth", ""), 0)), Ok(applied));
     assert_eq!(
         world.tree.get("/a").map(crate::tree::Node::acl),
         Some(&[Acl { permissions: 31, id: Id::new("digest", digest("u:p")) }][..])
@@ -324,71 +324,71 @@ fn an_acl_is_set_by_those_who_may() {
         create_as("/a/b", CreateKind::Persistent),
         delete("/a/b", -1),
         check("/a", -1),
-        set_acl("/a", AskedAcl::open(), -1),
+        set_acl("/a", RequestedAcl::open(), -1),
     ] {
-        assert_eq!(world.ask(write.clone()), Err(ErrorCode::NoAuth), "{write:?}");
+        assert_eq!(world.execute(write.clone()), Err(ErrorCode::NoAuth), "{write:?}");
     }
-    let boss = [Id::new("super", "")];
+    let super_user = [Id::new("super", "")];
     world
-        .ask_as(1, &boss, set_acl("/a", asked(permission::DELETE, "world", "anyone"), 1))
-        .expect("super may");
-    world.ask_as(1, &boss, create_as("/a/b", CreateKind::Persistent)).expect("super may");
+        .execute_as(1, &super_user, set_acl("/a", requested_acl(permission::DELETE, "world", "anyone"), 1))
+        .expect("the super user bypasses ACLs");
+    world.execute_as(1, &super_user, create_as("/a/b", CreateKind::Persistent)).expect("the super user bypasses ACLs");
     // The parent's ACL decides, not the znode's own.
-    world.ask(delete("/a/b", -1)).expect("the parent permits it");
-    world.ask(delete("/a", -1)).expect("the root permits it");
+    world.execute(delete("/a/b", -1)).expect("the parent permits it");
+    world.execute(delete("/a", -1)).expect("the root permits it");
 }
 
 #[test]
-fn a_pending_acl_counts_already() {
+fn a_pending_acl_is_enforced() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
-    world.prepare(1, &[], set_acl("/a", asked(1, "world", "anyone"), 0)).expect("it is permitted");
+    world.create("/a").expect("the path is free");
+    world.prepare(1, &[], set_acl("/a", requested_acl(1, "world", "anyone"), 0)).expect("it is permitted");
     let code = world.prepare(1, &[], set("/a", b"", -1)).map_err(|rejected| rejected.code);
     assert_eq!(code, Err(ErrorCode::NoAuth));
 }
 
 #[test]
-fn a_check_needs_the_version_and_to_be_permitted() {
+fn a_check_requires_the_version_and_the_read_permission() {
     let mut world = World::new();
-    world.create("/a").expect("it is new");
-    let checked = Applied { outcome: Outcome::Multi(vec![Outcome::Done]), events: Vec::new() };
-    assert_eq!(world.ask(check("/a", 0)), Ok(checked));
-    assert_eq!(world.ask(check("/a", 1)), Err(ErrorCode::BadVersion));
-    assert_eq!(world.ask(check("/b", 0)), Err(ErrorCode::NoNode));
-    assert_eq!(world.ask(check("b", 0)), Err(ErrorCode::BadArguments));
+    world.create("/a").expect("the path is free");
+    let checked = ApplyResult { outcome: Outcome::Multi(vec![Outcome::Done]), events: Vec::new() };
+    assert_eq!(world.execute(check("/a", 0)), Ok(checked));
+    assert_eq!(world.execute(check("/a", 1)), Err(ErrorCode::BadVersion));
+    assert_eq!(world.execute(check("/b", 0)), Err(ErrorCode::NoNode));
+    assert_eq!(world.execute(check("b", 0)), Err(ErrorCode::BadArguments));
     assert_eq!(world.tree.last_zxid(), 2);
 }
 
 #[test]
-fn without_room_what_makes_the_data_larger_fails_and_the_rest_goes_on() {
+fn without_free_space_only_requests_that_add_data_fail() {
     let mut world = World::new();
     for path in ["/a", "/a/b", "/c"] {
-        world.create(path).expect("it is new");
+        world.create(path).expect("the path is free");
     }
-    world.has_room = false;
+    world.has_free_space = false;
     for write in [
         create_as("/d", CreateKind::Persistent),
         create_as("/d", CreateKind::Ephemeral),
         sequential("/a/s-"),
         set("/a", b"", -1),
-        set_acl("/a", AskedAcl::open(), -1),
+        set_acl("/a", RequestedAcl::open(), -1),
     ] {
-        assert_eq!(world.ask(write.clone()), Err(ErrorCode::SystemError), "{write:?}");
+        assert_eq!(world.execute(write.clone()), Err(ErrorCode::SystemError), "{write:?}");
     }
     // Other errors are reported as always.
     assert_eq!(world.create("/a"), Err(ErrorCode::NodeExists));
     assert_eq!(world.create("/no/a"), Err(ErrorCode::NoNode));
-    assert_eq!(world.ask(set("/a", b"", 7)), Err(ErrorCode::BadVersion));
+    assert_eq!(world.execute(set("/a", b"", 7)), Err(ErrorCode::BadVersion));
     let ops = |last| vec![MultiOp::Delete(Delete { path: "/a/b".to_owned(), version: 0 }), last];
-    let rejected = Rejected { code: ErrorCode::SystemError, results: vec![0, -1] };
+    let rejected = Rejection { code: ErrorCode::SystemError, results: vec![0, -1] };
     assert_eq!(world.prepare(1, &[], Write::Multi(ops(MultiOp::Create(create("/d"))))), Err(rejected));
 
-    world.ask(check("/a", 0)).expect("nothing changes");
+    world.execute(check("/a", 0)).expect("nothing changes");
     let shrinking = ops(MultiOp::Check(Check { path: "/a".to_owned(), version: 0 }));
-    world.ask(Write::Multi(shrinking)).expect("it becomes less");
-    world.ask(delete("/a", -1)).expect("it becomes less");
+    world.execute(Write::Multi(shrinking)).expect("it adds no data");
+    world.execute(delete("/a", -1)).expect("it adds no data");
     world.close(1);
     world.flush();
-    world.has_room = true;
-    world.ask_as(2, &[], create_as("/a", CreateKind::Persistent)).expect("there is room");
+    world.has_free_space = true;
+    world.execute_as(2, &[], create_as("/a", CreateKind::Persistent)).expect("there is free space");
 }

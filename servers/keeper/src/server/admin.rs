@@ -1,7 +1,7 @@
 //! The keeper's readiness and metrics.
 //!
-//! The values of `mntr` have the names under which ZooKeeper's own provider for Prometheus shows them, so
-//! that dashboards for ZooKeeper work.
+//! The values of `mntr` are exported under the names of ZooKeeper's own Prometheus provider, so that
+//! ZooKeeper dashboards work.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,15 +17,15 @@ use quorumkv_server::admin::{Monitored, Readiness};
 use tokio::sync::{mpsc, oneshot};
 
 use super::owner::Event;
-use crate::core::{Latencies, Measures};
+use crate::core::{LatencyHistogram, Metrics};
 
-/// The owner's figures for the metrics.
+/// The metrics that the owner reports.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct MetricsSnapshot {
     /// The values of `mntr`.
     pub(super) values: Vec<(&'static str, String)>,
-    pub(super) measures: Measures,
-    /// Whether clients can begin sessions and write.
+    pub(super) metrics: Metrics,
+    /// Whether clients can create sessions and write.
     pub(super) is_ready: bool,
 }
 
@@ -37,18 +37,18 @@ pub(super) struct Admin {
 }
 
 impl Admin {
-    /// Asks the owner, which answers as long as the server serves.
-    async fn measure(&self) -> Option<Measured> {
+    /// Queries the owner, which responds as long as the server runs.
+    async fn snapshot(&self) -> Option<MetricsSnapshot> {
         let (reply, answer) = oneshot::channel();
-        self.owner.get()?.send(Event::Measure { reply }).await.ok()?;
+        self.owner.get()?.send(Event::Metrics { reply }).await.ok()?;
         answer.await.ok()
     }
 }
 
 impl Monitored for Admin {
     async fn readiness(&self) -> Readiness {
-        let reason = match self.measure().await {
-            Some(Measured { is_ready: true, .. }) => return Readiness::Ready,
+        let reason = match self.snapshot().await {
+            Some(MetricsSnapshot { is_ready: true, .. }) => return Readiness::Ready,
             Some(_) => "the server has no leader",
             None if self.owner.get().is_none() => "the server is starting",
             None => "the server is stopping",
@@ -57,39 +57,39 @@ impl Monitored for Admin {
     }
 
     async fn metrics(&self) -> Option<impl Borrow<Registry>> {
-        let measured = self.measure().await?;
+        let snapshot = self.snapshot().await?;
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(measured));
+        registry.register_collector(Box::new(snapshot));
         Some(registry)
     }
 }
 
-impl Collector for Measured {
+impl Collector for MetricsSnapshot {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for (name, value) in &self.values {
-            // Texts, such as the version, are no metrics.
+            // Strings, such as the version, are not metrics.
             let Ok(value) = value.parse::<f64>() else { continue };
             let metric = ConstGauge::new(value);
             metric.encode(encoder.encode_descriptor(name, "As in mntr", None, metric.metric_type())?)?;
         }
-        let help = "Time from the receipt of a request to its answer";
+        let help = "Time from the receipt of a request to its reply";
         let mut family = encoder.encode_descriptor(
             "keeperd_request",
             help,
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
-        for (operation, latencies) in [("read", &self.measures.reads), ("write", &self.measures.writes)] {
+        for (operation, latencies) in [("read", &self.metrics.reads), ("write", &self.metrics.writes)] {
             let buckets = buckets(latencies);
             let count = buckets.iter().map(|(_, count)| count).sum();
             let sum = latencies.total_ms as f64 / 1e3;
             let labels = [("operation", operation)];
             family.encode_family(&labels)?.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
         }
-        let help = "Requests that were answered with an error, by its name in ZooKeeper";
+        let help = "Requests that failed, by ZooKeeper's error name";
         let mut family = encoder.encode_descriptor("keeperd_failures", help, None, MetricType::Counter)?;
         let errors: BTreeMap<_, _> =
-            self.measures.errors.iter().map(|(error, count)| (format!("{error:?}"), count)).collect();
+            self.metrics.errors.iter().map(|(error, count)| (format!("{error:?}"), count)).collect();
         for (error, count) in errors {
             family.encode_family(&[("code", error)])?.encode_counter::<NoLabelSet, _, u64>(count, None)?;
         }
@@ -97,7 +97,7 @@ impl Collector for Measured {
     }
 }
 
-fn buckets(latencies: &Latencies) -> Vec<(f64, u64)> {
+fn buckets(latencies: &LatencyHistogram) -> Vec<(f64, u64)> {
     let bound = |ms: Option<u64>| ms.map_or(f64::INFINITY, |ms| ms as f64 / 1e3);
     latencies.buckets().map(|(ms, count)| (bound(ms), count)).collect()
 }
@@ -110,7 +110,7 @@ mod tests {
     use crate::server::{Config, Server};
 
     #[tokio::test]
-    async fn health_and_metrics_are_served_with_the_names_of_zookeeper() {
+    async fn health_and_metrics_are_served_with_zookeepers_names() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { port: 0, admin_port: Some(0), ..Config::new(folder.path()) };
         let server = Server::start(config).await.unwrap();

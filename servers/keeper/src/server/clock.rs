@@ -4,16 +4,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::core::Now;
 
-/// If the clock was not read for longer than this, the process was stopped, or the machine was busy.
+/// A longer gap between two readings means that the process was paused, or the machine overloaded.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
-/// The time since the start, without the time in which this process could not run. Requests from that time
-/// wait to be read, and their sessions must not expire before.
+/// The time since startup, excluding process pauses. Requests that arrived during a pause have yet to be
+/// read, and their sessions must not expire before they are.
 #[derive(Debug)]
 pub(super) struct Clock {
     last: Instant,
     passed: Duration,
-    /// The same with that time.
+    /// The time since startup, including pauses.
     steady: Duration,
 }
 
@@ -22,7 +22,7 @@ impl Clock {
         Self { last: Instant::now(), passed: Duration::ZERO, steady: Duration::ZERO }
     }
 
-    /// The present time. Call this more often than every second.
+    /// The current time. Call this more than once per second.
     pub(super) fn now(&mut self) -> Now {
         self.at(Instant::now(), SystemTime::now())
     }
@@ -32,7 +32,7 @@ impl Clock {
         if step > MAX_STEP {
             tracing::warn!(
                 ?step,
-                "this process could not run for a while; sessions are extended by that time"
+                "process pause detected; extending sessions by its duration"
             );
         }
         self.passed += step.min(MAX_STEP);

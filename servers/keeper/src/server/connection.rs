@@ -1,4 +1,4 @@
-//! One connection: a task that reads packets for the owner, and writes the content of its outbox.
+//! The task of one client connection: it reads packets for the owner, and writes its outbox.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,53 +13,53 @@ use tokio::time::timeout;
 use super::Limits;
 use super::four_letter::{Whitelist, Word};
 use super::frames::{Batch, Budget, Frames};
-use super::outbox::{Outbox, RoomTeller, Total};
+use super::outbox::{Outbox, CapacityNotifier, OutboxBudget};
 use super::owner::Event;
 use crate::acl::Subject;
 use crate::core::ConnectionId;
 
-/// How long the other side has to close after the last byte was sent. If this side closed earlier, with
-/// unread requests, the system would discard sent answers.
+/// How long to wait for the client to close after the last byte was sent. Closing earlier, with unread
+/// requests, would make the kernel discard replies.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a connection ended.
 #[derive(Debug, Error)]
 pub(super) enum ConnectionError {
-    /// The other side closed it.
+    /// The client closed it.
     #[error("the client closed it")]
     Closed,
     /// The network failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// No packet can have this length.
+    /// The length prefix is invalid.
     #[error("a packet announces {} bytes", i32::from_be_bytes(*.0))]
     Length([u8; 4]),
     /// The client has not sent its first request in time.
-    #[error("no request to connect came in time")]
+    #[error("timed out waiting for the connect request")]
     Silent,
     /// The client does not complete a packet, or does not read what it is sent.
-    #[error("it made no progress")]
+    #[error("the connection stalled")]
     Stalled,
-    /// The client does not read, and too many bytes wait for it.
-    #[error("the client does not read what it is sent")]
-    TooMuch,
+    /// The client does not read, and its outbox has overflowed.
+    #[error("the client is too slow to read its replies")]
+    Overflow,
 }
 
-/// The common data of a server's connections.
+/// The state that all connections share.
 #[derive(Clone, Debug)]
 pub(super) struct Context {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) whitelist: Whitelist,
     pub(super) limits: Limits,
     pub(super) budget: Budget,
-    pub(super) outboxes: Arc<Total>,
+    pub(super) outboxes: Arc<OutboxBudget>,
 }
 
-/// The owner's handle of a connection.
+/// The owner's handle to a connection.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct ConnectionHandle {
     pub(super) outbox: Outbox,
-    /// Gets a permit when the owner has handled all packets that it was given.
+    /// Gets a permit when the owner has handled the previous batch of packets.
     pub(super) gate: Semaphore,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Link {
 pub(super) struct Peer {
     pub(super) connection: ConnectionId,
     pub(super) address: SocketAddr,
-    /// The subject of its certificate, if it has shown one.
+    /// The subject of its certificate, if it presented one.
     pub(super) certificate: Option<Subject>,
 }
 
@@ -90,11 +90,11 @@ where
         Err(ConnectionError::Length(header)) => {
             let Some(word) = Word::parse(header) else { return Err(ConnectionError::Length(header)) };
             let text = answer(&context, word, peer.address).await?;
-            let farewell = async {
+            let respond = async {
                 write.write_all(text.as_bytes()).await?;
                 write.shutdown().await
             };
-            timeout(context.limits.connect_timeout, farewell)
+            timeout(context.limits.connect_timeout, respond)
                 .await
                 .map_err(|_| ConnectionError::Stalled)??;
             let _ = timeout(LINGER_TIMEOUT, frames.discard()).await;
@@ -104,14 +104,14 @@ where
     };
     let connection = peer.connection;
     let outbox = Outbox::new(context.limits.outbox_bytes, Arc::clone(&context.outboxes));
-    let link = Arc::new(Link { outbox, gate: Semaphore::new(0) });
+    let handle = Arc::new(ConnectionHandle { outbox, gate: Semaphore::new(0) });
     let entropy = rand::random();
-    send(&context, Event::Opened { peer, entropy, link: Arc::clone(&link) }).await?;
+    send(&context, Event::Opened { peer, entropy, handle: Arc::clone(&handle) }).await?;
     let stall = context.limits.progress_timeout;
-    let owner = RoomTeller { connection, events: &context.events };
+    let owner = CapacityNotifier { connection, events: &context.events };
     let ended = tokio::select! {
-        ended = read_on(&context, connection, &link, &mut frames, batch) => Err(ended),
-        ended = link.outbox.drain(&mut write, stall, &owner) => ended,
+        ended = read_loop(&context, connection, &handle, &mut frames, batch) => Err(ended),
+        ended = handle.outbox.drain(&mut write, stall, &owner) => ended,
     };
     // If the owner has stopped, it needs no event.
     let _ = send(&context, Event::Closed(connection)).await;
@@ -121,21 +121,21 @@ where
     ended
 }
 
-/// Hands packets to the owner, and reads on when it has handled them. So at most one read's packets, and
-/// their memory from the budget, wait for the owner.
-async fn read_on<R: AsyncRead + Unpin>(
+/// Hands packets to the owner, and reads more once it has handled them. So at most one batch, and its share
+/// of the memory budget, waits for the owner.
+async fn read_loop<R: AsyncRead + Unpin>(
     context: &Context,
     connection: ConnectionId,
-    link: &Link,
+    handle: &ConnectionHandle,
     frames: &mut Frames<R>,
     mut batch: Batch,
 ) -> ConnectionError {
     loop {
         if send(context, Event::Packets { connection, batch }).await.is_err() {
-            // The owner has stopped. The content of the outbox still has to be sent.
+            // The owner has stopped, but the outbox still has to be sent.
             std::future::pending::<()>().await;
         }
-        link.gate.acquire().await.expect("the gate is never closed").forget();
+        handle.gate.acquire().await.expect("the gate is never closed").forget();
         batch = match frames.batch().await {
             Ok(batch) => batch,
             Err(error) => return error,
@@ -147,7 +147,7 @@ async fn send(context: &Context, event: Event) -> Result<(), ConnectionError> {
     context.events.send(event).await.map_err(|_| ConnectionError::Closed)
 }
 
-/// The answer to a four-letter word from this address.
+/// The response to a four-letter word from this address.
 async fn answer(context: &Context, word: Word, from: SocketAddr) -> Result<String, ConnectionError> {
     if let Some(refusal) = context.whitelist.refusal(word) {
         return Ok(refusal);
@@ -168,14 +168,14 @@ mod tests {
     const PACKET: [u8; 8] = [0, 0, 0, 4, 1, 2, 3, 4];
 
     #[tokio::test]
-    async fn what_the_owner_has_answered_is_sent_even_when_it_has_stopped() {
+    async fn queued_replies_are_sent_after_the_owner_has_stopped() {
         let (events, mut owner) = mpsc::channel(10);
         let limits = Limits::default();
         let context = Context {
             events,
             whitelist: Whitelist::default(),
             budget: Budget::new(limits.packet_bytes),
-            outboxes: Arc::new(Total::new(limits.all_outbox_bytes)),
+            outboxes: Arc::new(OutboxBudget::new(limits.all_outbox_bytes)),
             limits,
         };
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -183,18 +183,18 @@ mod tests {
         let (mut client, server) = duplex(100);
         let serving = tokio::spawn(serve(context, peer, split(server)));
         client.write_all(&PACKET).await.expect("written");
-        let Some(Event::Opened { link, .. }) = owner.recv().await else { panic!("there is a connection") };
+        let Some(Event::Opened { handle, .. }) = owner.recv().await else { panic!("there is a connection") };
         assert!(matches!(owner.recv().await, Some(Event::Packets { .. })));
-        link.gate.add_permits(1);
-        assert!(link.outbox.push(Bytes::from(vec![7; 10_000])));
-        link.outbox.close();
+        handle.gate.add_permits(1);
+        assert!(handle.outbox.push(Bytes::from(vec![7; 10_000])));
+        handle.outbox.close();
         drop(owner);
-        // The client sends more requests, which nobody reads. That must not end the answers under way.
+        // Further requests, which are never read, must not cut off the replies in flight.
         client.write_all(&PACKET).await.expect("written");
         let mut received = Vec::new();
         client.read_to_end(&mut received).await.expect("read");
         assert_eq!(received.len(), 10_000);
         drop(client);
-        serving.await.expect("ended").expect("in good order");
+        serving.await.expect("ended").expect("a clean close");
     }
 }

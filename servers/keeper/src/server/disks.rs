@@ -1,6 +1,5 @@
 //! Nearly full disks in an ensemble. Writes continue while a quorum of voters has free space, as they would
-//! if the other servers were down, and a server without free space leaves the leadership to one that has
-//! some.
+//! if the other servers were down, and a server without free space yields leadership to one that has some.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,19 +7,19 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Configuration;
 
-/// How long a server with a full disk stays out of an election. Afterwards it contends, because all others
-/// may be waiting too.
+/// How long a server with a full disk abstains from an election. Afterwards it becomes a candidate, because
+/// all others may be waiting too.
 const ABSTENTION: Duration = Duration::from_secs(2);
 
-/// An election is over when no voter has asked for a leader for this long.
+/// An election is over when no voter has called for a leader for this long.
 const ELECTION_GAP: Duration = Duration::from_secs(1);
 
-/// The disks of the servers, as far as this one knows them.
+/// The disk states of the servers, as far as this one knows them.
 #[derive(Debug, Default)]
 pub(super) struct Disks {
     /// The servers whose disk is nearly full. Followers report theirs to the leader.
     full: BTreeSet<NodeId>,
-    /// The first and the last call for a leader in the present election.
+    /// The first and the last call for a leader in the current election.
     election: Option<(Instant, Instant)>,
 }
 
@@ -36,8 +35,8 @@ impl Disks {
             && !members.is_quorum(|voter| is_live(voter) && !self.full.contains(&voter))
     }
 
-    /// Another voter calls for a leader. Returns whether the server `me` ignores that. It then does not
-    /// contend, but still votes and serves its log to the contender.
+    /// Records another voter's call for a leader. Returns whether the server `me` ignores it. It is then not
+    /// a candidate, but still votes and serves its log to the candidate.
     pub(super) fn abstains(&mut self, me: NodeId, now: Instant) -> bool {
         let ongoing = self.election.filter(|(_, last)| now.duration_since(*last) < ELECTION_GAP);
         let first = ongoing.map_or(now, |(first, _)| first);
@@ -45,7 +44,7 @@ impl Disks {
         self.full.contains(&me) && now.duration_since(first) < ABSTENTION
     }
 
-    /// This server has stepped down, so a new election begins.
+    /// Records that this server has stepped down, so that a new election begins.
     pub(super) const fn stepped_down(&mut self) {
         self.election = None;
     }
@@ -75,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_with_a_full_disk_contends_only_after_the_others_had_their_turn() {
+    fn a_server_with_a_full_disk_is_a_candidate_only_after_the_others() {
         let (mut disks, start) = (with_full(&[1]), Instant::now());
         let mut abstains = |me, ms| disks.abstains(NodeId::new(me), start + Duration::from_millis(ms));
         assert!(!abstains(2, 0));

@@ -1,4 +1,4 @@
-//! The first start: waits for all servers of the list, and becomes an ensemble with them.
+//! The first start: waits for all listed servers, and bootstraps an ensemble with them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,49 +7,49 @@ use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::StartError;
-use super::peers::{self, Card};
-use crate::ensemble::{Formation, Servers, Step};
+use super::peers::{self, LocalServer};
+use crate::ensemble::{Bootstrap, Servers, Step};
 use crate::storage::Directory;
 
-/// How often the others are asked who they are.
+/// The interval between polls of the other servers.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often it is said who is missing.
+/// The interval between log messages about missing servers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Forms the ensemble, or learns that it exists.
-pub(super) async fn form(
+/// Bootstraps the ensemble, or joins an existing one.
+pub(super) async fn run(
     mut directory: Directory,
-    card: &Card,
+    local: &LocalServer,
     list: &Servers,
 ) -> Result<Directory, StartError> {
-    let mut formation =
-        Formation::new(card.server, card.servers.clone(), card.identity()).with_observers(list.observers());
+    let mut bootstrap =
+        Bootstrap::new(local.server, local.servers.clone(), local.identity()).with_observers(list.observers());
     let mut reported: Option<Instant> = None;
     let mut silent = BTreeMap::new();
     loop {
-        let others = card.servers.iter().filter(|(server, _)| **server != card.server);
-        let asked =
-            join_all(others.map(async |(&server, address)| (server, peers::ask(address).await))).await;
-        for (server, answer) in asked {
+        let others = local.servers.iter().filter(|(server, _)| **server != local.server);
+        let probed =
+            join_all(others.map(async |(&server, address)| (server, peers::probe(address).await))).await;
+        for (server, answer) in probed {
             match answer {
                 Ok(other) if other.server == server => {
                     silent.remove(&server);
-                    formation.heard(other);
+                    bootstrap.on_introduction(other);
                 }
                 Ok(other) => {
                     return Err(StartError::Ensemble(format!(
-                        "{} is server {} by its own account, and server {} by the list: check --id and --servers",
-                        card.servers[&server],
+                        "{} identifies as server {}, but is listed as server {}: check --id and --servers",
+                        local.servers[&server],
                         list.id_of(other.server),
                         list.id_of(server)
                     )));
                 }
-                Err(error) => drop(silent.insert(server, format!("{}: {error}", card.servers[&server]))),
+                Err(error) => drop(silent.insert(server, format!("{}: {error}", local.servers[&server]))),
             }
         }
-        let (step, has_begun) = match formation.step(rand::random()) {
-            Step::Remember(identity) => (identity, false),
+        let (step, has_begun) = match bootstrap.step(rand::random()) {
+            Step::Persist(identity) => (identity, false),
             Step::Begin(identity) => (identity, true),
             other => {
                 if reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
@@ -61,25 +61,26 @@ pub(super) async fn form(
             }
         };
         let identity = step.clone();
-        directory = tokio::task::spawn_blocking(move || directory.remember(identity).map(|()| directory))
+        directory = tokio::task::spawn_blocking(move || directory.persist_identity(identity).map(|()| directory))
             .await
             .map_err(|error| StartError::Panic(error.to_string()))??;
-        card.set(step.clone());
-        formation.remembered(step);
+        local.set(step.clone());
+        bootstrap.persisted(step);
         if has_begun {
-            tracing::info!(servers = card.servers.len(), "the ensemble exists");
+            tracing::info!(servers = local.servers.len(), "joined ensemble");
             return Ok(directory);
         }
     }
 }
 
-/// A server that was alone has a list now: the others join it, unless they have data of their own.
-pub(super) async fn be_joined(card: &Card, list: &Servers) -> Result<(), StartError> {
-    let identity = card.identity();
+/// For a formerly standalone server that now has a list: checks that the others can join it, which they
+/// cannot if they have data of their own.
+pub(super) async fn check_peers_can_join(local: &LocalServer, list: &Servers) -> Result<(), StartError> {
+    let identity = local.identity();
     let own = identity.ensemble.as_ref().map(|ensemble| ensemble.id);
-    let others = card.servers.iter().filter(|(server, _)| **server != card.server);
+    let others = local.servers.iter().filter(|(server, _)| **server != local.server);
     let answers =
-        join_all(others.map(async |(&server, at)| Some((server, peers::ask(at).await.ok()?)))).await;
+        join_all(others.map(async |(&server, at)| Some((server, peers::probe(at).await.ok()?)))).await;
     let mut foreigner = None;
     for (server, other) in answers.into_iter().flatten().filter(|(_, other)| other.has_begun) {
         if other.node == identity.node || other.ensemble.map(|(id, _)| id) != own {
@@ -92,10 +93,10 @@ pub(super) async fn be_joined(card: &Card, list: &Servers) -> Result<(), StartEr
     foreigner.map_or(Ok(()), |server| Err(StartError::Ensemble(foreign(list.id_of(server)))))
 }
 
-/// The error message for another server of the list that has data of its own.
+/// The error message for a listed server that has unrelated data.
 pub(super) fn foreign(server: u64) -> String {
     format!(
-        "this server and server {server} both have data that began without the other: keep that of one, and start the other with an empty --data-dir. After a rescue, keep the rescued data: the other directory must be emptied, even if it has only met the old ensemble"
+        "this server and server {server} have unrelated data: keep the data of one, and start the other with an empty --data-dir. After a rescue, keep the rescued data: the other directory must be emptied, even if it has only contacted the old ensemble"
     )
 }
 
@@ -104,29 +105,29 @@ fn report(step: &Step, silent: &BTreeMap<u8, String>, list: &Servers) -> Result<
         Step::Wait(missing) => {
             let why = |server: &u8| match silent.get(server) {
                 Some(why) => format!("{} at {why}", list.id_of(*server)),
-                None => format!("{}, which is not as far", list.id_of(*server)),
+                None => format!("{}, which is not ready yet", list.id_of(*server)),
             };
             let missing: Vec<String> = missing.iter().map(why).collect();
             tracing::info!(
                 missing = missing.join("; "),
-                "waits for all servers: only the first start needs each of them"
+                "waiting for all servers: only the first start requires each of them"
             );
             Ok(())
         }
-        Step::Differs(server) => {
+        Step::ListMismatch(server) => {
             tracing::warn!(
                 server = list.id_of(*server),
-                "another server has another list: --servers must be the same everywhere"
+                "server list mismatch: --servers must be the same everywhere"
             );
             Ok(())
         }
-        Step::Uninvited(server) => {
+        Step::NotMember(server) => {
             tracing::warn!(
                 server = list.id_of(*server),
-                "the ensemble of that server exists without this one, or has another address for it: use `reconfig`, or give all servers the same --servers"
+                "not a member of that server's ensemble, or listed there at another address: use `reconfig`, or give all servers the same --servers"
             );
             Ok(())
         }
-        Step::Remember(_) | Step::Begin(_) => Ok(()),
+        Step::Persist(_) | Step::Begin(_) => Ok(()),
     }
 }

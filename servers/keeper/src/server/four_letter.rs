@@ -22,7 +22,7 @@ use crate::wire::op;
 mod conf;
 mod system;
 
-/// The version of ZooKeeper whose behaviour clients and tools may expect, and that of this server.
+/// The ZooKeeper version that clients and tools may assume, and this server's own.
 const VERSION: &str = concat!("3.9.3-quorumkv-keeper-", env!("CARGO_PKG_VERSION"));
 
 macro_rules! words {
@@ -38,21 +38,21 @@ macro_rules! words {
 }
 
 words! {
-    Ruok "ruok" "Whether the server is there.",
-    Srvr "srvr" "How it is.",
-    Stat "stat" "How it is, with its connections.",
-    Mntr "mntr" "How it is, for machines.",
-    Cons "cons" "Its connections, in detail.",
-    Crst "crst" "Forgets what was counted for connections.",
-    Srst "srst" "Forgets what was counted for the server.",
-    Envi "envi" "What it runs on.",
-    Conf "conf" "What it was told to be.",
-    Dirs "dirs" "How large its files are.",
-    Dump "dump" "Its sessions and their ephemeral znodes.",
-    Wchs "wchs" "How many watches there are.",
+    Ruok "ruok" "Whether the server is running.",
+    Srvr "srvr" "Server statistics.",
+    Stat "stat" "Server statistics and connections.",
+    Mntr "mntr" "Server statistics, machine-readable.",
+    Cons "cons" "Connection details.",
+    Crst "crst" "Resets the connection statistics.",
+    Srst "srst" "Resets the server statistics.",
+    Envi "envi" "The environment.",
+    Conf "conf" "The configuration.",
+    Dirs "dirs" "The sizes of the data directories.",
+    Dump "dump" "Sessions and their ephemeral znodes.",
+    Wchs "wchs" "Watch counts.",
     Wchc "wchc" "Watches by session.",
     Wchp "wchp" "Watches by path.",
-    Isro "isro" "Whether it only reads.",
+    Isro "isro" "Whether the server is read-only.",
 }
 
 impl Word {
@@ -69,29 +69,29 @@ impl fmt::Display for Word {
     }
 }
 
-/// The words that are answered.
+/// The enabled four-letter words.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Whitelist(BTreeSet<Word>);
 
-/// The text has an unknown word.
+/// A whitelist names an unknown word.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{0:?} is not a four-letter word (write srvr,ruok,mntr or * for all)")]
-pub struct NoWord(pub String);
+pub struct UnknownWord(pub String);
 
 impl Whitelist {
-    /// All of them.
+    /// All words.
     #[must_use]
     pub fn all() -> Self {
         Self(WORDS.iter().map(|&(word, _)| word).collect())
     }
 
-    /// As in ZooKeeper, clients of a read-only server may ask others whether they can write there.
+    /// As in ZooKeeper, adds `isro`, with which read-only clients look for a writable server.
     #[must_use]
     pub fn with_read_only_mode() -> Self {
         Self(BTreeSet::from([Word::Srvr, Word::Isro]))
     }
 
-    /// The answer to a word that is not permitted.
+    /// The response to a word that is not enabled.
     pub(super) fn refusal(&self, word: Word) -> Option<String> {
         (!self.permits(word)).then(|| format!("{word} is not executed because it is not in the whitelist.\n"))
     }
@@ -109,58 +109,58 @@ impl Default for Whitelist {
 }
 
 impl FromStr for Whitelist {
-    type Err = NoWord;
+    type Err = UnknownWord;
 
-    /// Parses words with commas between them. `*` stands for all, and an empty text for none.
-    fn from_str(text: &str) -> Result<Self, NoWord> {
+    /// Parses comma-separated words. `*` stands for all, and an empty string for none.
+    fn from_str(text: &str) -> Result<Self, UnknownWord> {
         let mut words = BTreeSet::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             if name == "*" {
                 return Ok(Self::all());
             }
             let word = name.as_bytes().try_into().ok().and_then(Word::parse);
-            words.insert(word.ok_or_else(|| NoWord(name.to_owned()))?);
+            words.insert(word.ok_or_else(|| UnknownWord(name.to_owned()))?);
         }
         Ok(Self(words))
     }
 }
 
-/// The answer of a server without a leader. Health checks for ZooKeeper look for it.
+/// The response of a server without a leader. ZooKeeper health checks match it.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
-/// The data for the answers that the keeper does not have.
+/// The data for the responses that the core does not have.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct Status {
     pub(super) started: Instant,
     /// When the program was built.
     pub(super) built: SystemTime,
-    /// Packets, since the start or the last `srst`.
+    /// Packets received since startup or the last `srst`.
     pub(super) received: u64,
-    /// Packets, since the start or the last `srst`.
+    /// Packets sent since startup or the last `srst`.
     pub(super) sent: u64,
-    /// Clients that have asked for a session, since the start or the last `srst`.
+    /// Connect requests since startup or the last `srst`.
     pub(super) connect_requests: u64,
-    /// Sessions, since the start or the last `srst`.
+    /// Sessions expired since startup or the last `srst`.
     pub(super) expired_sessions: u64,
     pub(super) slots: Arc<ConnectionLimit>,
     pub(super) handshakes: Arc<Handshakes>,
     pub(super) settings: Settings,
-    /// Servers of the ensemble that this one reaches, itself among them.
+    /// The number of reachable servers, including this one.
     pub(super) reachable: usize,
-    /// Members without a vote that answer this server, if it leads.
+    /// The number of live non-voting members, if this server leads.
     pub(super) observers: usize,
-    /// Whether its vote counts, and that of no predecessor.
-    pub(super) has_place: bool,
+    /// Whether this server is a voter, and its predecessor no longer is.
+    pub(super) is_voter: bool,
     /// Whether its log names no other member. After a restart, the applied state may be older than that.
-    pub(super) is_alone: bool,
+    pub(super) is_standalone: bool,
 }
 
 /// The data for `conf`.
 #[derive(Debug)]
 pub(super) struct Settings {
-    /// The address for clients.
+    /// The client address.
     pub(super) address: SocketAddr,
-    /// The address for clients with TLS, if there is one.
+    /// The TLS client address, if there is one.
     pub(super) secure: Option<SocketAddr>,
     pub(super) snapshots: PathBuf,
     pub(super) log: PathBuf,
@@ -168,12 +168,12 @@ pub(super) struct Settings {
     pub(super) max_client_connections: usize,
     pub(super) min_session_ms: i32,
     pub(super) max_session_ms: i32,
-    /// The other servers, if there are any.
+    /// The ensemble, if there is one.
     pub(super) ensemble: Option<ensemble::Config>,
 }
 
-/// The answer of a server whose data is not open yet.
-pub(super) const fn answer_at_startup(word: Word) -> &'static str {
+/// The response of a server whose storage is not open yet.
+pub(super) const fn respond_at_startup(word: Word) -> &'static str {
     match word {
         Word::Ruok => "imok",
         Word::Isro => "null",
@@ -181,11 +181,11 @@ pub(super) const fn answer_at_startup(word: Word) -> &'static str {
     }
 }
 
-/// The answer to a word from this address.
-pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, facts: &mut Facts) -> String {
-    // A server that is alone leads itself a moment after its start.
+/// The response to a word from this address.
+pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, status: &mut Status) -> String {
+    // A standalone server elects itself a moment after startup.
     let is_read_only = keeper.is_read_only();
-    let is_serving = keeper.is_led() || facts.is_alone || is_read_only;
+    let is_serving = keeper.has_leader() || status.is_standalone || is_read_only;
     match word {
         Word::Ruok => "imok".to_owned(),
         Word::Isro if is_read_only => "ro".to_owned(),
@@ -194,11 +194,11 @@ pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, facts: &
         Word::Srvr | Word::Stat | Word::Mntr | Word::Cons | Word::Dump if !is_serving => {
             NOT_SERVING.to_owned()
         }
-        Word::Srvr => version(facts) + &server(keeper, facts),
+        Word::Srvr => version(status) + &server(keeper, status),
         Word::Stat => {
-            version(facts) + "Clients:\n" + &connections(keeper, from, false) + "\n" + &server(keeper, facts)
+            version(status) + "Clients:\n" + &connections(keeper, from, false) + "\n" + &server(keeper, status)
         }
-        Word::Mntr => monitored(keeper, facts),
+        Word::Mntr => monitored(keeper, status),
         Word::Cons => connections(keeper, from, true) + "\n",
         Word::Crst => {
             keeper.reset_connection_statistics();
@@ -206,14 +206,14 @@ pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, facts: &
         }
         Word::Srst => {
             keeper.reset_statistics();
-            (facts.received, facts.sent) = (0, 0);
-            (facts.connect_requests, facts.expired_sessions) = (0, 0);
+            (status.received, status.sent) = (0, 0);
+            (status.connect_requests, status.expired_sessions) = (0, 0);
             "Server stats reset.\n".to_owned()
         }
-        Word::Envi => system::environment(&full_version(facts)),
-        Word::Conf => conf::configuration(&facts.settings, keeper),
+        Word::Envi => system::environment(&full_version(status)),
+        Word::Conf => conf::configuration(&status.settings, keeper),
         Word::Dirs => {
-            let Settings { snapshots, log, .. } = &facts.settings;
+            let Settings { snapshots, log, .. } = &status.settings;
             format!("datadir_size: {}\nlogdir_size: {}\n", system::size(snapshots), system::size(log))
         }
         Word::Dump => dump(keeper),
@@ -251,38 +251,38 @@ fn lists<T: fmt::Display>(lists: impl Iterator<Item = (String, impl IntoIterator
     text + "\n"
 }
 
-fn full_version(facts: &Facts) -> String {
-    format!("{VERSION}, built on {}", dates::minute(facts.built))
+fn full_version(status: &Status) -> String {
+    format!("{VERSION}, built on {}", dates::minute(status.built))
 }
 
-fn version(facts: &Facts) -> String {
-    format!("Zookeeper version: {}\n", full_version(facts))
+fn version(status: &Status) -> String {
+    format!("Zookeeper version: {}\n", full_version(status))
 }
 
-fn server(keeper: &Keeper, facts: &Facts) -> String {
+fn server(keeper: &Keeper, status: &Status) -> String {
     let Latency { min_ms, max_ms, .. } = keeper.latency();
     format!(
         "Latency min/avg/max: {min_ms}/{}/{max_ms}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\n\
          Zxid: {:#x}\nMode: {}\nNode count: {}\n",
         average(keeper.latency()),
-        facts.received,
-        facts.sent,
-        facts.slots.open(),
+        status.received,
+        status.sent,
+        status.slots.open(),
         keeper.outstanding(),
         keeper.tree().last_zxid(),
-        mode(keeper, facts),
+        mode(keeper, status),
         keeper.tree().len(),
     )
 }
 
-/// ZooKeeper's name for what this server is.
-fn mode(keeper: &Keeper, facts: &Facts) -> &'static str {
-    match (keeper.is_alone(), keeper.leads()) {
+/// ZooKeeper's name for this server's role.
+fn mode(keeper: &Keeper, status: &Status) -> &'static str {
+    match (keeper.is_standalone(), keeper.is_leader()) {
         _ if keeper.is_read_only() => "read-only",
         (true, _) => "standalone",
         (false, true) => "leader",
-        (false, false) if facts.has_place => "follower",
-        // It is listed as one, or has lost its disk and does not vote yet.
+        (false, false) if status.is_voter => "follower",
+        // It is listed as an observer, or has lost its disk and is not a voter yet.
         (false, false) => "observer",
     }
 }
@@ -301,10 +301,10 @@ fn address(address: SocketAddr) -> String {
     format!("/{}", SocketAddr::new(address.ip().to_canonical(), address.port()))
 }
 
-/// All connections, a line each: those of clients, and the asking one.
-fn connections(keeper: &Keeper, asks: SocketAddr, in_detail: bool) -> String {
+/// One line for each client connection, and one for the requesting connection.
+fn connections(keeper: &Keeper, requester: SocketAddr, in_detail: bool) -> String {
     let mut text: String = keeper.connections().map(|view| connection(&view, in_detail) + "\n").collect();
-    text += &format!(" {}[0](queued=0,recved=1,sent=0)\n", address(asks));
+    text += &format!(" {}[0](queued=0,recved=1,sent=0)\n", address(requester));
     text
 }
 
@@ -367,20 +367,20 @@ const fn operation(op: i32) -> &'static str {
     }
 }
 
-fn monitored(keeper: &Keeper, facts: &Facts) -> String {
-    let values = values(keeper, facts);
+fn monitored(keeper: &Keeper, status: &Status) -> String {
+    let values = values(keeper, status);
     values.iter().fold(String::new(), |text, (name, value)| text + &format!("zk_{name}\t{value}\n"))
 }
 
 /// The values for monitoring, with ZooKeeper's names.
-pub(super) fn values(keeper: &Keeper, facts: &Facts) -> Vec<(&'static str, String)> {
+pub(super) fn values(keeper: &Keeper, status: &Status) -> Vec<(&'static str, String)> {
     let (latency, tree) = (keeper.latency(), keeper.tree());
-    let handshakes = &facts.handshakes;
+    let handshakes = &status.handshakes;
     let mut values = vec![
-        ("version", full_version(facts)),
-        ("server_state", mode(keeper, facts).to_owned()),
+        ("version", full_version(status)),
+        ("server_state", mode(keeper, status).to_owned()),
         ("ephemerals_count", tree.ephemerals_len().to_string()),
-        ("num_alive_connections", facts.slots.open().to_string()),
+        ("num_alive_connections", status.slots.open().to_string()),
         ("avg_latency", average(latency)),
         ("min_latency", latency.min_ms.to_string()),
         ("max_latency", latency.max_ms.to_string()),
@@ -388,23 +388,23 @@ pub(super) fn values(keeper: &Keeper, facts: &Facts) -> Vec<(&'static str, Strin
         ("znode_count", tree.len().to_string()),
         ("global_sessions", keeper.session_count().to_string()),
         ("local_sessions", "0".to_owned()),
-        ("packets_received", facts.received.to_string()),
-        ("packets_sent", facts.sent.to_string()),
-        ("connection_request_count", facts.connect_requests.to_string()),
-        ("connection_rejected", facts.slots.refused().to_string()),
+        ("packets_received", status.received.to_string()),
+        ("packets_sent", status.sent.to_string()),
+        ("connection_request_count", status.connect_requests.to_string()),
+        ("connection_rejected", status.slots.refused().to_string()),
         ("connection_drop_probability", "0.0".to_owned()),
-        ("stale_sessions_expired", facts.expired_sessions.to_string()),
+        ("stale_sessions_expired", status.expired_sessions.to_string()),
         ("outstanding_tls_handshake", handshakes.open.load(Ordering::Relaxed).to_string()),
         ("unsuccessful_handshake", handshakes.failed.load(Ordering::Relaxed).to_string()),
         ("watch_count", keeper.watch_count().to_string()),
         ("approximate_data_size", tree.data_bytes().to_string()),
         ("open_file_descriptor_count", system::open_files().to_string()),
         ("max_file_descriptor_count", system::max_files().to_string()),
-        ("uptime", facts.started.elapsed().as_millis().to_string()),
+        ("uptime", status.started.elapsed().as_millis().to_string()),
         ("last_zxid", tree.last_zxid().to_string()),
     ];
-    if !keeper.is_alone() {
-        let state = match (keeper.leads(), facts.has_place) {
+    if !keeper.is_standalone() {
+        let state = match (keeper.is_leader(), status.is_voter) {
             (true, _) => "leading - broadcast",
             (false, true) => "following - broadcast",
             (false, false) => "observing - broadcast",
@@ -412,8 +412,8 @@ pub(super) fn values(keeper: &Keeper, facts: &Facts) -> Vec<(&'static str, Strin
         values.push(("peer_state", state.to_owned()));
         values.push(("quorum_size", keeper.state().members.voters.len().to_string()));
     }
-    if !keeper.is_alone() && keeper.leads() {
-        let (followers, observers) = (facts.reachable.saturating_sub(1), facts.observers);
+    if !keeper.is_standalone() && keeper.is_leader() {
+        let (followers, observers) = (status.reachable.saturating_sub(1), status.observers);
         let counts = [
             ("learners", followers + observers),
             ("synced_followers", followers),
@@ -460,7 +460,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_known_by_their_letters() {
+    fn words_are_parsed_and_displayed() {
         assert_eq!(Word::parse(*b"srvr"), Some(Word::Srvr));
         assert_eq!(Word::parse(*b"SRVR"), None);
         assert_eq!(Word::parse([0, 0, 0, 44]), None);
@@ -472,7 +472,7 @@ mod tests {
         assert_eq!("".parse(), Ok(Whitelist(BTreeSet::new())));
         assert_eq!("ruok, mntr".parse(), Ok(Whitelist(BTreeSet::from([Word::Ruok, Word::Mntr]))));
         assert_eq!("srvr,*".parse(), Ok(Whitelist::all()));
-        assert_eq!("srvr,rm".parse::<Whitelist>(), Err(NoWord("rm".to_owned())));
+        assert_eq!("srvr,rm".parse::<Whitelist>(), Err(UnknownWord("rm".to_owned())));
         assert!(Whitelist::default().permits(Word::Srvr) && !Whitelist::default().permits(Word::Ruok));
     }
 

@@ -16,29 +16,30 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::ConnectionError;
 use crate::wire::MAX_PACKET;
 
-/// The most bytes to read at once.
+/// The maximum number of bytes to read at once.
 const READ_BYTES: usize = 32 << 10;
 
-/// An incomplete packet takes memory from the budget once more than this was received.
+/// An incomplete packet is charged to the budget once more than this was received.
 const SMALL_PACKET_BYTES: usize = 16 << 10;
 
-/// A packet that takes memory must arrive at this rate at least, in KiB per second,
+/// The minimum rate for a packet that is charged to the budget, in KiB per second. Others may be waiting for
+/// the memory.
 const MIN_RATE_KIB: u64 = 128;
 
-/// after this time, because others may wait for the memory.
+/// The grace period before that rate is enforced.
 const RATE_GRACE: Duration = Duration::from_secs(5);
 
 thread_local! {
-    /// The read buffer of this thread's connections. Received bytes are copied in their own size. So silent
-    /// connections, of which there may be many, hold no buffers.
+    /// The read buffer of this thread's connections. Received bytes are copied to an exactly sized
+    /// allocation, so idle connections, of which there may be many, hold no buffers.
     static READ_BUFFER: RefCell<Box<[u8; READ_BYTES]>> = RefCell::new(Box::new([0; READ_BYTES]));
 }
 
-/// The memory for large packets of all connections together, in KiB. Connections wait if there is not enough.
+/// The memory for large packets, shared by all connections, in KiB. Connections wait when it is exhausted.
 #[derive(Clone, Debug)]
 pub(super) struct Budget(Arc<Semaphore>);
 
-/// Memory from the budget. Dropping this gives it back.
+/// Memory from the budget, released on drop.
 pub(super) type Charge = OwnedSemaphorePermit;
 
 impl Budget {
@@ -59,14 +60,14 @@ pub(super) struct Batch {
     pub(super) charge: Option<Charge>,
 }
 
-/// The reading half of a connection.
+/// The read half of a connection.
 #[derive(Debug)]
 pub(super) struct Frames<R> {
     half: R,
     decoder: Decoder,
     budget: Budget,
     charge: Option<Charge>,
-    /// The time limit for completing a packet that has begun.
+    /// The timeout for completing a partial packet.
     stall_timeout: Duration,
     begun: Option<Instant>,
 }
@@ -76,7 +77,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         Self { half, decoder: Decoder::default(), budget, charge: None, stall_timeout, begun: None }
     }
 
-    /// Sets the length of the longest packet. The budget must have that many bytes.
+    /// Sets the maximum packet length. The budget must be at least as large.
     pub(super) const fn with_max_packet(mut self, bytes: u32) -> Self {
         self.decoder.max_packet = bytes;
         self
@@ -88,8 +89,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             // An invalid length may follow the complete packets.
             complete(&self.decoder.rest, self.decoder.max_packet)?;
             if self.decoder.rest.len() > SMALL_PACKET_BYTES && self.charge.is_none() {
-                self.charge = Some(self.budget.charge(self.decoder.wanted()).await);
-                // The other side did not cause the wait.
+                self.charge = Some(self.budget.charge(self.decoder.expected_len()).await);
+                // The client did not cause the wait.
                 self.begun = None;
             }
             let begun = (!self.decoder.rest.is_empty()).then(|| *self.begun.get_or_insert_with(Instant::now));
@@ -111,7 +112,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// The time limit for the incomplete packet.
+    /// The timeout for the incomplete packet.
     fn stall_timeout(&self) -> Duration {
         match &self.charge {
             Some(kib) => self
@@ -136,7 +137,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         .await
     }
 
-    /// Reads and drops everything until the other side has closed.
+    /// Discards all input until the client closes.
     pub(super) async fn discard(&mut self) {
         self.decoder.rest = BytesMut::new();
         let mut frames = Vec::new();
@@ -166,13 +167,13 @@ impl Decoder {
     fn feed(&mut self, bytes: &[u8], frames: &mut Vec<Bytes>) -> Result<(), ConnectionError> {
         if self.rest.is_empty() {
             let end = complete(bytes, self.max_packet)?;
-            cut(Bytes::copy_from_slice(&bytes[..end]), frames);
+            split_frames(Bytes::copy_from_slice(&bytes[..end]), frames);
             self.rest.extend_from_slice(&bytes[end..]);
         } else {
             self.rest.extend_from_slice(bytes);
             let end = complete(&self.rest, self.max_packet)?;
             if end > 0 {
-                cut(self.rest.split_to(end).freeze(), frames);
+                split_frames(self.rest.split_to(end).freeze(), frames);
                 // The rest is copied, so that it does not keep the buffer of the packets before it.
                 self.rest = BytesMut::from(&self.rest[..]);
             }
@@ -181,7 +182,7 @@ impl Decoder {
     }
 
     /// The length that the incomplete packet will have.
-    fn wanted(&self) -> usize {
+    fn expected_len(&self) -> usize {
         self.rest.first_chunk().map_or(0, |length| u32::from_be_bytes(*length) as usize)
     }
 }
@@ -203,7 +204,7 @@ fn complete(bytes: &[u8], max_packet: u32) -> Result<usize, ConnectionError> {
     Ok(end)
 }
 
-fn cut(mut bytes: Bytes, frames: &mut Vec<Bytes>) {
+fn split_frames(mut bytes: Bytes, frames: &mut Vec<Bytes>) {
     while bytes.has_remaining() {
         let length = bytes.get_u32() as usize;
         frames.push(bytes.split_to(length));
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_come_out_whole_however_they_come_in() {
+    fn packets_are_reassembled_from_any_chunking() {
         let contents: Vec<Vec<u8>> = (0..40u8).map(|i| vec![i; usize::from(i) * 7 % 30]).collect();
         let stream: Vec<u8> = contents.iter().flat_map(|content| packet(content)).collect();
         for step in 1..stream.len() {
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_are_errors_after_what_was_whole() {
+    fn an_invalid_length_is_an_error_after_the_complete_packets() {
         for length in [MAX_PACKET + 1, u32::MAX, 0x8000_0000] {
             let (mut decoder, mut frames) = (Decoder::default(), Vec::new());
             let mut stream = packet(b"whole");
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_holds_memory_for_a_large_packet_has_to_send_it() {
+    async fn a_large_packet_must_arrive_at_the_minimum_rate() {
         let budget = Budget::new(2 << 20);
         let (reader, mut client) = tokio::io::duplex(64 << 10);
         let mut slow = Frames::new(reader, budget.clone(), Duration::from_secs(60));

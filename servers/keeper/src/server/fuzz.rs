@@ -1,4 +1,4 @@
-//! Arbitrary bytes in place of four-letter words, their list in the settings, and certificates of clients.
+//! Fuzzes four-letter words, whitelists and client certificates.
 
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -23,7 +23,7 @@ fn whitelist() {
     fuzz!(texts(&["srvr, ruok,mntr", "*", "", "cons,*,crst"]), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (parsed, taken) = peak_of(|| text.parse::<Whitelist>());
-        assert!(taken <= text.len() + 1024, "{} bytes took {taken}", text.len());
+        assert!(taken <= text.len() + 1024, "{} bytes allocated {taken}", text.len());
         let Ok(whitelist) = parsed else { return };
         let names: Vec<_> = text.split(',').map(str::trim).collect();
         for name in ["ruok", "srvr", "dump"] {
@@ -47,7 +47,7 @@ fn certificate() {
     fuzz!(vec![made], |case: &mut Case| {
         let der = CertificateDer::from(&case.bytes[..]);
         let (name, taken) = peak_of(|| subject(&der));
-        assert!(taken <= 64 * case.bytes.len() + 4096, "{} bytes took {taken}", case.bytes.len());
+        assert!(taken <= 64 * case.bytes.len() + 4096, "{} bytes allocated {taken}", case.bytes.len());
         assert!(name.is_none_or(|subject| subject.name.len() <= 16 * case.bytes.len()));
     });
 }

@@ -1,5 +1,5 @@
-//! The addresses at which a server listens for the other servers. Everybody who reaches that port is trusted,
-//! so it is bound to the server's address in the list, as in ZooKeeper.
+//! The addresses at which a server listens for peers. Anyone who reaches the peer port is trusted, so it is
+//! bound to the server's listed address, as in ZooKeeper.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Config;
 use crate::ensemble::{Address, Servers};
 
-/// How long the start waits for a name server.
+/// The timeout of a DNS lookup at startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long it waits for the name of this server to exist, and the pause between two lookups.
+/// How long to wait for this server's own name to resolve, and the interval between lookups.
 const OWN_NAME_TIMEOUT: Duration = Duration::from_secs(15);
 const OWN_NAME_RETRY: Duration = Duration::from_secs(1);
 
-/// Opens the port for other servers. If the listed address is not one of this machine, as behind NAT, the
-/// port is opened at the address for clients.
+/// Opens the peer port. If the listed address is not local, as behind NAT, the port is opened at the client
+/// address.
 pub(super) async fn listen_for_servers(
     config: &Config,
     own: &Address,
@@ -37,8 +37,8 @@ pub(super) async fn listen_for_servers(
     }
     if listeners.is_empty() {
         tracing::warn!(
-            listed = own.of_peers(), host = %config.host,
-            "the port for other servers is opened at --host: the listed address does not resolve, is not one of this machine, or needs --insecure"
+            listed = own.peer_address(), host = %config.host,
+            "opening the peer port at --host: the listed address does not resolve, is not local, or requires --insecure"
         );
         listeners.push(Listener::bind(config.host, own.port)?);
     }
@@ -55,7 +55,7 @@ async fn candidates(config: &Config, own: &Address, servers: &Servers) -> BTreeS
         return BTreeSet::from([all]);
     }
     // Many systems resolve their own name to loopback, where servers on other machines cannot connect.
-    let is_name = own.of_peers().parse::<SocketAddr>().is_err();
+    let is_name = own.peer_address().parse::<SocketAddr>().is_err();
     if is_name && !config.host.is_loopback() && ips.iter().all(IpAddr::is_loopback) {
         let everybody = join_all(servers.0.values().map(resolve)).await;
         if everybody.iter().any(|ips| ips.is_empty() || !ips.iter().all(IpAddr::is_loopback)) {
@@ -82,7 +82,7 @@ async fn resolve_own<F: Future<Output = BTreeSet<IpAddr>>>(
 }
 
 async fn resolve(server: &Address) -> BTreeSet<IpAddr> {
-    let found = timeout(LOOKUP_TIMEOUT, quorumkv_connect::resolve(&server.of_peers())).await;
+    let found = timeout(LOOKUP_TIMEOUT, quorumkv_connect::resolve(&server.peer_address())).await;
     found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
 }
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_port_is_bound_to_the_listed_address_if_other_servers_can_connect_there() {
+    async fn the_port_is_bound_to_the_listed_address_if_peers_can_reach_it() {
         let open = Config { host: Ipv4Addr::UNSPECIFIED.into(), ..Config::new("d") };
         assert_eq!(bound(&open, "127.0.0.1", "127.0.0.1").await, ["127.0.0.1"]);
         assert!(bound(&open, "localhost", "localhost").await.contains(&"127.0.0.1".to_owned()));
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_start_waits_a_limited_time_for_the_own_name() {
+    async fn startup_waits_a_limited_time_for_its_own_name() {
         let ip = IpAddr::from([192, 0, 2, 1]);
         for (published_after, expected) in [(3, vec![ip]), (1000, vec![])] {
             let (begun, published_after) = (Instant::now(), Duration::from_secs(published_after));

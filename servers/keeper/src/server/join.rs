@@ -1,4 +1,4 @@
-//! The start of a server: its data, and its place among others.
+//! Opens a server's storage, and joins its ensemble.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,41 +11,41 @@ use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
 use super::owner::Event;
-use super::peers::{Card, PeerPort};
-use super::{Config, StartError, blocking, fail, form, interfaces};
+use super::peers::{LocalServer, PeerPort};
+use super::{Config, StartError, blocking, fail, bootstrap, interfaces};
 use crate::ensemble::{self, Roster};
 use crate::state::State;
 use crate::storage::{Directory, Identity, Opened, Storage};
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
-/// A server whose data is open.
-pub(super) struct Joined {
+/// The parts of a server that has joined.
+pub(super) struct JoinedServer {
     pub(super) storage: Storage,
-    pub(super) member: Member<Logged>,
+    pub(super) member: Member<LoggedTxn>,
     pub(super) state: State,
     pub(super) durable: watch::Receiver<PersistId>,
 }
 
-/// Opens the data, and has the server join its ensemble, or become one with the others at their first start.
+/// Opens the storage and joins the ensemble, bootstrapping it at the first start.
 pub(super) async fn join(
     config: &Config,
     (events, peer_events): (mpsc::Sender<Event>, mpsc::Sender<PeerEvent>),
     tasks: Tasks,
     (stopping, closing): (&CancellationToken, &CancellationToken),
     to_failure: &Arc<watch::Sender<Option<String>>>,
-) -> Result<Joined, StartError> {
-    let (dir, options, others) = (config.data_dir.clone(), config.storage.clone(), config.ensemble.clone());
-    let server = others.as_ref().map_or(0, |others| others.server);
-    let is_alone = others.as_ref().is_none_or(|others| others.servers.0.len() == 1);
+) -> Result<JoinedServer, StartError> {
+    let (dir, options, ensemble_config) = (config.data_dir.clone(), config.storage.clone(), config.ensemble.clone());
+    let server = ensemble_config.as_ref().map_or(0, |ensemble_config| ensemble_config.server);
+    let is_standalone = ensemble_config.as_ref().is_none_or(|ensemble_config| ensemble_config.servers.0.len() == 1);
     if let Some(from) = config.rescue.clone() {
         let (dir, options) = (dir.clone(), options.clone());
         blocking(move || Directory::rescue(&from, &dir, &options, server)).await??;
     }
-    let mut directory = blocking(move || Directory::open(&dir, options, server, is_alone)).await??;
-    if let Some(others) = others.as_ref().filter(|_| !is_alone) {
-        check_owner(directory.identity(), others)?;
+    let mut directory = blocking(move || Directory::open(&dir, options, server, is_standalone)).await??;
+    if let Some(ensemble_config) = ensemble_config.as_ref().filter(|_| !is_standalone) {
+        check_owner(directory.identity(), ensemble_config)?;
     }
-    let routes = Arc::<Routes<Logged>>::default();
+    let routes = Arc::<Routes<LoggedTxn>>::default();
     let members = Arc::new(Mutex::new(Configuration::UNKNOWN));
     let peers = Peers {
         me: directory.identity().node,
@@ -54,24 +54,24 @@ pub(super) async fn join(
         events: peer_events,
         tasks: tasks.clone(),
     };
-    if let Some(others) = others {
-        let servers = &others.servers.0;
-        let own = servers.get(&others.server).ok_or_else(|| {
-            let problem = format!("--id is {}, and --servers has no such server", others.server);
+    if let Some(ensemble_config) = ensemble_config {
+        let servers = &ensemble_config.servers.0;
+        let own = servers.get(&ensemble_config.server).ok_or_else(|| {
+            let problem = format!("--id is {}, but --servers has no such server", ensemble_config.server);
             StartError::Ensemble(problem)
         })?;
         let identity = directory.identity().clone();
-        let card = Card::new(others.server, others.servers.addresses(), identity, Arc::clone(&members));
-        let port = PeerPort { card: card.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
-        for listener in interfaces::listen_for_servers(config, own, &others.servers).await? {
-            tracing::info!(address = %listener.address(), "listening for other servers");
+        let local = LocalServer::new(ensemble_config.server, ensemble_config.servers.addresses(), identity, Arc::clone(&members));
+        let port = PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
+        for listener in interfaces::listen_for_servers(config, own, &ensemble_config.servers).await? {
+            tracing::info!(address = %listener.address(), "listening for peers");
             PeerListener::spawn(port.clone(), listener, MAX_PEER_CONNECTIONS, &tasks, stopping.clone());
         }
         directory.expect_others();
         if !directory.identity().has_begun {
-            directory = form::form(directory, &card, &others.servers).await?;
+            directory = bootstrap::run(directory, &local, &ensemble_config.servers).await?;
         } else if directory.identity().is_single() {
-            form::be_joined(&card, &others.servers).await?;
+            bootstrap::check_peers_can_join(&local, &ensemble_config.servers).await?;
         }
     }
     let identity = directory.identity().clone();
@@ -89,48 +89,48 @@ pub(super) async fn join(
         StartError::Ensemble("this data directory names no ensemble: is a part of it missing?".to_owned())
     })?;
     *members.lock().unwrap_or_else(PoisonError::into_inner) = state.members.clone();
-    if let Some(others) = config.ensemble.as_ref().filter(|_| identity.has_begun) {
-        tell_of_differences(others, &state.members);
+    if let Some(ensemble_config) = config.ensemble.as_ref().filter(|_| identity.has_begun) {
+        warn_of_differences(ensemble_config, &state.members);
     }
     let member = Member::new(&recovered, members, cluster, peers, closing.clone());
     let servers = member.replica.configuration().members().count();
     if config.ensemble.is_none() && servers > 1 {
         return Err(StartError::Ensemble(format!(
-            "this data directory belongs to an ensemble of {servers} servers: give --id and --servers"
+            "this data directory belongs to an ensemble of {servers} servers: --id and --servers are required"
         )));
     }
-    Ok(Joined { storage, member, state, durable })
+    Ok(JoinedServer { storage, member, state, durable })
 }
 
 /// Refuses the data directory of another server.
-fn check_owner(identity: &Identity, others: &ensemble::Config) -> Result<(), StartError> {
+fn check_owner(identity: &Identity, ensemble_config: &ensemble::Config) -> Result<(), StartError> {
     match u8::try_from(Identity::server_of(identity.node)) {
-        // A server that was alone at first has no number in its identity.
-        Ok(known) if known != 0 && known != others.server => Err(StartError::Ensemble(format!(
-            "this data directory is that of server {}, and --id is {}: check --id and --data-dir",
-            others.servers.id_of(known),
-            others.servers.id_of(others.server)
+        // A server that started standalone has no slot in its id.
+        Ok(known) if known != 0 && known != ensemble_config.server => Err(StartError::Ensemble(format!(
+            "this data directory belongs to server {}, but --id is {}: check --id and --data-dir",
+            ensemble_config.servers.id_of(known),
+            ensemble_config.servers.id_of(ensemble_config.server)
         ))),
         _ => Ok(()),
     }
 }
 
-/// Warns of voters that the list has not, or has as observers.
-fn tell_of_differences(others: &ensemble::Config, members: &Configuration) {
-    let roster = Roster::new(&others.servers, false);
+/// Warns about voters that the list omits, or marks as observers.
+fn warn_of_differences(ensemble_config: &ensemble::Config, members: &Configuration) {
+    let roster = Roster::new(&ensemble_config.servers, false);
     let unlisted = members.voters.iter().filter(|voter| !roster.includes(voter));
     let unlisted: Vec<u64> =
-        unlisted.filter_map(|voter| roster.slot_of(voter)).map(|slot| others.servers.id_of(slot)).collect();
+        unlisted.filter_map(|voter| roster.slot_of(voter)).map(|slot| ensemble_config.servers.id_of(slot)).collect();
     if !unlisted.is_empty() {
         tracing::warn!(
             ?unlisted,
-            "--servers lacks voters of the ensemble: they count until all voters of this list run with it and are a majority. After a `reconfig`, only another one removes them"
+            "--servers omits voters of the ensemble: they count until all listed voters run with this list and are a majority. After a `reconfig`, only another one removes them"
         );
     }
     for slot in roster.voting_observers(members) {
         tracing::warn!(
-            server = others.servers.id_of(slot),
-            "--servers has a voter as an observer, and it keeps its vote: remove it, and add it again with an empty --data-dir"
+            server = ensemble_config.servers.id_of(slot),
+            "--servers lists a voter as an observer; it remains a voter: remove it, and add it again with an empty --data-dir"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Lanes: connections over which a server has its clients' requests decided by the leader.
+//! Forwarding links: the connections over which followers forward their clients' requests to the leader.
 
 use std::time::Duration;
 
@@ -17,49 +17,49 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::PeerEvent;
 use super::owner::Event;
-use crate::core::{Ask, Tell};
-use crate::txn::Logged;
+use crate::core::{Forward, LeaderReply};
+use crate::txn::LoggedTxn;
 
-/// The most batches that wait for a lane. A lane that is slower than that ends.
+/// The maximum number of batches queued for a link. A link that falls further behind is closed.
 const QUEUED_BATCHES: usize = 1 << 14;
 
-/// The pause before a lane is tried again.
+/// The delay before reconnecting a link.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// A leader's message over a lane.
+/// A leader's message over a link.
 #[derive(Debug, Serialize, Deserialize)]
 enum FromLeader {
-    /// The lane is open.
+    /// The link is open.
     Welcome(Epoch, u32),
-    /// The leader says something.
-    Tell(Tell),
+    /// A message for the core.
+    LeaderReply(LeaderReply),
 }
 
-/// An event of this server's lane.
+/// An event of this server's link.
 #[derive(Debug)]
-pub(super) enum LaneEvent {
-    /// The leader of this epoch has given it this number. Messages for the leader go into the queue.
-    Opened(Epoch, u32, mpsc::Sender<Vec<Ask>>),
-    /// The leader has said something.
-    Told(Tell),
-    /// It has ended.
+pub(super) enum LinkEvent {
+    /// The leader of this epoch accepted the link under this number. The queue takes messages for the leader.
+    Opened(Epoch, u32, mpsc::Sender<Vec<Forward>>),
+    /// A message from the leader arrived.
+    Reply(LeaderReply),
+    /// The link was closed.
     Ended,
 }
 
-/// The lane of this server. It ends when this is dropped.
+/// This server's link to the leader, closed on drop.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct ForwardingLink {
     pub(super) leader: Member,
-    /// Names this lane in events.
+    /// Identifies this link in events.
     pub(super) number: u64,
-    asks: Option<mpsc::Sender<Vec<Ask>>>,
+    forwards: Option<mpsc::Sender<Vec<Forward>>>,
     _end: DropGuard,
 }
 
-impl Lane {
-    /// Opens a lane to the leader, and opens it again whenever it ends.
+impl ForwardingLink {
+    /// Opens a link to the leader, and reconnects whenever it is closed.
     pub(super) fn open(
-        peers: &Peers<PeerEvent, Logged>,
+        peers: &Peers<PeerEvent, LoggedTxn>,
         cluster: ClusterId,
         leader: Member,
         number: u64,
@@ -68,27 +68,27 @@ impl Lane {
         let end = CancellationToken::new();
         let run = run(peers.clone(), cluster, leader.clone(), number, events);
         peers.tasks.spawn_until(end.clone(), run);
-        Self { leader, number, asks: None, _end: end.drop_guard() }
+        Self { leader, number, forwards: None, _end: end.drop_guard() }
     }
 
-    pub(super) fn opened(&mut self, asks: mpsc::Sender<Vec<Ask>>) {
-        self.asks = Some(asks);
+    pub(super) fn opened(&mut self, forwards: mpsc::Sender<Vec<Forward>>) {
+        self.forwards = Some(forwards);
     }
 
     pub(super) fn ended(&mut self) {
-        self.asks = None;
+        self.forwards = None;
     }
 
-    /// Says something to the leader. If the queue is full, the lane ends.
-    pub(super) fn say(&mut self, asks: Vec<Ask>) {
-        if self.asks.as_ref().is_some_and(|queue| queue.try_send(asks).is_err()) {
-            self.asks = None;
+    /// Sends messages to the leader. If the queue is full, the link is closed.
+    pub(super) fn send(&mut self, forwards: Vec<Forward>) {
+        if self.forwards.as_ref().is_some_and(|queue| queue.try_send(forwards).is_err()) {
+            self.forwards = None;
         }
     }
 }
 
 async fn run(
-    peers: Peers<PeerEvent, Logged>,
+    peers: Peers<PeerEvent, LoggedTxn>,
     cluster: ClusterId,
     leader: Member,
     number: u64,
@@ -96,14 +96,15 @@ async fn run(
 ) {
     let hello = Hello::new(Some(cluster), Role::Forwarder { node: peers.me });
     loop {
-        // Only the address that the link has reached is tried. If two addresses led to the leader, it would
-        // end the first lane for the second, whichever this server keeps.
+        // Only the address that the replication link has reached is tried. If two addresses led to the
+        // leader, it would close the first forwarding link in favour of the second, whichever this server
+        // keeps.
         let address = peers.address_book.address_of(leader.node).unwrap_or_else(|| leader.address.clone());
         let ended = match frames::connect(&address, &hello, PEER_FRAME_LIMIT).await {
             Ok((reader, writer, _)) => serve(reader, writer, number, &events).await,
             Err(error) => error,
         };
-        tracing::debug!(leader = %leader.node, "no lane to the leader: {ended}");
+        tracing::debug!(leader = %leader.node, "no forwarding link to the leader: {ended}");
         sleep(RETRY_PAUSE).await;
     }
 }
@@ -114,21 +115,21 @@ async fn serve(
     number: u64,
     events: &mpsc::Sender<Event>,
 ) -> ConnectionError {
-    let (epoch, lane) = match frames::receive(&mut reader).await {
-        Ok(FromLeader::Welcome(epoch, lane)) => (epoch, lane),
-        Ok(FromLeader::Tell(_)) => return ConnectionError::Closed,
+    let (epoch, link) = match frames::receive(&mut reader).await {
+        Ok(FromLeader::Welcome(epoch, link)) => (epoch, link),
+        Ok(FromLeader::LeaderReply(_)) => return ConnectionError::Closed,
         Err(error) => return error,
     };
-    let (to_asks, mut asks) = mpsc::channel(QUEUED_BATCHES);
-    let say = async |event| events.send(Event::Lane { number, event }).await;
-    if say(LaneEvent::Opened(epoch, lane, to_asks)).await.is_err() {
+    let (to_forwards, mut forwards) = mpsc::channel(QUEUED_BATCHES);
+    let send = async |event| events.send(Event::ForwardingLink { number, event }).await;
+    if send(LinkEvent::Opened(epoch, link, to_forwards)).await.is_err() {
         return ConnectionError::Closed;
     }
     let read = async {
         loop {
             match frames::receive(&mut reader).await {
-                Ok(FromLeader::Tell(tell)) => {
-                    if say(LaneEvent::Told(tell)).await.is_err() {
+                Ok(FromLeader::LeaderReply(reply)) => {
+                    if send(LinkEvent::Reply(reply)).await.is_err() {
                         return ConnectionError::Closed;
                     }
                 }
@@ -139,7 +140,7 @@ async fn serve(
     };
     let write = async {
         let mut buffer = BytesMut::new();
-        while let Some(batch) = asks.recv().await {
+        while let Some(batch) = forwards.recv().await {
             if let Err(error) = frames::send_all_to_peer(&mut writer, batch, &mut buffer).await {
                 return error;
             }
@@ -147,44 +148,44 @@ async fn serve(
         ConnectionError::Closed
     };
     let ended = tokio::select! { ended = read => ended, ended = write => ended };
-    // If the owner has ended, it needs no event.
-    let _ = say(LaneEvent::Ended).await;
+    // The owner may have exited.
+    let _ = send(LinkEvent::Ended).await;
     ended
 }
 
-/// Serves the lane of another server, if this one leads.
+/// Serves a follower's link, if this server leads.
 pub(super) async fn accept(
     server: NodeId,
     mut reader: Reader,
     mut writer: OwnedWriteHalf,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), ConnectionError> {
-    let (to_tells, mut tells) = mpsc::channel(QUEUED_BATCHES);
+    let (to_replies, mut leader_replies) = mpsc::channel(QUEUED_BATCHES);
     let (reply, opened) = oneshot::channel();
     let closed = |_| ConnectionError::Closed;
     events
-        .send(Event::LaneWanted { server, tells: to_tells, reply })
+        .send(Event::LinkRequested { server, leader_replies: to_replies, reply })
         .await
         .map_err(|_| ConnectionError::Closed)?;
-    let Some((epoch, lane)) = opened.await.map_err(closed)? else { return Ok(()) };
-    frames::send(&mut writer, &FromLeader::Welcome(epoch, lane)).await?;
-    reader.set_limit(PEER_FRAME_LIMIT, None);
+    let Some((epoch, link)) = opened.await.map_err(closed)? else { return Ok(()) };
+    frames::send(&mut writer, &FromLeader::Welcome(epoch, link)).await?;
+    reader.open_up(PEER_FRAME_LIMIT, None);
     let read = async {
         loop {
-            let ask: Ask = frames::receive(&mut reader).await?;
-            events.send(Event::Asked { lane, ask }).await.map_err(|_| ConnectionError::Closed)?;
+            let forward: Forward = frames::receive(&mut reader).await?;
+            events.send(Event::Forwarded { link, forward }).await.map_err(|_| ConnectionError::Closed)?;
         }
     };
     let write = async {
         let mut buffer = BytesMut::new();
-        while let Some(batch) = tells.recv().await {
-            let batch = Vec::<Tell>::into_iter(batch).map(FromLeader::Tell);
+        while let Some(batch) = leader_replies.recv().await {
+            let batch = Vec::<LeaderReply>::into_iter(batch).map(FromLeader::LeaderReply);
             frames::send_all_to_peer(&mut writer, batch, &mut buffer).await?;
         }
         Ok(())
     };
     let ended: Result<(), ConnectionError> = tokio::select! { ended = read => ended, ended = write => ended };
-    // If the owner has ended, it needs no event.
-    let _ = events.send(Event::LaneClosed { lane }).await;
+    // The owner may have exited.
+    let _ = events.send(Event::LinkClosed { link }).await;
     ended
 }

@@ -1,4 +1,4 @@
-//! The ports for clients.
+//! The client ports.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,21 +14,21 @@ use super::subject::subject;
 use super::tls::Acceptor;
 use crate::core::ConnectionId;
 
-/// A connection whose other side acknowledges nothing for this long is considered dead.
+/// A connection whose peer acknowledges nothing for this long is considered dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the connections of all ports share.
+/// The state that the connections of all client ports share.
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
     pub(super) context: Context,
-    /// The number of the next connection.
+    /// The id of the next connection.
     pub(super) next: Arc<AtomicU64>,
-    /// Limits the warnings about requests that are too long.
+    /// Rate-limits the warnings about oversized requests.
     pub(super) oversized: Arc<Mutex<LogLimit>>,
     pub(super) tasks: Tasks,
     /// Cancelled when no more connections are accepted.
     pub(super) stopping: CancellationToken,
-    /// Cancelled when all connections have to end at once.
+    /// Cancelled when all connections must be closed at once.
     pub(super) closing: CancellationToken,
 }
 

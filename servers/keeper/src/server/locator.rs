@@ -1,8 +1,8 @@
-//! Finds the members at the addresses of `--servers` while those in the log do not reach all of them.
+//! Finds the members at the addresses of `--servers` while some are unreachable at their logged addresses.
 //!
 //! Only a leader can change an address in the log, and there is none if most servers have moved. A server
-//! with an outdated log may not know the leader at all. A wrong address does no harm, because links check who
-//! answers.
+//! with an outdated log may not know the leader at all. A wrong address is harmless, because links verify the
+//! peer's identity.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,59 +15,59 @@ use super::owner::Event;
 use super::peers;
 use crate::ensemble::{self, Introduction};
 
-/// The pause between two rounds of questions.
+/// The interval between two rounds of probes.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The answer of the server at an address of the list.
+/// The response of the server at a listed address.
 #[derive(Debug)]
-pub(super) struct Sighting {
+pub(super) struct ProbeResponse {
     address: String,
     node: NodeId,
     /// The members that it knows, which may be missing from the list.
     members: Vec<(NodeId, String)>,
 }
 
-/// The last answer from each address of the list.
+/// The last response from each listed address.
 #[derive(Debug, Default)]
 pub(super) struct Locator {
-    asked: Option<Instant>,
-    sightings: BTreeMap<String, Sighting>,
+    probed: Option<Instant>,
+    responses: BTreeMap<String, ProbeResponse>,
 }
 
 impl Locator {
-    /// Asks the other servers of the list who they are, unless that was done a moment ago.
-    pub(super) fn ask(
+    /// Probes the other listed servers, at most once per interval.
+    pub(super) fn probe(
         &mut self,
         (list, cluster): (&ensemble::Config, ClusterId),
         tasks: &Tasks,
         events: &mpsc::Sender<Event>,
     ) {
-        if self.asked.is_some_and(|asked| asked.elapsed() < INTERVAL) {
+        if self.probed.is_some_and(|probed| probed.elapsed() < INTERVAL) {
             return;
         }
-        self.asked = Some(Instant::now());
+        self.probed = Some(Instant::now());
         for (_, address) in list.servers.addresses().into_iter().filter(|(server, _)| *server != list.server)
         {
             let events = events.clone();
             tasks.spawn(async move {
                 if let Ok(Introduction { node, members, ensemble: Some((id, _)), .. }) =
-                    peers::ask(&address).await
+                    peers::probe(&address).await
                     && id == cluster
                 {
-                    // If the owner has ended, it needs no event.
-                    let _ = events.send(Event::Sighted(Sighting { address, node, members })).await;
+                    // The owner may have exited.
+                    let _ = events.send(Event::Located(ProbeResponse { address, node, members })).await;
                 }
             });
         }
     }
 
-    /// Records an answer, and returns all known addresses. Where a server has answered itself counts more
-    /// than what others say of it.
-    pub(super) fn record(&mut self, sighting: Sighting) -> BTreeMap<NodeId, String> {
-        self.sightings.retain(|_, earlier| earlier.node != sighting.node);
-        self.sightings.insert(sighting.address.clone(), sighting);
-        let reported = self.sightings.values().flat_map(|sighting| sighting.members.iter().cloned());
-        let seen = self.sightings.values().map(|sighting| (sighting.node, sighting.address.clone()));
+    /// Records a response, and returns all known addresses. An address at which a server has responded
+    /// overrides what others report about it.
+    pub(super) fn record(&mut self, response: ProbeResponse) -> BTreeMap<NodeId, String> {
+        self.responses.retain(|_, earlier| earlier.node != response.node);
+        self.responses.insert(response.address.clone(), response);
+        let reported = self.responses.values().flat_map(|response| response.members.iter().cloned());
+        let seen = self.responses.values().map(|response| (response.node, response.address.clone()));
         reported.chain(seen).collect()
     }
 }
@@ -77,14 +77,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_servers_own_answer_overrides_reports_of_others() {
+    fn a_servers_own_response_overrides_reports_of_others() {
         let at = |node, address: &str| (NodeId::new(node), address.to_owned());
-        let sighting = |(node, address), members| Sighting { address, node, members };
+        let response = |(node, address), members| ProbeResponse { address, node, members };
         let mut locator = Locator::default();
-        locator.record(sighting(at(1, "new1:1"), vec![]));
-        let located = locator.record(sighting(at(2, "new2:1"), vec![at(1, "old1:1"), at(4, "unlisted:1")]));
+        locator.record(response(at(1, "new1:1"), vec![]));
+        let located = locator.record(response(at(2, "new2:1"), vec![at(1, "old1:1"), at(4, "unlisted:1")]));
         assert_eq!(located, BTreeMap::from([at(1, "new1:1"), at(2, "new2:1"), at(4, "unlisted:1")]));
-        let located = locator.record(sighting(at(1, "new2:1"), vec![]));
+        let located = locator.record(response(at(1, "new2:1"), vec![]));
         assert_eq!(located, BTreeMap::from([at(1, "new2:1")]), "it has taken the other's address");
     }
 }

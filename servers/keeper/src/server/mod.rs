@@ -1,28 +1,28 @@
 //! The server: sockets, threads and clocks around [`crate::core`] and [`crate::storage`].
 //!
 //! One task, the owner, holds both. Each connection has a task that reads packets for the owner, and writes
-//! the content of its outbox.
+//! its outbox.
 //!
-//! Every queue is bounded. While the log does not keep up, the owner accepts no requests. While too many
-//! requests or answers of a connection wait, nothing more is read from it. So clients are slowed down, and
-//! nothing is dropped. A client that reads so slowly that watch events pile up is disconnected.
+//! Every queue is bounded, and exerts backpressure instead of dropping. While the log lags, the owner accepts
+//! no requests. While a connection has too many outstanding requests or unsent replies, it is not read. A
+//! client that reads so slowly that watch events pile up is disconnected.
 
 mod admin;
 mod clock;
 mod connection;
 mod dates;
 mod disks;
-mod form;
+mod bootstrap;
 mod four_letter;
 mod frames;
 #[cfg(test)]
 mod fuzz;
 mod interfaces;
 mod join;
-mod lanes;
+mod forwarding;
 mod listener;
 mod locator;
-mod newcomers;
+mod discovery;
 mod notices;
 mod outbox;
 mod owner;
@@ -49,30 +49,30 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::admin::Admin;
 use self::connection::Context;
-use self::four_letter::Facts;
+use self::four_letter::Status;
 use self::frames::Budget;
-use self::join::{Joined, join};
+use self::join::{JoinedServer, join};
 use self::listener::Clients;
-use self::outbox::Total;
+use self::outbox::OutboxBudget;
 use self::owner::{Event, Owner, Sources};
 use crate::core::Settings;
 use crate::storage::{self, Storage};
 
-pub use self::four_letter::{NoWord, Whitelist, Word};
+pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
-pub use self::tls::{Secure, TlsError};
+pub use self::tls::{TlsConfig, TlsError};
 
 /// An event from other servers, for the replica.
-type PeerEvent = quorumkv_node::PeerEvent<crate::txn::Logged>;
+type PeerEvent = quorumkv_node::PeerEvent<crate::txn::LoggedTxn>;
 
-/// The most events that wait for the owner. This is more than all connections together can have, so none of
+/// The capacity of the owner's event queue. It exceeds what all connections together can queue, so none of
 /// them waits.
 const QUEUED_EVENTS: usize = 1 << 18;
 
-/// The most messages of other servers that wait for the owner.
+/// The capacity of the owner's queue of peer messages.
 const QUEUED_MESSAGES: usize = 1 << 14;
 
-/// How long clients have to read their last answers when the server stops.
+/// How long clients have to read their last replies at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// Why a server cannot start.
@@ -81,7 +81,7 @@ pub enum StartError {
     /// The storage cannot be opened.
     #[error(transparent)]
     Storage(#[from] storage::OpenError),
-    /// A port cannot be listened on.
+    /// A port cannot be bound.
     #[error("cannot listen on {address}: {source} (is another server running there?)")]
     Listen {
         /// The address and port.
@@ -92,7 +92,7 @@ pub enum StartError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The server does not fit the ensemble.
+    /// The server's settings or data conflict with the ensemble.
     #[error("{0}")]
     Ensemble(String),
     /// Opening the storage has panicked.
@@ -126,8 +126,8 @@ impl Server {
         Self::boxed_start(config).await
     }
 
-    /// The code of a future is generated in the crate that polls it. Behind a box, the server is compiled
-    /// here once, and not in every program that has a keeper.
+    /// The code of a future is generated in the crate that polls it. Boxing compiles the server once, here,
+    /// instead of in every program that embeds a keeper.
     #[inline(never)]
     fn boxed_start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::recover_and_serve(config))
@@ -156,7 +156,7 @@ impl Server {
             // Older builds refuse unknown files in the data directory, but not in the log's folder.
             quorumkv_connect::persist_in(config.data_dir.join("log").join(quorumkv_connect::ADDRESSES_FILE));
         }
-        // A start that fails or is cancelled closes the ports that are served already.
+        // A start that fails or is cancelled closes the ports that are already open.
         let stop_on_drop = stopping.clone().drop_guard();
         let admin = Admin::default();
         if let Some(listener) = admin_listener {
@@ -166,14 +166,14 @@ impl Server {
         let probed = config.ensemble.as_ref().map(|_| &config.four_letter_words);
         let joined =
             join(&config, (events_in.clone(), peers_in), tasks.clone(), (&stopping, &linked), &to_failure);
-        let Joined { storage, member, state, durable } = tokio::select! {
+        let JoinedServer { storage, member, state, durable } = tokio::select! {
             joined = joined => joined?,
-            never = startup::send_away(&mut listener, probed) => match never {},
+            never = startup::refuse_clients(&mut listener, probed) => match never {},
         };
 
         let per_address = Some(config.max_client_connections).filter(|&limit| limit > 0);
         let slots = ConnectionLimit::new(config.limits.connections, per_address);
-        let facts = Facts {
+        let status = Status {
             started: Instant::now(),
             built: built(),
             received: 0,
@@ -184,12 +184,12 @@ impl Server {
             handshakes,
             reachable: 1,
             observers: 0,
-            has_place: true,
-            is_alone: false,
+            is_voter: true,
+            is_standalone: false,
             settings: describe(&config, address, secure_address),
         };
         let keep_open = events_in.clone();
-        let outboxes = Arc::new(Total::new(config.limits.all_outbox_bytes));
+        let outboxes = Arc::new(OutboxBudget::new(config.limits.all_outbox_bytes));
         let context = Context {
             events: events_in,
             whitelist: config.four_letter_words.clone(),
@@ -209,10 +209,10 @@ impl Server {
         tracing::info!(%address, data_dir = %config.data_dir.display(), "listening");
         tasks.spawn(clients.clone().run(listener.refusing(Arc::clone(&slots)), None));
         if let Some(listener) = secure {
-            tracing::info!(address = %listener.address(), "listening for encrypted connections");
+            tracing::info!(address = %listener.address(), "listening for TLS clients");
             tasks.spawn(clients.run(listener.refusing(slots), acceptor));
         }
-        let owner = Owner::new(state, storage, member, config.settings(), facts, outboxes, keep_open.clone());
+        let owner = Owner::new(state, storage, member, config.settings(), status, outboxes, keep_open.clone());
         let sources = Sources {
             events,
             peers: peers_out,
@@ -220,19 +220,19 @@ impl Server {
             failure: failure.clone(),
             stopping: stopping.clone(),
         };
-        let ends =
-            Ends { to_failure, tasks, stopping: stopping.clone(), closing, linked, _events: keep_open };
-        let running = tokio::spawn(ends.oversee(tokio::spawn(owner.run(sources))));
+        let shutdown =
+            Shutdown { to_failure, tasks, stopping: stopping.clone(), closing, linked, _events: keep_open };
+        let running = tokio::spawn(shutdown.run(tokio::spawn(owner.run(sources))));
         Ok(Self { address, secure_address, admin_address, failure, running, stopping: stop_on_drop })
     }
 
-    /// The address for clients.
+    /// The client address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The address for clients with TLS, if there is one.
+    /// The TLS client address, if there is one.
     #[must_use]
     pub const fn secure_address(&self) -> Option<SocketAddr> {
         self.secure_address
@@ -244,22 +244,22 @@ impl Server {
         self.admin_address
     }
 
-    /// Accepts no more connections, finishes the requests under way, and syncs. Sessions live on, and can be
+    /// Stops accepting connections, finishes the requests in flight, and syncs. Sessions survive, and can be
     /// resumed after the next start.
     ///
     /// # Errors
-    /// Why not everything could be synced. Nothing of the rest was acknowledged.
+    /// Not everything could be synced. No unsynced write was acknowledged.
     pub async fn stop(self) -> Result<(), String> {
         let Self { stopping, running, failure, .. } = self;
         drop(stopping);
         if let Err(error) = running.await {
-            return Err(format!("the server could not be stopped in good order: {error}"));
+            return Err(format!("graceful shutdown failed: {error}"));
         }
         failure.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Waits until the server has failed, and returns the reason. It has answered nothing that is not on
-    /// disk. Never returns as long as the server lives.
+    /// Waits until the server fails, and returns the reason. It has acknowledged nothing that is not on disk.
+    /// Never returns while the server is healthy.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.clone();
         match failure.wait_for(Option::is_some).await {
@@ -270,38 +270,38 @@ impl Server {
     }
 }
 
-/// The parts that have to end with the server.
-struct Ends {
+/// Shuts down the rest of the server when the owner exits.
+struct Shutdown {
     to_failure: Arc<watch::Sender<Option<String>>>,
     tasks: Tasks,
     stopping: CancellationToken,
     closing: CancellationToken,
-    /// Ends the links to other servers.
+    /// Closes the links to peers.
     linked: CancellationToken,
     /// Keeps the owner's queue open as long as the owner lives.
     _events: mpsc::Sender<Event>,
 }
 
-impl Ends {
-    /// Waits for the end of the owner, and then ends the other parts.
-    async fn oversee(self, owner: JoinHandle<Storage>) {
+impl Shutdown {
+    /// Waits for the owner to exit, and then stops the other tasks.
+    async fn run(self, owner: JoinHandle<Storage>) {
         let storage = owner.await;
         self.linked.cancel();
-        let was_told = self.stopping.is_cancelled();
+        let was_requested = self.stopping.is_cancelled();
         self.stopping.cancel();
         match storage {
             Ok(storage) => {
                 let closed = tokio::task::spawn_blocking(move || storage.close()).await;
                 if closed.is_err() {
                     self.fail("the storage could not be closed");
-                } else if !was_told && self.to_failure.borrow().is_none() {
+                } else if !was_requested && self.to_failure.borrow().is_none() {
                     self.fail("the log has stopped");
                 }
             }
             Err(error) => self.fail(&format!("the server's main task has failed: {error}")),
         }
         if timeout(SHUTDOWN_GRACE, self.tasks.wait()).await.is_err() {
-            tracing::debug!("some connections did not end in time");
+            tracing::debug!("some connections did not close in time");
         }
         self.closing.cancel();
         tracing::info!("stopped");
@@ -312,9 +312,9 @@ impl Ends {
     }
 }
 
-/// Records why the server has failed. The first reason counts.
+/// Records why the server has failed. The first reason wins.
 fn fail(to_failure: &watch::Sender<Option<String>>, reason: String) {
-    tracing::error!("{reason}; the server stops");
+    tracing::error!("{reason}; shutting down");
     to_failure.send_if_modified(|first| {
         let is_first = first.is_none();
         first.get_or_insert(reason);
@@ -322,7 +322,7 @@ fn fail(to_failure: &watch::Sender<Option<String>>, reason: String) {
     });
 }
 
-/// Does something on a thread that may block, because it can take a while.
+/// Runs slow work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| StartError::Panic(error.to_string()))
 }

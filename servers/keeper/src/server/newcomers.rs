@@ -1,6 +1,5 @@
-//! The leader looks for servers that are to belong to the ensemble, or that have lost their disks. These come
-//! back with new identities, because their promises and votes are lost too, and get the places of their
-//! predecessors.
+//! The leader's discovery of servers that are to join the ensemble, or have lost their disks. The latter
+//! return with new ids, because their promises and votes are lost too, and replace their predecessors.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,29 +13,29 @@ use super::owner::Event;
 use super::peers;
 use crate::ensemble::Roster;
 use crate::storage::Identity;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
-/// How often a leader looks for them while somebody is missing.
+/// The interval between probes while a server is missing.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A server that was found where it is wanted.
+/// A server that was discovered at its target address.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Newcomer {
+pub(super) struct JoiningServer {
     pub(super) server: u8,
-    /// Its identity; `None` if it has data that did not begin here.
+    /// Its id; `None` if it has the data of another ensemble.
     pub(super) node: Option<NodeId>,
     /// The list that it was started with.
     pub(super) list: BTreeMap<u8, String>,
 }
 
-/// Looks for newcomers.
+/// Probes for joining servers.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct Discovery {
     last: Option<Instant>,
 }
 
-impl Search {
-    /// Whether it is time to look again.
+impl Discovery {
+    /// Whether the next round of probes is due.
     pub(super) fn is_due(&mut self) -> bool {
         let is_due = self.last.is_none_or(|last| last.elapsed() >= INTERVAL);
         if is_due {
@@ -45,34 +44,34 @@ impl Search {
         is_due
     }
 
-    /// Asks the wanted servers who they are, except this one, which has the number `own`.
-    pub(super) fn ask(
+    /// Probes the target servers, except this one, which has the slot `own`.
+    pub(super) fn probe(
         &self,
-        peers: &Peers<PeerEvent, Logged>,
+        peers: &Peers<PeerEvent, LoggedTxn>,
         ensemble: ClusterId,
-        (wanted, own): (&Roster, u8),
+        (target, own): (&Roster, u8),
         events: &mpsc::Sender<Event>,
     ) {
-        for (&server, address) in wanted.servers.iter().filter(|(server, _)| **server != own) {
+        for (&server, address) in target.servers.iter().filter(|(server, _)| **server != own) {
             let (events, address, me) = (events.clone(), address.clone(), peers.me);
             peers.tasks.spawn(async move {
-                if let Some(newcomer) = find((me, ensemble), server, &address).await {
-                    // If the owner has ended, it needs no event.
-                    let _ = events.send(Event::Newcomer(newcomer)).await;
+                if let Some(joining) = find((me, ensemble), server, &address).await {
+                    // The owner may have exited.
+                    let _ = events.send(Event::JoiningServer(joining)).await;
                 }
             });
         }
     }
 }
 
-/// The server at this address, if it has that number.
-async fn find((me, ensemble): (NodeId, ClusterId), server: u8, address: &str) -> Option<Newcomer> {
-    let found = peers::ask(address).await.ok()?;
+/// The server at this address, if it has that slot.
+async fn find((me, ensemble): (NodeId, ClusterId), server: u8, address: &str) -> Option<JoiningServer> {
+    let found = peers::probe(address).await.ok()?;
     let is_foreign = found.has_begun && found.ensemble.is_some_and(|(id, _)| id != ensemble);
     if is_foreign || found.node == me {
-        return Some(Newcomer { server, node: None, list: found.servers });
+        return Some(JoiningServer { server, node: None, list: found.servers });
     }
     let number = Identity::server_of(found.node);
-    let is_meant = found.server == server && (number == u64::from(server) || number == 0);
-    is_meant.then_some(Newcomer { server, node: Some(found.node), list: found.servers })
+    let is_expected = found.server == server && (number == u64::from(server) || number == 0);
+    is_expected.then_some(JoiningServer { server, node: Some(found.node), list: found.servers })
 }

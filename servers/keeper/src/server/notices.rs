@@ -6,7 +6,7 @@ use quorumkv_server::logging::LogLimit;
 
 use crate::core::Notice;
 
-/// Logs notices. Frequent ones are logged only now and then.
+/// Logs notices, rate-limiting the frequent ones.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     expired: LogLimit,
@@ -20,45 +20,45 @@ impl Notices {
                 tracing::debug!(session = format_args!("{session:#x}"), timeout_ms, %address, "session opened");
                 return;
             }
-            Notice::NotJoined { missing } if missing.is_empty() => {
-                tracing::warn!("gave up a reconfiguration: too few of the servers that would be left answer");
+            Notice::ReconfigAborted { missing } if missing.is_empty() => {
+                tracing::warn!("reconfiguration aborted: too few of the remaining servers respond");
                 return;
             }
-            Notice::NotJoined { missing } => {
+            Notice::ReconfigAborted { missing } => {
                 tracing::warn!(
                     ?missing,
-                    "gave up a reconfiguration: these servers were not reached at their new addresses, or took too long for the data"
+                    "reconfiguration aborted: these servers were unreachable at their new addresses, or did not catch up in time"
                 );
                 return;
             }
             Notice::SessionExpired { .. } => &mut self.expired,
-            Notice::SessionRefused { .. } | Notice::FromTheFuture { .. } | Notice::Malformed { .. } => {
+            Notice::SessionRefused { .. } | Notice::ClientAhead { .. } | Notice::Malformed { .. } => {
                 &mut self.refused
             }
         };
-        let Some(untold) = limit.next(Instant::now()) else { return };
-        if untold > 0 {
-            tracing::info!(untold, "more like the following was not logged");
+        let Some(suppressed) = limit.next(Instant::now()) else { return };
+        if suppressed > 0 {
+            tracing::info!(suppressed, "suppressed similar messages");
         }
         match notice {
-            Notice::SessionOpened { .. } | Notice::NotJoined { .. } => {}
+            Notice::SessionOpened { .. } | Notice::ReconfigAborted { .. } => {}
             Notice::SessionExpired { session, timeout_ms } => {
                 tracing::info!(session = format_args!("{session:#x}"), timeout_ms, "session expired");
             }
             Notice::SessionRefused { session, address } => {
                 tracing::info!(
                     session = format_args!("{session:#x}"), %address,
-                    "refused to resume a session: it is over, or the password is wrong"
+                    "refused to resume a session: it has expired, or the password is wrong"
                 );
             }
-            Notice::FromTheFuture { address, zxid } => {
+            Notice::ClientAhead { address, zxid } => {
                 tracing::warn!(
                     %address, zxid = format_args!("{zxid:#x}"),
                     "refused a client that has seen a later state than this server has: it must try another server"
                 );
             }
             Notice::Malformed { address, problem } => {
-                tracing::warn!(%address, "closes a connection: {problem}");
+                tracing::warn!(%address, "closing connection: {problem}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The bytes that wait to be sent to a client, and the part of the connection's task that sends them.
+//! A client's queued output, and the part of the connection's task that sends it.
 
 use std::io;
 use std::pin::pin;
@@ -15,85 +15,84 @@ use super::connection::ConnectionError;
 use super::owner::Event;
 use crate::core::ConnectionId;
 
-/// While more bytes than this wait, no more requests of the connection are handled.
+/// While more bytes than this are queued, the connection's requests are not handled.
 const PAUSE_READING_BYTES: usize = 1 << 20;
 
-/// A smaller packet is joined with the next ones into one write.
-const JOINED_WRITE_BYTES: usize = 16 << 10;
+/// Smaller packets are coalesced into one write.
+const COALESCED_WRITE_BYTES: usize = 16 << 10;
 
-/// If too much waits for all connections together, connections for which no more than this waits are spared.
+/// When the total limit is exceeded, connections with at most this much output are spared.
 const SPARED_BYTES: usize = 64 << 10;
 
-/// The memory of a queued piece besides its bytes.
-const PIECE_OVERHEAD_BYTES: usize = 64;
+/// The memory overhead of a queued chunk.
+const CHUNK_OVERHEAD_BYTES: usize = 64;
 
-/// How many bytes a client has to read within its time limit, unless it reads everything.
+/// How many bytes a client must read per timeout, unless it reads everything.
 const MIN_PROGRESS_BYTES: usize = 256 << 10;
 
 /// How long a client has to read the remaining bytes when its connection is closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The bytes that wait for all connections together.
+/// The bytes queued for all connections together.
 #[derive(Debug)]
-pub(super) struct Total {
+pub(super) struct OutboxBudget {
     bytes: AtomicUsize,
-    /// The most bytes in total.
+    /// The limit on that total.
     limit: usize,
 }
 
-impl Total {
+impl OutboxBudget {
     pub(super) fn new(limit: usize) -> Self {
         Self { bytes: AtomicUsize::new(0), limit }
     }
 
-    fn is_too_much(&self) -> bool {
+    fn is_exceeded(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.limit
     }
 }
 
-/// While too many bytes wait in total, closes the connections for which most bytes wait. Returns these
-/// connections.
-pub(super) fn relieve<'a, K: Copy>(
-    total: &Total,
+/// While the total exceeds its limit, aborts the connections with the most queued output. Returns them.
+pub(super) fn evict<'a, K: Copy>(
+    total: &OutboxBudget,
     outboxes: &(impl Iterator<Item = (K, &'a Outbox)> + Clone),
 ) -> Vec<K> {
-    let mut given_up = Vec::new();
-    while total.is_too_much() {
+    let mut aborted = Vec::new();
+    while total.is_exceeded() {
         let held = outboxes.clone().map(|(key, outbox)| (outbox.lock().bytes, key, outbox));
         let Some((bytes, key, outbox)) = held.max_by_key(|(bytes, ..)| *bytes) else { break };
         if bytes <= SPARED_BYTES {
             break;
         }
-        outbox.give_up();
-        given_up.push(key);
+        outbox.abort();
+        aborted.push(key);
     }
-    given_up
+    aborted
 }
 
-/// The bytes that wait for one connection. The owner adds them, and the connection's task sends them.
+/// The queued output of one connection. The owner adds to it, and the connection's task sends it.
 #[derive(Debug)]
 pub(super) struct Outbox {
     state: Mutex<State>,
     changed: Notify,
     closing: Notify,
-    given_up: Notify,
-    /// The most bytes, besides the largest waiting packet.
+    aborted: Notify,
+    /// The limit in bytes, excluding the largest queued packet.
     limit: usize,
-    total: Arc<Total>,
+    total: Arc<OutboxBudget>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     queue: Vec<Bytes>,
-    /// Bytes that are queued or being written. 0 if the connection was given up.
+    /// Bytes that are queued or being written. 0 if the connection was aborted.
     bytes: usize,
     /// The largest packet since the outbox was last empty.
     largest: usize,
     end: Option<End>,
-    /// Whether something was written since the owner last asked.
-    has_moved: bool,
-    /// Whether the owner waits for room.
-    wanted: bool,
+    /// Whether anything was written since the owner last checked.
+    has_progressed: bool,
+    /// Whether the owner is waiting for capacity.
+    is_owner_waiting: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -104,17 +103,17 @@ enum End {
     Now,
 }
 
-/// Notifies the owner when a connection's outbox has room again.
+/// Notifies the owner when a connection's outbox has capacity again.
 #[derive(Debug)]
-pub(super) struct RoomTeller<'a> {
+pub(super) struct CapacityNotifier<'a> {
     pub(super) connection: ConnectionId,
     pub(super) events: &'a mpsc::Sender<Event>,
 }
 
-impl RoomTeller<'_> {
-    async fn report_room(&self) {
+impl CapacityNotifier<'_> {
+    async fn notify(&self) {
         // Without an owner, the connection ends anyway.
-        let _ = self.events.send(Event::Room(self.connection)).await;
+        let _ = self.events.send(Event::Capacity(self.connection)).await;
     }
 }
 
@@ -125,12 +124,12 @@ enum Next {
 }
 
 impl Outbox {
-    pub(super) fn new(limit: usize, total: Arc<Total>) -> Self {
+    pub(super) fn new(limit: usize, total: Arc<OutboxBudget>) -> Self {
         Self {
             state: Mutex::default(),
             changed: Notify::new(),
             closing: Notify::new(),
-            given_up: Notify::new(),
+            aborted: Notify::new(),
             limit,
             total,
         }
@@ -140,7 +139,7 @@ impl Outbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds complete packets. Returns false if the client has read so little that its connection is given up.
+    /// Adds complete packets. Returns false if the outbox has overflowed, which aborts the connection.
     pub(super) fn push(&self, bytes: Bytes) -> bool {
         let mut state = self.lock();
         if state.end.is_some() {
@@ -148,10 +147,10 @@ impl Outbox {
         }
         if state.bytes > self.limit.saturating_add(state.largest) {
             drop(state);
-            self.give_up();
+            self.abort();
             return false;
         }
-        let size = bytes.len() + PIECE_OVERHEAD_BYTES;
+        let size = bytes.len() + CHUNK_OVERHEAD_BYTES;
         self.total.bytes.fetch_add(size, Ordering::Relaxed);
         state.bytes += size;
         state.largest = state.largest.max(size);
@@ -169,26 +168,26 @@ impl Outbox {
     }
 
     /// Closes the connection at once, and drops the queued bytes.
-    fn give_up(&self) {
+    fn abort(&self) {
         let mut state = self.lock();
         state.end = Some(End::Now);
         state.queue = Vec::new();
         self.total.bytes.fetch_sub(std::mem::take(&mut state.bytes), Ordering::Relaxed);
         drop(state);
-        self.given_up.notify_one();
+        self.aborted.notify_one();
     }
 
-    /// Whether there is room for answers to further requests. If not, the connection's task will notify the
-    /// owner when there is.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether there is capacity for further replies. If not, the connection's task notifies the owner when
+    /// there is.
+    pub(super) fn has_capacity(&self) -> bool {
         let mut state = self.lock();
-        state.wanted = state.bytes > PAUSE_READING_BYTES;
-        !state.wanted
+        state.is_owner_waiting = state.bytes > PAUSE_READING_BYTES;
+        !state.is_owner_waiting
     }
 
     /// Whether the client has read anything since the last call.
-    pub(super) fn has_moved(&self) -> bool {
-        std::mem::take(&mut self.lock().has_moved)
+    pub(super) fn has_progressed(&self) -> bool {
+        std::mem::take(&mut self.lock().has_progressed)
     }
 
     async fn next(&self) -> Next {
@@ -197,7 +196,7 @@ impl Outbox {
                 let mut state = self.lock();
                 if !state.queue.is_empty() {
                     let queue = std::mem::take(&mut state.queue);
-                    let overhead = queue.len() * PIECE_OVERHEAD_BYTES;
+                    let overhead = queue.len() * CHUNK_OVERHEAD_BYTES;
                     self.total.bytes.fetch_sub(overhead, Ordering::Relaxed);
                     state.bytes -= overhead;
                     return Next::Write(queue);
@@ -210,7 +209,7 @@ impl Outbox {
         }
     }
 
-    /// Records that bytes were written. Returns true if the owner waits for room.
+    /// Records that bytes were written. Returns true if the owner is to be notified of capacity.
     fn written(&self, bytes: usize) -> bool {
         let mut state = self.lock();
         if state.end == Some(End::Now) {
@@ -218,66 +217,65 @@ impl Outbox {
         }
         self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
         state.bytes -= bytes;
-        state.has_moved = true;
+        state.has_progressed = true;
         if state.bytes == 0 {
             state.largest = 0;
         }
-        let has_room = state.wanted && state.bytes <= PAUSE_READING_BYTES / 2;
-        if has_room {
-            state.wanted = false;
+        let has_capacity = state.is_owner_waiting && state.bytes <= PAUSE_READING_BYTES / 2;
+        if has_capacity {
+            state.is_owner_waiting = false;
         }
-        has_room
+        has_capacity
     }
 
-    /// Writes the queued bytes until the connection has to be closed. Notifies the owner when there is room
-    /// again.
+    /// Writes the queued bytes until the connection closes. Notifies the owner when there is capacity again.
     pub(super) async fn drain(
         &self,
         half: &mut (impl AsyncWrite + Unpin),
         stall: Duration,
-        owner: &RoomTeller<'_>,
+        owner: &CapacityNotifier<'_>,
     ) -> Result<(), ConnectionError> {
-        let mut writes = pin!(self.write_on(half, stall, owner));
+        let mut writes = pin!(self.write_loop(half, stall, owner));
         tokio::select! {
             biased;
-            () = self.given_up.notified() => return Err(ConnectionError::TooMuch),
+            () = self.aborted.notified() => return Err(ConnectionError::Overflow),
             ended = &mut writes => return ended,
             () = self.closing.notified() => {}
         }
         tokio::select! {
             biased;
-            () = self.given_up.notified() => Err(ConnectionError::TooMuch),
+            () = self.aborted.notified() => Err(ConnectionError::Overflow),
             ended = timeout(CLOSE_TIMEOUT, writes) => ended.unwrap_or(Err(ConnectionError::Stalled)),
         }
     }
 
-    async fn write_on(
+    async fn write_loop(
         &self,
         half: &mut (impl AsyncWrite + Unpin),
         stall: Duration,
-        owner: &RoomTeller<'_>,
+        owner: &CapacityNotifier<'_>,
     ) -> Result<(), ConnectionError> {
         let mut buffer = BytesMut::new();
         loop {
             let packets = match self.next().await {
                 Next::Write(packets) => packets,
                 Next::Finish => {
-                    // If the client is gone, it has been sent everything.
+                    // Everything was sent, so it does not matter if the client is gone.
                     let _ = half.shutdown().await;
                     return Ok(());
                 }
             };
-            let mut pace = Pace { stall, since: Instant::now(), taken: 0 };
+            let mut rate = RateCheck { stall, since: Instant::now(), taken: 0 };
             let mut packets = packets.into_iter().peekable();
             while let Some(packet) = packets.next() {
-                let is_alone =
-                    buffer.is_empty() && (packet.len() >= JOINED_WRITE_BYTES || packets.peek().is_none());
-                if is_alone {
-                    self.write(half, &packet, &mut pace, owner).await?;
+                let is_unbuffered =
+                    buffer.is_empty() && (packet.len() >= COALESCED_WRITE_BYTES || packets.peek().is_none());
+                if is_unbuffered {
+                    self.write(half, &packet, &mut rate, owner).await?;
                 } else {
                     buffer.extend_from_slice(&packet);
-                    if buffer.len() >= JOINED_WRITE_BYTES || packets.peek().is_none() {
-                        self.write(half, &buffer, &mut pace, owner).await?;
+                    if buffer.len() >= COALESCED_WRITE_BYTES || packets.peek().is_none() {
+                        self.write(half, &buffer, &mut rate, owner).await?;
                         buffer = BytesMut::new();
                     }
                 }
@@ -290,20 +288,20 @@ impl Outbox {
         &self,
         half: &mut (impl AsyncWrite + Unpin),
         mut bytes: &[u8],
-        pace: &mut Pace,
-        owner: &RoomTeller<'_>,
+        rate: &mut RateCheck,
+        owner: &CapacityNotifier<'_>,
     ) -> Result<(), ConnectionError> {
         while !bytes.is_empty() {
             // The client may have read enough by then, which the next turn checks.
-            let Ok(written) = timeout(pace.time_left()?, half.write(bytes)).await else { continue };
+            let Ok(written) = timeout(rate.time_left()?, half.write(bytes)).await else { continue };
             let written = written?;
             if written == 0 {
                 return Err(io::Error::from(io::ErrorKind::WriteZero).into());
             }
-            pace.taken += written;
+            rate.taken += written;
             bytes = &bytes[written..];
             if self.written(written) {
-                owner.report_room().await;
+                owner.notify().await;
             }
         }
         Ok(())
@@ -316,15 +314,15 @@ impl Drop for Outbox {
     }
 }
 
-/// Measures how fast a client reads. It has to be fast enough if it holds memory.
-struct Pace {
-    /// The time limit for reading [`MIN_PROGRESS_BYTES`].
+/// Enforces a minimum read rate on a client that holds memory.
+struct RateCheck {
+    /// The timeout for reading [`MIN_PROGRESS_BYTES`].
     stall: Duration,
     since: Instant,
     taken: usize,
 }
 
-impl Pace {
+impl RateCheck {
     /// The time that the client has left now.
     fn time_left(&mut self) -> Result<Duration, ConnectionError> {
         if self.since.elapsed() >= self.stall {
@@ -353,14 +351,14 @@ mod tests {
     const STALL: Duration = Duration::from_secs(30);
 
     /// Sends this many bytes to a client that reads this many of them per second, and has no further buffers.
-    async fn send(bytes: usize, taken_a_second: usize) -> Result<(), ConnectionError> {
-        let outbox = Outbox::new(usize::MAX, Arc::new(Total::new(usize::MAX)));
+    async fn send(bytes: usize, read_per_second: usize) -> Result<(), ConnectionError> {
+        let outbox = Outbox::new(usize::MAX, Arc::new(OutboxBudget::new(usize::MAX)));
         assert!(outbox.push(Bytes::from(vec![0; bytes])));
         let (mut half, mut client) = duplex(1);
         let (events, _held) = mpsc::channel(100);
-        let owner = RoomTeller { connection: ConnectionId(1), events: &events };
+        let owner = CapacityNotifier { connection: ConnectionId(1), events: &events };
         let client = tokio::spawn(async move {
-            let mut buffer = vec![0; taken_a_second];
+            let mut buffer = vec![0; read_per_second];
             while client.read_exact(&mut buffer).await.is_ok() {
                 sleep(Duration::from_secs(1)).await;
             }
@@ -377,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_has_to_take_what_it_is_sent_at_a_modest_rate() {
+    async fn a_client_must_read_at_a_minimum_rate() {
         assert!(matches!(send(2 << 20, 1000).await, Err(ConnectionError::Stalled)), "a trickle");
         assert!(send(20_000, 1000).await.is_ok(), "little, and all of it in time");
         assert!(send(2 << 20, 10_000).await.is_ok(), "slow, and not too slow");
@@ -386,11 +384,11 @@ mod tests {
     /// Writes an outbox to a client that reads nothing, and then does `then`. Returns how the connection
     /// ends, and after how long.
     async fn blocked(then: impl FnOnce(&Outbox)) -> (ConnectionError, Duration) {
-        let outbox = Outbox::new(usize::MAX, Arc::new(Total::new(usize::MAX)));
+        let outbox = Outbox::new(usize::MAX, Arc::new(OutboxBudget::new(usize::MAX)));
         assert!(outbox.push(Bytes::from(vec![0; 1000])));
         let (mut half, _client) = duplex(1);
         let (events, _held) = mpsc::channel(100);
-        let owner = RoomTeller { connection: ConnectionId(1), events: &events };
+        let owner = CapacityNotifier { connection: ConnectionId(1), events: &events };
         let begun = Instant::now();
         let happens = async {
             sleep(Duration::from_secs(1)).await;
@@ -398,28 +396,28 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let ended = tokio::select! { ended = outbox.drain(&mut half, STALL, &owner) => ended, () = happens => Ok(()) };
-        (ended.expect_err("nothing is taken"), begun.elapsed())
+        (ended.expect_err("nothing is read"), begun.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_closed_connection_does_not_wait_for_a_client_that_takes_nothing() {
-        let (ended, after) = blocked(Outbox::give_up).await;
-        assert!(matches!(ended, ConnectionError::TooMuch) && after.as_secs() == 1, "{ended} after {after:?}");
+    async fn closing_does_not_wait_for_a_client_that_reads_nothing() {
+        let (ended, after) = blocked(Outbox::abort).await;
+        assert!(matches!(ended, ConnectionError::Overflow) && after.as_secs() == 1, "{ended} after {after:?}");
         let (ended, after) = blocked(Outbox::close).await;
         assert!(matches!(ended, ConnectionError::Stalled) && after.as_secs() == 6, "{ended} after {after:?}");
     }
 
     #[test]
-    fn the_longest_queue_is_given_up_when_all_together_are_too_long() {
-        let total = Arc::new(Total::new(1 << 20));
+    fn the_largest_outbox_is_aborted_when_the_total_exceeds_its_limit() {
+        let total = Arc::new(OutboxBudget::new(1 << 20));
         let outboxes = [0; 4].map(|_| Outbox::new(usize::MAX, Arc::clone(&total)));
-        let relieved = || relieve(&total, &outboxes.iter().enumerate());
+        let evicted = || evict(&total, &outboxes.iter().enumerate());
         assert!(outboxes[1].push(Bytes::from(vec![0; 700 << 10])));
         assert!(outboxes[2].push(Bytes::from(vec![0; 100 << 10])));
-        assert!(relieved().is_empty(), "there is room");
+        assert!(evicted().is_empty(), "the total is within the limit");
         assert!(outboxes[3].push(Bytes::from(vec![0; 800 << 10])));
         assert!(outboxes[0].push(Bytes::from_static(b"a")));
-        assert_eq!(relieved(), [3]);
+        assert_eq!(evicted(), [3]);
         assert!(
             !outboxes[3].written(100) && outboxes[3].push(Bytes::from_static(b"late")),
             "it is forgotten"
@@ -433,8 +431,8 @@ mod tests {
     }
 
     #[test]
-    fn small_packets_count_with_what_it_takes_to_queue_them() {
-        let outbox = Outbox::new(10_000, Arc::new(Total::new(usize::MAX)));
+    fn small_packets_are_charged_their_queueing_overhead() {
+        let outbox = Outbox::new(10_000, Arc::new(OutboxBudget::new(usize::MAX)));
         let pushed = (0..10_000).take_while(|_| outbox.push(Bytes::from_static(b"a"))).count();
         assert!((100..200).contains(&pushed), "{pushed}");
     }

@@ -19,30 +19,30 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use self::event::Event;
 use super::PeerEvent;
-use super::admin::Measured;
+use super::admin::MetricsSnapshot;
 use super::clock::Clock;
-use super::connection::{Link, Peer};
+use super::connection::{ConnectionHandle, Peer};
 use super::disks::Disks;
-use super::four_letter::{self, Facts};
+use super::four_letter::{self, Status};
 use super::frames::Charge;
-use super::lanes::{Lane, LaneEvent};
+use super::forwarding::{ForwardingLink, LinkEvent};
 use super::locator::Locator;
-use super::newcomers::Search;
+use super::discovery::Discovery;
 use super::notices::Notices;
-use super::outbox::Total;
-use super::tasks::Done;
-use crate::core::{ConnectionId, Input, Keeper, Settings, Tell};
+use super::outbox::OutboxBudget;
+use super::tasks::TaskResult;
+use crate::core::{ConnectionId, Input, Keeper, Settings, LeaderReply};
 use crate::state::State;
 use crate::storage::Storage;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
-/// The most events to handle before their effects are carried out.
+/// The maximum number of events to handle before their effects are executed.
 const MAX_EVENTS_PER_TURN: usize = 1024;
 
-/// How often a replica with others beside it is told the time.
+/// The replica's tick interval in an ensemble.
 const HEARTBEAT: Duration = Duration::from_millis(10);
 
-/// After so long without a leader, people should know.
+/// How long a server is without a leader before it logs a warning.
 const WARN_WITHOUT_LEADER: Duration = Duration::from_secs(3);
 
 /// How long a stopping server waits for its last transactions to become durable.
@@ -51,7 +51,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The queues of events.
 pub(super) struct Sources {
     pub(super) events: mpsc::Receiver<Event>,
-    /// Messages of other servers. They are always taken: the others would think that this server is gone.
+    /// Peer messages. They are exempt from backpressure, or the peers would consider this server dead.
     pub(super) peers: mpsc::Receiver<PeerEvent>,
     /// The last batch of the log that is durable.
     pub(super) durable: watch::Receiver<PersistId>,
@@ -65,32 +65,32 @@ pub(super) struct Sources {
 pub(super) struct Owner {
     keeper: Keeper,
     storage: Storage,
-    member: Member<Logged>,
-    /// The way to the leader, if that is another server.
-    lane: Option<Lane>,
-    /// How many ways there have been.
-    lane_number: u64,
-    /// The ways of other servers to this one.
-    lanes: HashMap<u32, mpsc::Sender<Vec<Tell>>>,
-    /// Clients' requests for a fresh state that could not be fulfilled yet.
+    member: Member<LoggedTxn>,
+    /// The forwarding link to the leader, if that is another server.
+    link: Option<ForwardingLink>,
+    /// The number of forwarding links opened so far.
+    link_number: u64,
+    /// The followers' forwarding links to this server.
+    links: HashMap<u32, mpsc::Sender<Vec<LeaderReply>>>,
+    /// Failed read barriers, to be retried at the next tick.
     unsynced: Vec<u64>,
-    newcomers: Search,
+    discovery: Discovery,
     locator: Locator,
     disks: Disks,
-    /// When the leader was last heard, and the ticks since.
+    /// When the leader was last heard from, and the ticks since.
     silence: (replica::Timestamp, u32),
     foreign: LogLimit,
-    /// Since when there is no leader, and whether that was said.
-    unled: Option<(Instant, bool)>,
-    /// For lanes.
+    /// Since when there has been no leader, and whether that was logged.
+    leaderless: Option<(Instant, bool)>,
+    /// For the tasks that the owner spawns.
     events: mpsc::Sender<Event>,
-    /// The reports of the replica's tasks. They are always taken, since there may be no room for requests
-    /// until they are.
-    done: (mpsc::Sender<Done>, mpsc::Receiver<Done>),
+    /// The results of the replica's tasks. They are exempt from backpressure, since capacity for requests may
+    /// depend on them.
+    done: (mpsc::Sender<TaskResult>, mpsc::Receiver<TaskResult>),
     connections: HashMap<ConnectionId, Connection>,
-    /// Connections with packets that have to wait.
+    /// Connections whose packets are held back.
     stalled: BTreeSet<ConnectionId>,
-    /// The first of them in the next turn.
+    /// The first of them to serve in the next turn.
     turn: ConnectionId,
     /// The last transaction that was handed to the replica.
     logged: i64,
@@ -98,20 +98,20 @@ pub(super) struct Owner {
     persisted: PersistId,
     clock: Clock,
     tick: Duration,
-    facts: Facts,
+    status: Status,
     notices: Notices,
-    /// The bytes that wait for all connections together.
-    outboxes: Arc<Total>,
+    /// The bytes queued for all connections together.
+    outboxes: Arc<OutboxBudget>,
 }
 
 #[derive(Debug)]
 struct Connection {
     address: SocketAddr,
-    link: Arc<Link>,
-    /// Packets that have to wait, and their memory. While there are any, nothing is read from the connection.
+    handle: Arc<ConnectionHandle>,
+    /// Packets that are held back, and their memory. While there are any, the connection is not read.
     held: VecDeque<Bytes>,
     charge: Option<Charge>,
-    /// Whether it has more answers than its outbox had room for.
+    /// Whether it has more replies than its outbox had capacity for.
     is_waiting: bool,
 }
 
@@ -119,10 +119,10 @@ impl Owner {
     pub(super) fn new(
         state: State,
         storage: Storage,
-        member: Member<Logged>,
+        member: Member<LoggedTxn>,
         settings: Settings,
-        facts: Facts,
-        outboxes: Arc<Total>,
+        status: Status,
+        outboxes: Arc<OutboxBudget>,
         events: mpsc::Sender<Event>,
     ) -> Self {
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
@@ -136,16 +136,16 @@ impl Owner {
             keeper,
             storage,
             member,
-            lane: None,
-            lane_number: 0,
-            lanes: HashMap::new(),
+            link: None,
+            link_number: 0,
+            links: HashMap::new(),
             unsynced: Vec::new(),
-            newcomers: Search::default(),
+            discovery: Discovery::default(),
             locator: Locator::default(),
             disks: Disks::default(),
             silence: (replica::Timestamp::ZERO, 0),
             foreign: LogLimit::default(),
-            unled: None,
+            leaderless: None,
             events,
             done: mpsc::channel(MAX_EVENTS_PER_TURN),
             connections,
@@ -155,13 +155,13 @@ impl Owner {
             persisted: PersistId::default(),
             clock,
             tick,
-            facts,
+            status,
             notices,
             outboxes,
         }
     }
 
-    /// Runs until the server is told to stop, or until the storage fails. Returns the storage, to be closed.
+    /// Runs until shutdown, or until the storage fails. Returns the storage, to be closed.
     pub(super) async fn run(mut self, mut sources: Sources) -> Storage {
         let mut tick = interval(self.tick);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -172,10 +172,10 @@ impl Owner {
         let mut done = Vec::new();
         let (mut more, mut until_tick, mut kept_up) = (false, None, true);
         loop {
-            // No new requests are accepted before the log has room for them, and before all durable
-            // transactions were reported.
-            let is_behind = self.keeper.is_behind();
-            let keeps_up = self.storage.keeps_up() && self.member.replica.has_capacity() && !is_behind;
+            // New requests are accepted only when the log has capacity, and all committed transactions are
+            // delivered.
+            let has_backlog = self.keeper.has_backlog();
+            let keeps_up = self.storage.keeps_up() && self.member.replica.has_room() && !has_backlog;
             if keeps_up && !kept_up {
                 // Events that arrived while none were accepted count as well.
                 until_tick = until_tick.map(|_| sources.events.len());
@@ -199,23 +199,23 @@ impl Owner {
                     self.disks.report(self.member.peers.me, is_full);
                     self.member.handle(replica::Input::DiskFull(is_full));
                 }
-                // The tasks that send the events may need this very thread.
-                () = tokio::task::yield_now(), if is_behind || (more && keeps_up) => {}
+                // The tasks that send the events may need this thread.
+                () = tokio::task::yield_now(), if has_backlog || (more && keeps_up) => {}
                 () = sources.stopping.cancelled() => break,
                 _ = sources.failure.wait_for(Option::is_some) => return self.storage,
             }
             let turn_began = Instant::now();
-            // News of durable records comes first. So committed transactions are reported at once, and a
-            // request that follows this server's vote finds the entry durable here.
+            // Durability is handled first. So committed transactions are delivered at once, and a request
+            // that follows this server's vote finds the entry durable here.
             self.on_durable(&mut sources.durable);
             for message in messages.drain(..) {
                 self.on_peer(message);
             }
             for done in done.drain(..) {
-                self.on_done(done);
+                self.on_task_result(done);
             }
-            // Sessions expire only after everything was handled that their clients had sent before the tick,
-            // however long that took.
+            // Sessions expire only after all packets that arrived before the tick were handled, however long
+            // that took.
             until_tick = until_tick.map(|waiting: usize| waiting.saturating_sub(events.len()));
             for event in events.drain(..) {
                 self.on_event(event);
@@ -224,10 +224,10 @@ impl Owner {
                 until_tick = None;
                 self.tick();
             }
-            self.carry_out();
-            more = if keeps_up { self.go_on() } else { !self.stalled.is_empty() };
+            self.execute_effects();
+            more = if keeps_up { self.advance_stalled() } else { !self.stalled.is_empty() };
             if turn_began.elapsed() > HEARTBEAT {
-                // The tasks that send and receive heartbeats may need this very thread.
+                // The tasks that send and receive heartbeats may need this thread.
                 tokio::task::yield_now().await;
             }
         }
@@ -235,11 +235,11 @@ impl Owner {
     }
 
     fn tick(&mut self) {
-        // Nothing is read from these clients, not even pings. They wait for this server, or have to read what
-        // they are sent.
+        // These connections are not read, not even for pings. They are waiting for this server, or still
+        // reading their replies.
         for (id, connection) in self.stalled.iter().filter_map(|id| Some((*id, self.connections.get(id)?))) {
-            let outbox = &connection.link.outbox;
-            if outbox.has_room() || outbox.has_moved() {
+            let outbox = &connection.handle.outbox;
+            if outbox.has_capacity() || outbox.has_progressed() {
                 self.keeper.handle(self.clock.now(), Input::Alive { connection: id });
             }
         }
@@ -249,62 +249,62 @@ impl Owner {
         self.measure_silence();
         self.keeper.handle(self.clock.now(), Input::Tick);
         self.locate_members();
-        self.arrange_members();
-        self.tell_of_no_leader();
+        self.reconcile_members();
+        self.warn_of_no_leader();
         self.keeper.handle(self.clock.now(), Input::DiskFull(self.refuses_growth()));
     }
 
-    /// Says it once if this server has had no leader for some time.
-    fn tell_of_no_leader(&mut self) {
-        if self.keeper.is_led() {
-            self.unled = None;
+    /// Logs once if this server has had no leader for some time.
+    fn warn_of_no_leader(&mut self) {
+        if self.keeper.has_leader() {
+            self.leaderless = None;
             return;
         }
-        let (since, is_told) = self.unled.get_or_insert_with(|| (Instant::now(), false));
-        if *is_told || since.elapsed() < WARN_WITHOUT_LEADER {
+        let (since, is_logged) = self.leaderless.get_or_insert_with(|| (Instant::now(), false));
+        if *is_logged || since.elapsed() < WARN_WITHOUT_LEADER {
             return;
         }
-        *is_told = true;
+        *is_logged = true;
         let (reached, servers) =
             (self.member.replica.status().reachable, self.member.replica.configuration().voters.len());
-        let only_reads = self.keeper.is_read_only();
+        let read_only = self.keeper.is_read_only();
         if !self.member.has_place(&self.keeper.state().members) {
             tracing::info!(
-                "this server has no vote, and no leader yet: it has to get all data, or first to be added with `reconfig`"
+                "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`"
             );
         } else if reached * 2 <= servers {
             tracing::warn!(
                 reached,
                 servers,
-                only_reads,
-                "there is no leader: a majority of the servers has to reach each other, at the addresses of --servers"
+                read_only,
+                "there is no leader: a majority of the servers must reach each other at the addresses of --servers"
             );
         } else {
             tracing::warn!(
                 reached,
                 servers,
-                only_reads,
-                "there is no leader for this server, though it reaches others: their logs say whether they refuse it"
+                read_only,
+                "there is no leader for this server, although it reaches its peers: check their logs for refused connections"
             );
         }
     }
 
-    /// How often the replica is told the time. A single server has no others to watch.
+    /// The replica's tick interval. A standalone server has no peers to monitor.
     fn heartbeat(&self) -> Duration {
-        let has_list = self.facts.settings.ensemble.is_some();
-        if self.keeper.is_alone() && !has_list { self.tick } else { HEARTBEAT }
+        let has_list = self.status.settings.ensemble.is_some();
+        if self.keeper.is_standalone() && !has_list { self.tick } else { HEARTBEAT }
     }
 
-    /// Waits until everything accepted is committed, and answers it.
+    /// Waits until all accepted requests are committed, and replies to them.
     async fn finish(mut self, mut sources: Sources) -> Storage {
         let until = tokio::time::Instant::now() + STOP_TIMEOUT;
-        self.carry_out();
-        while self.keeper.is_behind() || self.keeper.tree().last_zxid() < self.logged {
+        self.execute_effects();
+        while self.keeper.has_backlog() || self.keeper.tree().last_zxid() < self.logged {
             self.storage.keeps_up();
             if sources.failure.borrow().is_some() || tokio::time::Instant::now() >= until {
                 break;
             }
-            if !self.keeper.is_behind() {
+            if !self.keeper.has_backlog() {
                 tokio::select! {
                     _ = sources.durable.changed() => {}
                     Some(message) = sources.peers.recv() => self.member.on_peer(message),
@@ -312,14 +312,14 @@ impl Owner {
                 }
             }
             self.on_durable(&mut sources.durable);
-            self.carry_out();
+            self.execute_effects();
         }
-        // Continues with packets that were too much for one turn.
-        while !self.keeper.is_behind() && self.stalled.clone().into_iter().any(|id| self.resume(id)) {
-            self.carry_out();
+        // Sends the replies that exceeded one turn.
+        while !self.keeper.has_backlog() && self.stalled.clone().into_iter().any(|id| self.resume(id)) {
+            self.execute_effects();
         }
         for connection in self.connections.values() {
-            connection.link.outbox.close();
+            connection.handle.outbox.close();
         }
         self.storage
     }
@@ -330,7 +330,7 @@ impl Owner {
             self.persisted = last;
             self.member.handle(replica::Input::Persisted(last));
         }
-        if self.keeper.is_behind() {
+        if self.keeper.has_backlog() {
             self.keeper.handle(self.clock.now(), Input::Committed(Vec::new()));
             let applied = self.keeper.state().applied.version;
             self.member.handle(replica::Input::Applied(applied));
@@ -339,11 +339,11 @@ impl Owner {
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Opened { peer: Peer { connection, address, certificate }, entropy, link } => {
+            Event::Opened { peer: Peer { connection, address, certificate }, entropy, handle } => {
                 let opened =
-                    Connection { address, link, held: VecDeque::new(), charge: None, is_waiting: false };
+                    Connection { address, handle, held: VecDeque::new(), charge: None, is_waiting: false };
                 self.connections.insert(connection, opened);
-                self.facts.connect_requests += 1;
+                self.status.connect_requests += 1;
                 self.keeper
                     .handle(self.clock.now(), Input::Opened { connection, address, certificate, entropy });
             }
@@ -352,76 +352,76 @@ impl Owner {
                 assert!(connection.held.is_empty(), "one permit, one batch");
                 connection.held = batch.frames.into();
                 connection.charge = batch.charge;
-                self.take_in(id);
+                self.feed_packets(id);
             }
-            Event::Room(id) => {
-                self.take_in(id);
+            Event::Capacity(id) => {
+                self.feed_packets(id);
             }
             Event::Closed(id) => {
                 self.connections.remove(&id);
                 self.stalled.remove(&id);
                 self.keeper.handle(self.clock.now(), Input::Closed { connection: id });
             }
-            Event::Measure { reply } => {
-                self.look_around();
-                let (values, measures) =
-                    (four_letter::values(&self.keeper, &self.facts), self.keeper.measures().clone());
-                let is_ready = self.keeper.is_led() || self.facts.is_alone;
+            Event::Metrics { reply } => {
+                self.refresh_status();
+                let (values, metrics) =
+                    (four_letter::values(&self.keeper, &self.status), self.keeper.metrics().clone());
+                let is_ready = self.keeper.has_leader() || self.status.is_standalone;
                 // The caller may be gone.
-                let _ = reply.send(Measured { values, measures, is_ready });
+                let _ = reply.send(MetricsSnapshot { values, metrics, is_ready });
             }
             Event::Word { word, from, reply } => {
-                self.look_around();
+                self.refresh_status();
                 // The caller may be gone.
-                let _ = reply.send(four_letter::answer(word, from, &mut self.keeper, &mut self.facts));
+                let _ = reply.send(four_letter::answer(word, from, &mut self.keeper, &mut self.status));
             }
-            Event::Lane { number, event } => {
-                if let Some(lane) = self.lane.as_mut().filter(|lane| lane.number == number) {
+            Event::ForwardingLink { number, event } => {
+                if let Some(link) = self.link.as_mut().filter(|link| link.number == number) {
                     let input = match event {
-                        LaneEvent::Opened(epoch, number, asks) => {
-                            lane.opened(asks);
-                            Input::Welcomed(epoch, number)
+                        LinkEvent::Opened(epoch, number, forwards) => {
+                            link.opened(forwards);
+                            Input::LinkOpened(epoch, number)
                         }
-                        LaneEvent::Told(tell) => Input::Told(tell),
-                        LaneEvent::Ended => {
-                            lane.ended();
-                            Input::LaneLost
+                        LinkEvent::Reply(reply) => Input::LeaderReplied(reply),
+                        LinkEvent::Ended => {
+                            link.ended();
+                            Input::LinkLost
                         }
                     };
                     self.keeper.handle(self.clock.now(), input);
                 }
             }
-            Event::LaneWanted { server, tells, reply } => {
-                let opened = self.keeper.open_lane(server);
-                if let Some((_, lane)) = opened {
-                    self.lanes.insert(lane, tells);
+            Event::LinkRequested { server, leader_replies, reply } => {
+                let opened = self.keeper.open_link(server);
+                if let Some((_, link)) = opened {
+                    self.links.insert(link, leader_replies);
                 }
-                // The other server may be gone. Then the lane is closed.
+                // The other server may be gone. Then the link is closed.
                 let _ = reply.send(opened);
             }
-            Event::Asked { lane, ask } => {
-                if self.lanes.contains_key(&lane) {
-                    self.keeper.handle(self.clock.now(), Input::Asked(lane, ask));
+            Event::Forwarded { link, forward } => {
+                if self.links.contains_key(&link) {
+                    self.keeper.handle(self.clock.now(), Input::Forwarded(link, forward));
                 }
             }
-            Event::LaneClosed { lane } => {
-                self.lanes.remove(&lane);
+            Event::LinkClosed { link } => {
+                self.links.remove(&link);
             }
-            Event::Sighted(sighting) => self.member.locate(self.locator.record(sighting)),
-            Event::Newcomer(newcomer) => self.on_newcomer(newcomer),
+            Event::Located(response) => self.member.locate(self.locator.record(response)),
+            Event::JoiningServer(joining) => self.on_joining_server(joining),
         }
     }
 
-    /// Carries out the effects of the keeper and of the replica, until there are no more.
-    fn carry_out(&mut self) {
+    /// Executes the effects of the keeper and of the replica, until there are no more.
+    fn execute_effects(&mut self) {
         if let Some(age_ms) = self.member.lease_age_ms() {
             self.keeper.handle(self.clock.now(), Input::Lease(age_ms));
         }
         loop {
             let effects = self.keeper.flush();
-            self.carry_out_keepers(effects);
+            self.execute_keeper_effects(effects);
             let effects = self.member.flush();
-            if !self.carry_out_replicas(effects) {
+            if !self.execute_replica_effects(effects) {
                 break;
             }
         }

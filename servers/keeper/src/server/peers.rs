@@ -1,4 +1,4 @@
-//! The port for other servers: replicas, lanes, and the introductions before there is an ensemble.
+//! The peer port: replication, forwarding links, and introductions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,22 +14,22 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
-use super::lanes;
+use super::forwarding;
 use super::owner::Event;
 use crate::ensemble::{Introduction, introduce};
 use crate::storage::Identity;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
-/// This server as others see it, which changes while an ensemble is formed.
+/// This server as its peers see it, which changes during bootstrap.
 #[derive(Clone, Debug)]
-pub(super) struct Card {
+pub(super) struct LocalServer {
     pub(super) server: u8,
     pub(super) servers: BTreeMap<u8, String>,
     identity: Arc<Mutex<Identity>>,
     members: Members,
 }
 
-impl Card {
+impl LocalServer {
     pub(super) fn new(
         server: u8,
         servers: BTreeMap<u8, String>,
@@ -53,18 +53,18 @@ impl Card {
     }
 }
 
-/// Serves the port for other servers.
+/// Serves the peer port.
 #[derive(Clone, Debug)]
 pub(super) struct PeerPort {
-    pub(super) card: Card,
-    pub(super) peers: Peers<PeerEvent, Logged>,
+    pub(super) local: LocalServer,
+    pub(super) peers: Peers<PeerEvent, LoggedTxn>,
     pub(super) events: mpsc::Sender<Event>,
     pub(super) stopping: CancellationToken,
 }
 
 impl PeerHandler for PeerPort {
     fn identity(&self) -> LocalIdentity {
-        let Identity { node, ensemble, has_begun, .. } = self.card.identity();
+        let Identity { node, ensemble, has_begun, .. } = self.local.identity();
         let cluster = ensemble.filter(|_| has_begun).map(|ensemble| ensemble.id);
         LocalIdentity { node, cluster, committed: Version::ZERO }
     }
@@ -74,19 +74,19 @@ impl PeerHandler for PeerPort {
             Role::Peer { node } => handshake.serve_peer(node, &self.peers).await,
             Role::Forwarder { node } => {
                 let (reader, writer) = handshake.check_member(node).await?.accept().await?;
-                let served = lanes::accept(node, reader, writer, &self.events);
+                let served = forwarding::accept(node, reader, writer, &self.events);
                 self.stopping.run_until_cancelled(served).await.unwrap_or(Ok(()))
             }
             Role::Client { .. } => {
                 let (_reader, mut writer) = handshake.accept().await?;
-                Ok(frames::send(&mut writer, &self.card.introduction()).await?)
+                Ok(frames::send(&mut writer, &self.local.introduction()).await?)
             }
         }
     }
 }
 
-/// Asks another server who it is.
-pub(super) async fn ask(address: &str) -> Result<Introduction, ConnectionError> {
+/// Fetches another server's introduction.
+pub(super) async fn probe(address: &str) -> Result<Introduction, ConnectionError> {
     let hello = Hello::new(None, Role::Client { name: "keeperd".to_owned() });
     let (mut reader, _writer, _) = frames::connect(address, &hello, 1 << 20).await?;
     timeout(HELLO_TIMEOUT, frames::receive(&mut reader)).await.unwrap_or(Err(ConnectionError::Silent))

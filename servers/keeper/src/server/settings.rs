@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Secure, Whitelist};
+use super::{TlsConfig, Whitelist};
 use crate::core::Settings;
 use crate::wire::MAX_PACKET;
 use crate::{ensemble, storage};
@@ -14,44 +14,42 @@ use crate::{ensemble, storage};
 pub struct Config {
     /// The address to listen on. Default 127.0.0.1.
     pub host: IpAddr,
-    /// Whether the port for other servers may be opened at a listed address other than loopback although
-    /// `host` is loopback. Default no.
-    pub insecure: bool,
-    /// Whether the port for other servers is opened on all interfaces, not only at the listed address.
+    /// Whether the peer port may be opened at a listed non-loopback address although `host` is loopback.
     /// Default no.
+    pub insecure: bool,
+    /// Whether the peer port is opened on all interfaces, not only at the listed address. Default no.
     pub quorum_listen_on_all_ips: bool,
     /// The port; 0 for any free port. Default 2181.
     pub port: u16,
     /// Whether `port` is opened on loopback only, so that other machines have to use TLS. Default no.
     pub is_tls_only: bool,
     /// The port and files for TLS. Default none.
-    pub secure: Option<Secure>,
+    pub secure: Option<TlsConfig>,
     /// The port for health and metrics over HTTP; 0 for any free port. Default none.
     pub admin_port: Option<u16>,
-    /// The directory for the data of the server.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// The directory of a server whose ensemble is lost, to begin a new one with if `data_dir` is empty.
-    /// Default none.
+    /// The directory of a survivor from which to force a new ensemble, if `data_dir` is empty. Default none.
     pub rescue: Option<PathBuf>,
-    /// The other servers, if there are any. Default none.
+    /// The ensemble, unless the server is standalone. Default none.
     pub ensemble: Option<ensemble::Config>,
-    /// Whether the super user may change the servers. Default no.
+    /// Whether the super user may change the membership. Default no.
     pub reconfig_enabled: bool,
-    /// Whether clients that accept it may read while there is no leader. Default no.
+    /// Whether read-only clients are served while there is no leader. Default no.
     pub read_only_mode: bool,
     /// ZooKeeper's tick. Session timeouts are 2 to 20 ticks. Default 2 s.
     pub tick: Duration,
-    /// The shortest session timeout, if it is not two ticks.
+    /// The minimum session timeout. Default two ticks.
     pub min_session_timeout: Option<Duration>,
-    /// The longest session timeout, if it is not twenty ticks.
+    /// The maximum session timeout. Default twenty ticks.
     pub max_session_timeout: Option<Duration>,
-    /// How often to look for empty containers and expired TTL znodes. Default 1 min.
+    /// The interval between checks for empty containers and expired TTL znodes. Default 1 min.
     pub container_check_interval: Duration,
-    /// `user:digest` of the super user, who may do everything. Default none.
+    /// `user:digest` of the super user, who bypasses ACLs. Default none.
     pub super_digest: Option<String>,
-    /// The four-letter words that are answered. Default only `srvr`.
+    /// The enabled four-letter words. Default only `srvr`.
     pub four_letter_words: Whitelist,
-    /// The most connections from one address; 0 for no limit. Default 60.
+    /// The maximum number of connections from one address; 0 for no limit. Default 60.
     pub max_client_connections: usize,
     /// Limits that protect the server.
     pub limits: Limits,
@@ -62,22 +60,22 @@ pub struct Config {
 /// Limits that protect a server from its clients.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The most connections in total. Default 50,000.
+    /// The maximum number of connections in total. Default 50,000.
     pub connections: usize,
-    /// How long a client may take to ask for a session. Default 10 s.
+    /// The timeout for a client's connect request. Default 10 s.
     pub connect_timeout: Duration,
-    /// The time limit for completing a packet, and for reading some of what was sent. Default 30 s.
+    /// The timeout for completing a packet, and for progress in reading replies. Default 30 s.
     pub progress_timeout: Duration,
-    /// The most bytes that wait for one connection. Beyond it, the connection is closed. Default 4 MiB.
+    /// The maximum output queued for one connection. Beyond it, the connection is closed. Default 4 MiB.
     pub outbox_bytes: usize,
-    /// The most bytes that wait for all connections together. Beyond it, the connection for which most bytes
-    /// wait is closed. Default 256 MiB.
+    /// The maximum output queued for all connections together. Beyond it, the connection with the most output
+    /// is closed. Default 256 MiB.
     pub all_outbox_bytes: usize,
     /// The memory for large packets of all connections together. Default 128 MiB, twice what the connections
     /// of one address can use.
     pub packet_bytes: usize,
-    /// The most bytes of one packet, ZooKeeper's `jute.maxbuffer`. At most [`Self::LARGEST_PACKET`]. Default
-    /// one byte less than 1 MiB.
+    /// The maximum packet size, ZooKeeper's `jute.maxbuffer`. At most [`Self::LARGEST_PACKET`]. Default one
+    /// byte less than 1 MiB.
     pub max_packet: u32,
 }
 
@@ -134,13 +132,13 @@ impl Config {
     pub(super) fn settings(&self) -> Settings {
         let ms = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         let tick_ms = u32::try_from(self.tick.as_millis()).unwrap_or(u32::MAX).clamp(1, MAX_TICK_MS);
-        let usual = Settings::with_tick(tick_ms);
+        let defaults = Settings::with_tick(tick_ms);
         Settings {
             server: self.ensemble.as_ref().map_or(0, |ensemble| ensemble.server),
-            min_session_ms: self.min_session_timeout.map_or(usual.min_session_ms, ms),
-            max_session_ms: self.max_session_timeout.map_or(usual.max_session_ms, ms),
+            min_session_ms: self.min_session_timeout.map_or(defaults.min_session_ms, ms),
+            max_session_ms: self.max_session_timeout.map_or(defaults.max_session_ms, ms),
             super_digest: self.super_digest.clone(),
-            knows_x509: self.secure.is_some(),
+            x509_enabled: self.secure.is_some(),
             reconfig_enabled: self.reconfig_enabled,
             read_only_mode: self.read_only_mode,
             configuration: self
@@ -148,10 +146,10 @@ impl Config {
                 .as_ref()
                 .map(|ensemble| format!("{}version=0", ensemble.servers).into()),
             reap_ms: u64::try_from(self.container_check_interval.as_millis()).unwrap_or(u64::MAX),
-            ..usual
+            ..defaults
         }
     }
 }
 
-/// The longest tick in milliseconds: twenty of them are a session timeout, which has 31 bits.
+/// The maximum tick in milliseconds: a session timeout of twenty ticks must fit into 31 bits.
 const MAX_TICK_MS: u32 = 100_000_000;

@@ -1,4 +1,4 @@
-//! The port for clients while the server starts.
+//! The client port during startup.
 
 use std::convert::Infallible;
 use std::io;
@@ -16,16 +16,16 @@ use super::four_letter::{self, Whitelist, Word};
 /// How long clients wait for a server that has just started.
 const STARTUP_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a probe may take to send its word and read the answer.
+/// The timeout for a probe to send its word and read the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most connections that are probed at once. Further ones are closed.
+/// The maximum number of concurrent probes. Further connections are closed.
 const MAX_PROBES: usize = 64;
 
-/// While a server waits for others, or reads much data, its clients should look for another one. With a
+/// Closes client connections while the server waits for peers or recovers, so that clients fail over. With a
 /// whitelist it answers four-letter words, because the next server may be started only when this one is
 /// alive.
-pub(super) async fn send_away(listener: &mut Listener, whitelist: Option<&Whitelist>) -> Infallible {
+pub(super) async fn refuse_clients(listener: &mut Listener, whitelist: Option<&Whitelist>) -> Infallible {
     sleep(STARTUP_WAIT).await;
     let mut probes = FuturesUnordered::new();
     loop {
@@ -44,9 +44,9 @@ async fn answer(mut stream: TcpStream, whitelist: &Whitelist) -> io::Result<()> 
     let mut bytes = [0; 4];
     stream.read_exact(&mut bytes).await?;
     let Some(word) = Word::parse(bytes) else { return Ok(()) };
-    let text = whitelist.refusal(word).unwrap_or_else(|| four_letter::answer_at_startup(word).to_owned());
+    let text = whitelist.refusal(word).unwrap_or_else(|| four_letter::respond_at_startup(word).to_owned());
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await?;
-    // Closing with an unread line end would reset the connection, and discard the answer.
+    // Closing with an unread newline would reset the connection, and discard the response.
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }

@@ -1,8 +1,7 @@
-//! The subject of a client's certificate, spelled byte for byte as ZooKeeper spells it in ACLs.
+//! The subject of a client certificate, formatted byte for byte as in ZooKeeper's ACLs.
 //!
-//! That is the form of RFC 2253, last part first, as Java writes it (`X500Principal.getName()`). Only the
-//! attributes of the RFC have names. All others are written as numbers, with the encoding of their value in
-//! hexadecimal digits.
+//! That is RFC 2253, last RDN first, as Java writes it (`X500Principal.getName()`). Only the RFC's attributes
+//! have names. All others are written as OIDs, with their encoded value in hexadecimal.
 
 use std::fmt::Write;
 
@@ -25,7 +24,7 @@ const NAMES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 
-/// The types of ASN.1 that are needed here.
+/// The ASN.1 tags that are needed here.
 mod tag {
     pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
     pub(super) const SEQUENCE: u8 = 0x30;
@@ -37,14 +36,14 @@ mod tag {
 
 /// The subject of a client's certificate.
 pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<Subject> {
-    let name = written(name(certificate)?)?;
-    let former = Certificate::from_der(certificate).ok();
-    let former = former.map(|certificate| certificate.tbs_certificate().subject().to_string());
-    Some(Subject { former: former.unwrap_or_else(|| name.clone()), name })
+    let name = format_name(name(certificate)?)?;
+    let legacy = Certificate::from_der(certificate).ok();
+    let legacy = legacy.map(|certificate| certificate.tbs_certificate().subject().to_string());
+    Some(Subject { legacy: legacy.unwrap_or_else(|| name.clone()), name })
 }
 
-/// A value in ASN.1's encoding. The crate `der` does not support all types of strings in names, and changes
-/// the order of the attributes in a set.
+/// A DER value. The crate `der` does not support all string types in names, and reorders the attributes of a
+/// set.
 struct Element<'a> {
     tag: u8,
     content: &'a [u8],
@@ -88,7 +87,7 @@ fn name(mut certificate: &[u8]) -> Option<&[u8]> {
 }
 
 /// Formats a name.
-fn written(mut name: &[u8]) -> Option<String> {
+fn format_name(mut name: &[u8]) -> Option<String> {
     let mut parts = Vec::new();
     while !name.is_empty() {
         let (mut attributes, mut part) = (content(&mut name, tag::SET)?, String::new());
@@ -110,7 +109,7 @@ fn attribute(mut of: &[u8], part: &mut String) -> Option<()> {
     let name = NAMES.iter().find(|(identifier, _)| *identifier == kind).map(|(_, name)| *name);
     match name {
         Some(name) => part.push_str(name),
-        None => numbers(kind, part)?,
+        None => format_oid(kind, part)?,
     }
     part.push('=');
     if name.is_some() && tag::STRINGS.contains(&value.tag) {
@@ -122,8 +121,8 @@ fn attribute(mut of: &[u8], part: &mut String) -> Option<()> {
     Some(())
 }
 
-/// Formats an object identifier as numbers with dots.
-fn numbers(identifier: &[u8], into: &mut String) -> Option<()> {
+/// Formats an object identifier in dotted notation.
+fn format_oid(identifier: &[u8], into: &mut String) -> Option<()> {
     let (mut number, mut is_first) = (0_u128, true);
     for byte in identifier {
         number = number.checked_mul(128)? | u128::from(byte & 0x7f);
@@ -131,20 +130,20 @@ fn numbers(identifier: &[u8], into: &mut String) -> Option<()> {
             continue;
         }
         // The first two numbers are encoded as one.
-        let written = if is_first {
+        let result = if is_first {
             let first = (number / 40).min(2);
             write!(into, "{first}.{}", number - first * 40)
         } else {
             write!(into, ".{number}")
         };
-        written.ok()?;
+        result.ok()?;
         (number, is_first) = (0, false);
     }
     identifier.last().filter(|last| *last & 0x80 == 0).map(|_| ())
 }
 
-/// Java reads every type of string as UTF-8. Half of a surrogate pair counts as one wrong character there,
-/// but as two or three in the standard library.
+/// Java decodes every string type as UTF-8. An unpaired surrogate is one invalid character there, but two or
+/// three in the standard library.
 fn text(mut bytes: &[u8]) -> String {
     let mut characters = Vec::with_capacity(bytes.len());
     while let Some((&first, rest)) = bytes.split_first() {
@@ -202,7 +201,7 @@ mod tests {
         };
         let part =
             |part: &&[Attribute]| element(tag::SET, &part.iter().flat_map(attribute).collect::<Vec<_>>());
-        written(&parts.iter().flat_map(part).collect::<Vec<_>>()).expect("it is a name")
+        format_name(&parts.iter().flat_map(part).collect::<Vec<_>>()).expect("it is a name")
     }
 
     /// All results are those of `X500Principal.getName()` of Java 17.
@@ -232,14 +231,14 @@ mod tests {
             (UTF8, b"\r a\rb\r", "\\\r\\ a\rb\\\r"),
             (UTF8, b" ", "\\ "),
             (UTF8, b"a\0\n\t\x7f", "a\\00\n\t\x7f"),
-            // Every string is read as UTF-8, whatever its type says.
+            // Every string is decoded as UTF-8, whatever its type.
             (T61, b"\xe9a", "\u{fffd}a"),
             (T61, "é".as_bytes(), "é"),
             (0x1e, b"\0J\0o\0e", "\\00J\\00o\\00e"),
             (0x1b, b"g", "g"),
             (UTF8, b"\xed\xa0\xbd\xed\xb4\x91", "\u{fffd}\u{fffd}"),
             (UTF8, b"\xed\xa0A\xe2\x82", "\u{fffd}A\u{fffd}"),
-            // These are no strings to it.
+            // Java does not treat these as strings.
             (0x1c, b"\0\0\0J", "#1c040000004a"),
             (0x12, b"12", "#12023132"),
             (0x1a, b"v", "#1a0176"),
@@ -252,16 +251,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_nobody() {
+    fn a_malformed_name_yields_no_identity() {
         for bytes in
             [&b"\x31"[..], b"\x31\x05\x30", b"\x30\x00", b"\x31\x02\x30\x00", b"\x31\x84\xff\xff\xff\xff"]
         {
-            assert_eq!(written(bytes), None, "{bytes:?}");
+            assert_eq!(format_name(bytes), None, "{bytes:?}");
         }
     }
 
     #[test]
-    fn the_subject_of_a_certificate_has_both_spellings() {
+    fn the_subject_of_a_certificate_has_both_formats() {
         let mut parameters = rcgen::CertificateParams::default();
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         parameters.distinguished_name.push(rcgen::DnType::CommonName, "a=#b");
@@ -272,7 +271,7 @@ mod tests {
         let certificate = parameters.self_signed(&key).expect("a certificate");
         let expected = Subject {
             name: "1.2.840.113549.1.9.1=#160f6a6f65406578616d706c652e636f6d,CN=a\\=\\#b".to_owned(),
-            former: "EMAIL=joe@example.com,CN=a=#b".to_owned(),
+            legacy: "EMAIL=joe@example.com,CN=a=#b".to_owned(),
         };
         assert_eq!(subject(certificate.der()), Some(expected));
     }

@@ -1,4 +1,4 @@
-//! Carries out the replica's background tasks: reading the log, and sending and receiving snapshots.
+//! Runs the replica's background tasks: reading the log, and sending and receiving snapshots.
 
 use std::sync::Arc;
 
@@ -14,48 +14,48 @@ use tokio::sync::mpsc;
 
 use super::PeerEvent;
 use crate::state::State;
-use crate::storage::{Incoming, Kept, Source};
-use crate::txn::Logged;
+use crate::storage::{SnapshotReceiver, SnapshotMeta, SnapshotSource};
+use crate::txn::LoggedTxn;
 
-/// A task is done.
+/// The result of a task.
 #[derive(Debug)]
-pub(super) enum Done {
+pub(super) enum TaskResult {
     /// Entries were read from the log.
-    LogRead { read: LogRead, entries: Vec<Arc<Entry<Logged>>> },
-    /// A piece of a snapshot was stored.
+    LogRead { read: LogRead, entries: Vec<Arc<Entry<LoggedTxn>>> },
+    /// A chunk of a snapshot was stored.
     Stored { snapshot: EntryId, next: Option<Bytes> },
-    /// A piece of a snapshot could not be stored.
+    /// A chunk of a snapshot could not be stored.
     Rejected { snapshot: EntryId },
-    /// A complete snapshot cannot be used. The reason is for people.
+    /// A complete snapshot is unusable, for this reason.
     Unusable(String),
-    /// Another server's snapshot is this one's newest.
-    Installed { snapshot: EntryId, state: Box<State>, kept: Kept },
+    /// A peer's snapshot was installed.
+    Installed { snapshot: EntryId, state: Box<State>, meta: SnapshotMeta },
 }
 
-type Ours = Peers<PeerEvent, Logged>;
+type KeeperPeers = Peers<PeerEvent, LoggedTxn>;
 
-fn run(peers: &Ours, to_owner: mpsc::Sender<Done>, work: impl FnOnce() -> Done + Send + 'static) {
+fn run(peers: &KeeperPeers, to_owner: mpsc::Sender<TaskResult>, work: impl FnOnce() -> TaskResult + Send + 'static) {
     peers.tasks.spawn_blocking(move || {
-        // If the owner has ended, it needs no event.
+        // The owner may have exited.
         let _ = to_owner.blocking_send(work());
     });
 }
 
-/// Reads entries for a server that lags.
-pub(super) fn read_log(peers: &Ours, reader: wal::Reader, read: LogRead, to_owner: mpsc::Sender<Done>) {
+/// Reads entries for a lagging peer.
+pub(super) fn read_log(peers: &KeeperPeers, reader: wal::Reader, read: LogRead, to_owner: mpsc::Sender<TaskResult>) {
     run(peers, to_owner, move || {
         let entries = read_entries(&reader, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
             tracing::debug!(to = %read.to, "cannot read entries from the log: {error}");
             Vec::new()
         });
-        Done::LogRead { read, entries }
+        TaskResult::LogRead { read, entries }
     });
 }
 
-/// Sends a piece of the newest snapshot.
-pub(super) fn serve_piece(
-    peers: &Ours,
-    source: Option<Source>,
+/// Sends a chunk of the newest snapshot.
+pub(super) fn serve_chunk(
+    peers: &KeeperPeers,
+    source: Option<SnapshotSource>,
     (to, correlation, epoch): (NodeId, u64, Epoch),
     resume: Option<SnapshotPosition>,
 ) {
@@ -63,13 +63,13 @@ pub(super) fn serve_piece(
     peers.tasks.spawn_blocking(move || {
         let cursor = match (&resume, &source) {
             (Some(resume), Some(source)) if resume.snapshot == source.id() => resume.cursor.clone(),
-            // There is a newer one by now, which is sent from its beginning.
+            // The requested snapshot was superseded, so the newer one is sent from its start.
             _ => Bytes::new(),
         };
-        let piece = source
+        let chunk = source
             .ok_or_else(|| "there is none yet".to_owned())
-            .and_then(|source| source.piece(&cursor).map_err(|error| error.to_string()));
-        let reply = match piece {
+            .and_then(|source| source.chunk(&cursor).map_err(|error| error.to_string()));
+        let reply = match chunk {
             Ok(chunk) => PropagateReply::Chunk { epoch, chunk },
             Err(error) => {
                 tracing::warn!(%to, "cannot send a snapshot: {error}");
@@ -80,32 +80,32 @@ pub(super) fn serve_piece(
     });
 }
 
-/// Stores a piece of another server's snapshot.
-pub(super) fn store_piece(
-    peers: &Ours,
-    incoming: Incoming,
+/// Stores a chunk of a peer's snapshot.
+pub(super) fn store_chunk(
+    peers: &KeeperPeers,
+    incoming: SnapshotReceiver,
     chunk: SnapshotChunk,
-    to_owner: mpsc::Sender<Done>,
+    to_owner: mpsc::Sender<TaskResult>,
 ) {
     run(peers, to_owner, move || {
         let snapshot = chunk.position.snapshot;
         match incoming.store(&chunk) {
-            Ok(()) => Done::Stored { snapshot, next: chunk.next },
+            Ok(()) => TaskResult::Stored { snapshot, next: chunk.next },
             Err(error) => {
-                tracing::error!("cannot store another server's snapshot: {error}");
-                Done::Rejected { snapshot }
+                tracing::error!("cannot store a peer's snapshot: {error}");
+                TaskResult::Rejected { snapshot }
             }
         }
     });
 }
 
-/// Makes another server's snapshot this one's newest.
-pub(super) fn install(peers: &Ours, incoming: Incoming, snapshot: EntryId, to_owner: mpsc::Sender<Done>) {
+/// Installs a peer's snapshot as the newest.
+pub(super) fn install(peers: &KeeperPeers, incoming: SnapshotReceiver, snapshot: EntryId, to_owner: mpsc::Sender<TaskResult>) {
     run(peers, to_owner, move || match incoming.install(snapshot) {
-        Ok((state, kept)) => {
-            tracing::info!(%snapshot, znodes = state.tree.len(), "restored from another server");
-            Done::Installed { snapshot, state: Box::new(state), kept }
+        Ok((state, meta)) => {
+            tracing::info!(%snapshot, znodes = state.tree.len(), "installed a peer's snapshot");
+            TaskResult::Installed { snapshot, state: Box::new(state), meta }
         }
-        Err(error) => Done::Unusable(format!("another server's snapshot cannot be used: {error}")),
+        Err(error) => TaskResult::Unusable(format!("cannot install a peer's snapshot: {error}")),
     });
 }

@@ -21,15 +21,15 @@ use tokio_rustls::server::TlsStream;
 
 /// The settings for TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Secure {
+pub struct TlsConfig {
     /// The port; 0 for any free port.
     pub port: u16,
-    /// PEM file with the certificate, followed by the certificates of its issuers.
+    /// PEM file with the certificate chain.
     pub certificate: PathBuf,
     /// PEM file with the certificate's private key.
     pub key: PathBuf,
-    /// PEM file with the certificates of the issuers of client certificates. With it, clients without a
-    /// certificate are refused. The others have the identity `x509` with their certificate's subject.
+    /// PEM file with the CA certificates for verifying clients. If set, clients without a certificate are
+    /// refused. The others have their certificate's subject as their `x509` identity.
     pub client_ca: Option<PathBuf>,
 }
 
@@ -57,7 +57,7 @@ pub enum TlsError {
         /// The reason.
         source: RustlsError,
     },
-    /// The certificates for checking clients are invalid.
+    /// The CA certificates are invalid.
     #[error("cannot use the certificates in {path}: {reason}")]
     ClientCa {
         /// Their file.
@@ -67,7 +67,7 @@ pub enum TlsError {
     },
 }
 
-impl Secure {
+impl TlsConfig {
     /// Reads the files.
     pub(super) fn acceptor(&self, handshakes: Arc<Handshakes>) -> Result<Acceptor, TlsError> {
         // In the order of the flags, so that the first missing file is reported.
@@ -97,14 +97,14 @@ impl Secure {
 /// Counts the handshakes of all clients.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
-    /// Handshakes under way.
+    /// Handshakes in progress.
     pub(super) open: AtomicUsize,
-    /// Failed handshakes since the start.
+    /// Failed handshakes since startup.
     pub(super) failed: AtomicU64,
     limit: Mutex<LogLimit>,
 }
 
-/// Accepts TLS connections, and logs why others are refused.
+/// Accepts TLS connections, and logs failed handshakes.
 #[derive(Clone)]
 pub(super) struct Acceptor {
     acceptor: TlsAcceptor,
@@ -112,7 +112,7 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Shakes hands with the client at `address`, within a time limit.
+    /// Performs the handshake with the client at `address`, with a timeout.
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
@@ -120,23 +120,23 @@ impl Acceptor {
         within: Duration,
     ) -> io::Result<TlsStream<TcpStream>> {
         let open = Open::new(&self.handshakes.open);
-        let shaken = timeout(within, self.acceptor.accept(stream)).await;
+        let result = timeout(within, self.acceptor.accept(stream)).await;
         drop(open);
-        let shaken = shaken.unwrap_or_else(|_| Err(io::Error::other("it was not completed in time")));
-        if let Err(error) = &shaken {
+        let result = result.unwrap_or_else(|_| Err(io::Error::other("timed out")));
+        if let Err(error) = &result {
             self.handshakes.failed.fetch_add(1, Ordering::Relaxed);
             let limit =
                 self.handshakes.limit.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
-            if let Some(untold) = limit {
-                let hint = if speaks_no_tls(error) { " (the client does not speak TLS)" } else { "" };
-                tracing::info!(%address, untold, "refused a connection: the TLS handshake failed: {error}{hint}");
+            if let Some(suppressed) = limit {
+                let hint = if is_plaintext(error) { " (the client does not speak TLS)" } else { "" };
+                tracing::info!(%address, suppressed, "refused a connection: the TLS handshake failed: {error}{hint}");
             }
         }
-        shaken
+        result
     }
 }
 
-/// Counts a handshake as long as this exists.
+/// Counts a handshake as in progress until dropped.
 struct Open<'a>(&'a AtomicUsize);
 
 impl<'a> Open<'a> {
@@ -152,7 +152,7 @@ impl Drop for Open<'_> {
     }
 }
 
-fn speaks_no_tls(error: &io::Error) -> bool {
+fn is_plaintext(error: &io::Error) -> bool {
     let source = error.get_ref().and_then(|source| source.downcast_ref::<RustlsError>());
     matches!(source, Some(RustlsError::InvalidMessage(_)))
 }

@@ -1,9 +1,9 @@
-//! Directories of version 1, which keeperd had until it became an ensemble: a log of transactions by zxid,
-//! and snapshots of the tree alone.
+//! Converts directories of version 1 (standalone keeperd 0.1.0): a log of transactions by zxid, and snapshots
+//! of the tree alone.
 //!
-//! All of it is read, and the new files are written beside the old ones. Then the file `format` gets its new
-//! version, which is the one moment that counts: before it nothing has happened, and after it the new files
-//! take the places of the old ones, at this start or the next.
+//! All data is read, and the new files are written beside the old ones. Writing the new version to the file
+//! `format` is the commit point: before it nothing has changed, and after it the new files replace the old
+//! ones, at this start or the next.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ use crate::txn::Txn;
 /// The bytes of the log to read at once.
 const REPLAY_BYTES: u64 = 4 << 20;
 
-/// Converts a directory of version 1 for the node with this identity, which votes alone.
+/// Converts a directory of version 1 for this node, which is the only voter.
 pub(super) fn convert(
     directory: &DataDirectory,
     options: &Options,
@@ -40,10 +40,10 @@ pub(super) fn convert(
     Ok(())
 }
 
-/// Has a directory begin with this state, in the place of all that it has.
+/// Replaces the content of a directory with this state.
 pub(super) fn begin(directory: &DataDirectory, options: &Options, state: &State) -> Result<(), OpenError> {
     let applied = state.applied;
-    let (log, snapshots) = (directory.successor(LOG), directory.successor(SNAPSHOTS));
+    let (log, snapshots) = (directory.staging(LOG), directory.staging(SNAPSHOTS));
     for unfinished in [&log, &snapshots] {
         if unfinished.exists() {
             fs::remove_dir_all(unfinished).map_err(io_error("remove", unfinished))?;
@@ -86,11 +86,11 @@ fn recover(directory: &DataDirectory) -> Result<Tree, OpenError> {
             Err(error @ SnapshotError::Format { .. }) => return Err(OpenError::Snapshot(error)),
             Err(error @ SnapshotError::Io { .. }) => return Err(OpenError::Unreadable(error)),
             Err(error @ SnapshotError::Damaged { .. }) => {
-                tracing::error!("{error}; going on with the snapshot before it and more of the log");
+                tracing::error!("{error}; falling back to the previous snapshot and replaying more of the log");
             }
         }
     }
-    // Opened for writing, because a torn end is cleared and the rest checked then.
+    // Opened for writing, because that truncates a torn tail and checks the rest.
     let (log, found) = wal::Log::open(directory.log(), wal::Options::default(), known_durable)?;
     let last = u64::try_from(tree.last_zxid()).expect("a zxid is not negative");
     if last < found.base.version {
@@ -112,21 +112,21 @@ fn replay(reader: &wal::Reader, tree: &mut Tree, last: u64) -> Result<(), OpenEr
     Ok(())
 }
 
-/// Reads a transaction back.
+/// Decodes a transaction.
 pub(super) fn decode(entry: &wal::Entry) -> Result<Txn, OpenError> {
     let zxid = entry.mark.version;
     let no_txn = |reason: String| OpenError::NoTxn { zxid, reason };
     let (txn, rest) =
         postcard::take_from_bytes::<Txn>(&entry.payload).map_err(|error| no_txn(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(no_txn("something follows it".to_owned()));
+        return Err(no_txn("it has trailing bytes".to_owned()));
     }
-    // A number also has longer encodings, which are never written.
+    // A varint also has longer encodings, which are never written.
     if postcard::experimental::serialized_size(&txn) != Ok(entry.payload.len()) {
-        return Err(no_txn("it is not in the form in which it is written".to_owned()));
+        return Err(no_txn("its encoding is not canonical".to_owned()));
     }
     if u64::try_from(txn.zxid) != Ok(zxid) {
-        return Err(no_txn(format!("it says that its zxid is {:#x}", txn.zxid)));
+        return Err(no_txn(format!("it contains the zxid {:#x}", txn.zxid)));
     }
     Ok(txn)
 }

@@ -32,7 +32,7 @@ const NAME: &str = "quorumkv-keeper ";
 /// The version of the directory's layout.
 pub(super) const VERSION: u32 = 2;
 
-/// The version before, which is [converted](super::convert).
+/// The previous version, which is [converted](super::convert).
 pub(super) const SINGLE: u32 = 1;
 
 /// A data directory that this process has locked.
@@ -47,7 +47,7 @@ impl DataDirectory {
     /// Locks the directory. Creates it if it is absent or empty.
     pub(super) fn open(path: &Path, faults: &Faults) -> Result<Self, DirectoryError> {
         faults.create_directory(path).map_err(io_error("create", path))?;
-        let (directory, version) = LockedDir::open(path, &LAYOUT, is_known)?;
+        let (directory, version) = LockedDir::open(path, &LAYOUT, parse_format)?;
         if version.is_none() {
             write_format(path, faults)?;
         }
@@ -75,21 +75,21 @@ impl DataDirectory {
         self.path().join(SNAPSHOTS)
     }
 
-    /// Where the folder is made that takes the place of this one.
-    pub(super) fn successor(&self, folder: &str) -> PathBuf {
+    /// The staging folder that will replace this one.
+    pub(super) fn staging(&self, folder: &str) -> PathBuf {
         self.path().join(format!("{folder}.new"))
     }
 
-    /// The new folders are complete, and count from now on.
+    /// Commits the staging folders.
     pub(super) fn converted(&self, faults: &Faults) -> Result<(), DirectoryError> {
         write_format(self.path(), faults)?;
         self.replace(faults)
     }
 
-    /// Puts new folders in the places of the old ones.
+    /// Replaces the old folders with the staging folders.
     fn replace(&self, faults: &Faults) -> Result<(), DirectoryError> {
         for folder in [SNAPSHOTS, LOG] {
-            let (new, old) = (self.successor(folder), self.path().join(folder));
+            let (new, old) = (self.staging(folder), self.path().join(folder));
             if new.exists() {
                 if old.exists() {
                     move_others(&old, &new, is_data_file).map_err(io_error("replace", &old))?;
@@ -107,20 +107,20 @@ fn is_data_file(name: &str) -> bool {
     quorumkv_wal::is_segment(name) || quorumkv_wal::is_spare(name) || snapshot::is_own(name)
 }
 
-/// The version in the content of the file `format`. The error says what is wrong with it.
-pub(super) fn is_known(bytes: &[u8]) -> Result<u32, String> {
+/// Parses the version in the file `format`.
+pub(super) fn parse_format(bytes: &[u8]) -> Result<u32, String> {
     let text = String::from_utf8_lossy(bytes);
     let text = text.trim_end();
     match text.strip_prefix(NAME).map(str::parse) {
         Some(Ok(version @ (SINGLE | VERSION))) if text == format!("{NAME}{version}") => Ok(version),
         Some(Ok::<u32, _>(version)) if version > VERSION => {
-            Err(format!("its version is {version}, and this keeper knows {SINGLE} and {VERSION}"))
+            Err(format!("its version is {version}, but this keeper supports {SINGLE} and {VERSION}"))
         }
         Some(_) | None => Err("it is damaged".to_owned()),
     }
 }
 
-/// Writes the file under another name first, so that a crash leaves all of it or nothing.
+/// Writes the file atomically, by renaming a temporary one.
 fn write_format(directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
     let (path, new) = (directory.join("format"), directory.join("format.new"));
     let write = || -> io::Result<()> {

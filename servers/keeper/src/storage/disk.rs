@@ -1,5 +1,4 @@
-//! The file operations besides those of the log, with injected faults for tests; and the free space of the
-//! disk.
+//! File operations outside the log, with fault injection for tests; and the disk's free space.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorumkv_wal::{FaultHook, Operation};
 
-/// Faults of the disk; for tests.
+/// Injected disk faults, for tests.
 #[derive(Clone, Default)]
 pub struct Faults {
     /// Called before every operation that changes the disk. If it returns an error, the operation fails with
@@ -62,7 +61,7 @@ impl Faults {
         self.sync_directory(parent(path))
     }
 
-    /// Makes the names in a directory durable.
+    /// Makes the entries of a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         self.attempt(Operation::SyncDirectory, path)?;
         File::open(path)?.sync_all()

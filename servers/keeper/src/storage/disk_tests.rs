@@ -1,4 +1,4 @@
-//! The disk: the order of syncs, unreadable files, and a lack of room.
+//! The disk: the order of syncs, unreadable files, and a lack of free space.
 
 use std::fs;
 use std::io;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_wal::Operation;
 
-use super::recover::at;
+use super::recover::entry_at;
 use super::tests::{Server, open, open_with, refused, small, snapshot_file, snapshots};
 use super::{Faults, OpenError, Options, snapshot};
 use crate::state::State;
@@ -19,14 +19,14 @@ use crate::txn::{Change, Txn};
 
 /// The operations on the disk, without those on the log's own files.
 #[derive(Clone, Default)]
-struct Story(Arc<Mutex<Vec<(Operation, PathBuf)>>>);
+struct Recorder(Arc<Mutex<Vec<(Operation, PathBuf)>>>);
 
-impl Story {
+impl Recorder {
     fn options(&self) -> Options {
-        let story = self.clone();
+        let recorder = self.clone();
         let hook = move |operation, path: &Path| {
             if !path.components().any(|part| part.as_os_str() == "log") {
-                story.0.lock().expect("nobody panics").push((operation, path.to_owned()));
+                recorder.0.lock().expect("the lock is not poisoned").push((operation, path.to_owned()));
             }
             Ok(())
         };
@@ -35,16 +35,16 @@ impl Story {
 
     /// The operations since the last call.
     fn take(&self) -> Vec<(Operation, PathBuf)> {
-        std::mem::take(&mut *self.0.lock().expect("nobody panics"))
+        std::mem::take(&mut *self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
 #[test]
-fn the_names_of_all_new_directories_are_durable() {
+fn the_entries_of_all_new_directories_are_durable() {
     let dir = tempfile::tempdir().expect("a directory");
-    let story = Story::default();
+    let recorder = Recorder::default();
     let data = dir.path().join("some").join("where");
-    drop(open_with(&data, story.options()).expect("opened"));
+    drop(open_with(&data, recorder.options()).expect("opened"));
     let synced = |path: &Path| (Operation::SyncDirectory, path.to_owned());
     let (new, identity) = (data.join("format.new"), data.join("node.json.new"));
     let expected = [
@@ -63,18 +63,18 @@ fn the_names_of_all_new_directories_are_durable() {
         // and with that of the log.
         synced(&data),
     ];
-    assert_eq!(story.take(), expected);
-    drop(open_with(&data, story.options()).expect("opened"));
-    assert_eq!(story.take(), [], "everything was there");
+    assert_eq!(recorder.take(), expected);
+    drop(open_with(&data, recorder.options()).expect("opened"));
+    assert_eq!(recorder.take(), [], "everything was there");
 }
 
 #[test]
-fn a_snapshot_gets_its_name_when_it_is_on_disk() {
+fn a_snapshot_is_renamed_after_it_is_synced() {
     let dir = tempfile::tempdir().expect("a directory");
-    let story = Story::default();
-    let mut server = open_with(dir.path(), story.options()).expect("opened");
+    let recorder = Recorder::default();
+    let mut server = open_with(dir.path(), recorder.options()).expect("opened");
     server.write_to(10);
-    story.take();
+    recorder.take();
     server.snapshot();
     let (at, new) =
         (dir.path().join("snapshots"), snapshot_file(&dir, 10).with_extension("000000000000000a.new"));
@@ -84,15 +84,15 @@ fn a_snapshot_gets_its_name_when_it_is_on_disk() {
         (Operation::Rename, new),
         (Operation::SyncDirectory, at),
     ];
-    assert_eq!(story.take(), expected);
+    assert_eq!(recorder.take(), expected);
 }
 
 #[test]
-fn a_snapshot_whose_name_cannot_be_made_durable_does_not_count() {
+fn a_snapshot_whose_rename_is_not_durable_does_not_count() {
     let dir = tempfile::tempdir().expect("a directory");
     let hook = |operation, path: &Path| {
         let fails = operation == Operation::SyncDirectory && path.ends_with("snapshots");
-        if fails { Err(io::Error::other("out of order")) } else { Ok(()) }
+        if fails { Err(io::Error::other("injected failure")) } else { Ok(()) }
     };
     let faults = Faults { hook: Some(Arc::new(hook)), ..Faults::default() };
     let mut server = open_with(dir.path(), Options { faults, ..small() }).expect("opened");
@@ -112,14 +112,14 @@ fn a_damaged_snapshot_is_set_aside_durably() {
     drop(server);
     let newest = snapshot_file(&dir, 10);
     fs::write(&newest, "").expect("written");
-    let story = Story::default();
-    open_with(dir.path(), story.options()).expect("opened").assert_holds(10);
+    let recorder = Recorder::default();
+    open_with(dir.path(), recorder.options()).expect("opened").assert_holds(10);
     let expected = [(Operation::Rename, newest), (Operation::SyncDirectory, dir.path().join("snapshots"))];
-    assert_eq!(story.take(), expected);
+    assert_eq!(recorder.take(), expected);
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_read_refuses_the_start_and_is_left_alone() {
+fn an_unreadable_snapshot_prevents_the_start_and_is_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     for zxid in [100, 200] {
@@ -140,7 +140,7 @@ fn a_snapshot_that_cannot_be_read_refuses_the_start_and_is_left_alone() {
     );
     assert!(!text.contains('\n') && text.contains("move the file away"), "{text}");
     assert_eq!(snapshots(&dir), [100, 200].map(|zxid: i64| format!("snapshot.{zxid:016x}")));
-    // It passes.
+    // The error is transient.
     fs::remove_dir(&newest).expect("removed");
     fs::rename(&elsewhere, &newest).expect("moved");
     open(dir.path()).assert_holds(200);
@@ -149,7 +149,7 @@ fn a_snapshot_that_cannot_be_read_refuses_the_start_and_is_left_alone() {
     open(dir.path()).assert_holds(200);
 }
 
-/// Storage on a disk with so many bytes free.
+/// Storage on a disk with this many free bytes.
 fn on_disk(dir: &Path, free: u64) -> (Server, Arc<AtomicU64>) {
     let free = Arc::new(AtomicU64::new(free));
     let faults = Faults { free_bytes: Some(Arc::clone(&free)), ..Faults::default() };
@@ -177,21 +177,21 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 #[test]
-fn a_disk_that_is_nearly_full_is_noticed_and_so_is_room() {
+fn low_and_recovered_free_space_are_detected() {
     let dir = tempfile::tempdir().expect("a directory");
     let (server, free) = on_disk(dir.path(), 1 << 20);
     assert!(!server.storage.is_nearly_full());
     free.store((1 << 20) - 1, Ordering::Relaxed);
     wait_until("it fills up", || server.storage.is_nearly_full());
     free.store(1 << 20, Ordering::Relaxed);
-    wait_until("there is room again", || !server.storage.is_nearly_full());
+    wait_until("there is free space again", || !server.storage.is_nearly_full());
     drop(server);
     let (server, _) = on_disk(dir.path(), 0);
     assert!(server.storage.is_nearly_full(), "from the first moment");
 }
 
 #[test]
-fn a_snapshot_leaves_room_for_the_log() {
+fn a_snapshot_leaves_free_space_for_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut server, free) = on_disk(dir.path(), 512 << 10);
     server.write_to(10);
@@ -205,7 +205,7 @@ fn a_snapshot_leaves_room_for_the_log() {
 }
 
 #[test]
-fn a_long_snapshot_is_given_up_before_it_is_whole() {
+fn a_long_snapshot_is_aborted_when_the_disk_fills_up() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut tree = Tree::new();
     let data = bytes::Bytes::from(vec![b'x'; 1 << 20]);
@@ -230,31 +230,31 @@ fn a_long_snapshot_is_given_up_before_it_is_whole() {
     };
     let faults = Faults { hook: Some(Arc::new(hook)), free_bytes: Some(free) };
     let state = State { tree, ..State::first(Configuration::UNKNOWN) };
-    let error = snapshot::write(dir.path(), &state, &faults, 10).expect_err("given up").to_string();
+    let error = snapshot::write(dir.path(), &state, &faults, 10).expect_err("the snapshot is aborted").to_string();
     assert!(error.contains("the disk is nearly full"), "{error}");
     assert_eq!(syncs.load(Ordering::Relaxed), 2, "40 MB are five parts");
     assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 0);
 }
 
 #[test]
-fn without_room_snapshots_are_made_for_what_they_free_and_not_for_nothing() {
+fn on_a_full_disk_snapshots_are_taken_only_to_reclaim_space() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut server, free) = on_disk(dir.path(), 600 << 10);
     let snapshot = |server: &mut Server| {
         server.storage.maybe_snapshot(&server.state);
         let freed = server.storage.snapshots.wait();
-        freed.into_iter().for_each(|version| _ = server.storage.log.trim(at(version), None, None));
+        freed.into_iter().for_each(|version| _ = server.storage.log.trim(entry_at(version), None, None));
         snapshots(&dir).len()
     };
     server.write_to(1000);
     assert_eq!(snapshot(&mut server), 0, "the log holds little that is not needed");
     server.delete_to(1990);
-    // There must be room for it.
+    // The snapshot must fit.
     free.store(512 << 10, Ordering::Relaxed);
-    wait_until("it is looked at", || server.storage.room.shortage() == Some(512 << 10));
+    wait_until("the disk is checked", || server.storage.space.shortage() == Some(512 << 10));
     assert_eq!(snapshot(&mut server), 0);
     free.store(600 << 10, Ordering::Relaxed);
-    wait_until("it is looked at", || server.storage.room.shortage() == Some(600 << 10));
+    wait_until("the disk is checked", || server.storage.space.shortage() == Some(600 << 10));
     // A failed snapshot is tried again.
     let at = dir.path().join("snapshots");
     fs::remove_dir(&at).expect("removed");
@@ -272,7 +272,7 @@ fn without_room_snapshots_are_made_for_what_they_free_and_not_for_nothing() {
     for zxid in 1993..1999 {
         server.delete_to(zxid);
         assert_eq!(snapshot(&mut server), 2);
-        assert_eq!(server.storage.snapshots.kept()[1].version, 1992, "there is nothing to be freed");
+        assert_eq!(server.storage.snapshots.retained()[1].version, 1992, "there is nothing to be freed");
     }
     drop(server);
     let server = open(dir.path());

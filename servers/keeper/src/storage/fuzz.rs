@@ -1,4 +1,4 @@
-//! Arbitrary bytes in place of transactions and snapshots.
+//! Fuzzes the decoding of transactions and snapshots.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_wal as wal;
 
-use super::directory::is_known;
+use super::directory::parse_format;
 use super::{SnapshotError, convert, snapshot};
 use crate::fuzz::texts;
 use crate::state::State;
@@ -45,7 +45,7 @@ fn written(txn: &Txn) -> Vec<u8> {
     postcard::to_allocvec(txn).expect("it encodes")
 }
 
-/// A decoded transaction is in the one form in which it is written, and its memory is bounded.
+/// A decoded transaction is canonically encoded, and its memory is bounded.
 #[test]
 fn txn() {
     let sample = |change| written(&Txn { zxid: ZXID, session: -2, time_ms: 300, change });
@@ -55,22 +55,22 @@ fn txn() {
         let entry = wal::Entry { mark, payload: Bytes::copy_from_slice(&case.bytes) };
         let (decoded, taken) = peak_of(|| convert::decode(&entry));
         let bound = 64 * case.bytes.len() + (4 << 20);
-        assert!(taken <= bound, "{} bytes took {taken}", case.bytes.len());
+        assert!(taken <= bound, "{} bytes allocated {taken}", case.bytes.len());
         if let Ok(txn) = decoded {
-            assert_eq!(written(&txn), case.bytes, "accepted a form that is not written");
+            assert_eq!(written(&txn), case.bytes, "accepted a non-canonical encoding");
             assert_eq!(txn.zxid, ZXID);
         }
     });
 }
 
-/// With an odd flavour length and checksum are made right after the damage.
+/// With an odd flavour, the length and checksum are repaired after the damage.
 #[test]
 fn snapshot_file() {
     let file = |format: u32, state: &State| {
-        let place = postcard::to_allocvec(&(state.applied, &state.members)).expect("it encodes");
-        let length = u32::try_from(place.len()).expect("it is short").to_be_bytes();
-        let place = if format == 1 { Vec::new() } else { [&length[..], &place].concat() };
-        let body = [place, encoded(&state.tree)].concat();
+        let position = postcard::to_allocvec(&(state.applied, &state.members)).expect("it encodes");
+        let length = u32::try_from(position.len()).expect("it is short").to_be_bytes();
+        let position = if format == 1 { Vec::new() } else { [&length[..], &position].concat() };
+        let body = [position, encoded(&state.tree)].concat();
         let version = state.applied.version.get().to_be_bytes();
         let mut bytes = [&b"qkvksnap"[..], &format.to_be_bytes(), &version, &body].concat();
         bytes.extend((body.len() as u64).to_be_bytes());
@@ -98,11 +98,11 @@ fn snapshot_file() {
         let length = bytes.len() as u64;
         let (decoded, taken) =
             peak_of(|| snapshot::decode(Path::new("s"), version, length, || Ok(&bytes[..])));
-        assert!(taken <= 256 * bytes.len() + (1 << 20), "{} bytes took {taken}", bytes.len());
+        assert!(taken <= 256 * bytes.len() + (1 << 20), "{} bytes allocated {taken}", bytes.len());
         match decoded {
             Ok(state) => {
                 let format = u32::from(bytes[11]);
-                assert_eq!(file(format, &state), *bytes, "accepted a form that is not written");
+                assert_eq!(file(format, &state), *bytes, "accepted a non-canonical encoding");
             }
             Err(SnapshotError::Damaged { .. } | SnapshotError::Format { .. }) => {}
             Err(error @ SnapshotError::Io { .. }) => panic!("memory can be read: {error}"),
@@ -115,7 +115,7 @@ fn format_file() {
     fuzz!(
         texts(&["quorumkv-keeper 1\n", "quorumkv-keeper 2\n", "quorumkv-keeper 4294967295"]),
         |case: &mut Case| {
-            if let Ok(version) = is_known(&case.bytes) {
+            if let Ok(version) = parse_format(&case.bytes) {
                 let text = std::str::from_utf8(&case.bytes).expect("it is text");
                 assert_eq!(text.trim_end(), format!("quorumkv-keeper {version}"));
             }

@@ -1,4 +1,4 @@
-//! `node.json`: the identity of this server, and of its ensemble.
+//! The identity of a server and of its ensemble, as stored in `node.json`.
 
 use std::fmt::Display;
 use std::fs;
@@ -16,87 +16,88 @@ use super::disk::Faults;
 
 const NAME: &str = "node.json";
 
-/// The bits of an identity that are random. The server's number stands above them.
+/// The random bits of a node id. The server's slot is above them.
 const RANDOM_BITS: u32 = 56;
 
-/// Where a server is that nobody was told of: it is alone.
-const NOWHERE: &str = "localhost:0";
+/// The placeholder address of a standalone server.
+const NO_ADDRESS: &str = "localhost:0";
 
-/// The identity of a server. A data directory that is lost means a new identity, because promises and votes
-/// are lost with it.
+/// The identity of a server. A lost data directory means a new identity, because promises and votes are lost
+/// with it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// The highest byte is the server's number, so that it orders servers as the operator has numbered them.
+    /// The node id. Its highest byte is the slot, so that ids sort as the operator has numbered the servers.
     #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
     pub node: NodeId,
-    /// The ensemble, once this server has been told of one.
+    /// The ensemble, once this server has learned of one.
     #[serde(default)]
     pub ensemble: Option<Ensemble>,
-    /// Whether it takes part in it: from then on the members are those of the log.
+    /// Whether it participates in the ensemble. From then on, the log determines the members.
     #[serde(default)]
     pub has_begun: bool,
-    /// Whether it has voted with others since: then its log has to be there.
+    /// Whether it may have voted with others since, in which case its log must exist.
     #[serde(default)]
     pub has_log: bool,
 }
 
-/// An ensemble, and its first members.
+/// An ensemble, and its initial members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ensemble {
-    /// Its identity.
+    /// The cluster id.
     #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
     pub id: ClusterId,
-    /// Its first members, this server among them. If it came later, the others that it was told of.
-    pub members: Vec<First>,
+    /// Its initial members, including this server. For a server that joined later, the others that it learned
+    /// of.
+    pub members: Vec<InitialMember>,
 }
 
-/// One of the first members.
+/// An initial member of an ensemble.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct First {
-    /// Its identity.
+pub struct InitialMember {
+    /// Its node id.
     #[serde(serialize_with = "as_text", deserialize_with = "from_text")]
     pub node: NodeId,
-    /// Where other servers reach it.
+    /// Its peer address.
     pub address: String,
 }
 
 impl Ensemble {
-    /// The members as the log has them.
+    /// The initial configuration of the log.
     #[must_use]
     pub fn configuration(&self) -> Configuration {
-        let member = |first: &First| Member { node: first.node, address: first.address.clone() };
+        let member = |first: &InitialMember| Member { node: first.node, address: first.address.clone() };
         Configuration::first(self.members.iter().map(member).collect())
     }
 }
 
 impl Identity {
-    /// A new one for the server with this number. Without others it is an ensemble by itself.
+    /// Generates an identity for the server in this slot. A standalone server is an ensemble by itself.
     #[must_use]
-    pub fn new(server: u8, is_alone: bool) -> Self {
+    pub fn new(server: u8, is_standalone: bool) -> Self {
         let random = rand::random::<u64>() >> (u64::BITS - RANDOM_BITS);
         let node = NodeId::new((u64::from(server) << RANDOM_BITS) | random);
-        let members = vec![First { node, address: NOWHERE.to_owned() }];
-        let ensemble = is_alone.then(|| Ensemble { id: ClusterId::new(rand::random()), members });
-        Self { node, ensemble, has_begun: is_alone, has_log: false }
+        let members = vec![InitialMember { node, address: NO_ADDRESS.to_owned() }];
+        let ensemble = is_standalone.then(|| Ensemble { id: ClusterId::new(rand::random()), members });
+        Self { node, ensemble, has_begun: is_standalone, has_log: false }
     }
 
-    /// Whether the directory is that of a server that was without others at first.
+    /// Whether this server started standalone.
     #[must_use]
     pub fn is_single(&self) -> bool {
         let first = self.ensemble.as_ref().map(|ensemble| ensemble.members.as_slice());
         self.has_begun && matches!(first, Some([first]) if first.node == self.node)
     }
 
-    /// The number that the operator gave the server with this identity.
+    /// The slot in a node id.
     #[must_use]
     pub const fn server_of(node: NodeId) -> u64 {
         node.get() >> RANDOM_BITS
     }
 
-    /// Reads that of a directory, if it has one.
+    /// Reads the identity of a directory, if it has one.
     pub(super) fn read(directory: &Path) -> Result<Option<Self>, DirectoryError> {
         let path = directory.join(NAME);
         let text = match fs::read(&path) {
@@ -108,7 +109,7 @@ impl Identity {
         serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
-    /// Writes it under another name first, so that a crash leaves the one before or this.
+    /// Writes the identity atomically, by renaming a temporary file.
     pub(super) fn write(&self, directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
         let (path, new) = (directory.join(NAME), directory.join("node.json.new"));
         let text = serde_json::to_string_pretty(self).expect("it is text");

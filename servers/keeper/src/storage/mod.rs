@@ -3,16 +3,15 @@
 //! | Path | Holds |
 //! |---|---|
 //! | `LOCK` | locked while a server runs |
-//! | `format` | that this is a keeper's directory, and the version of its layout |
-//! | `node.json` | who this server is, and which ensemble it belongs to |
+//! | `format` | the marker of a keeper's directory, and the version of its layout |
+//! | `node.json` | the identity of this server and of its ensemble |
 //! | `log/` | the log of the replica |
-//! | `snapshots/snapshot.<version>` | the state as it was right after that entry |
+//! | `snapshots/snapshot.<version>` | the state right after that entry |
 //!
-//! A snapshot is exact, because it is made from a copy of the state that nobody changes. The two newest ones
-//! are kept, and the log from the older one on. So a damaged newest snapshot costs nothing but time.
+//! A snapshot is exact, because it is taken from an immutable copy of the state. The two newest are retained,
+//! with the log from the older one on. So a damaged newest snapshot costs only time.
 //!
-//! After a failed write or sync, nothing is tried again, and nothing more becomes durable. The server has to
-//! end.
+//! A failed write or sync is never retried: nothing more becomes durable, and the server has to exit.
 
 mod convert;
 mod directory;
@@ -21,8 +20,8 @@ mod disk;
 mod fuzz;
 mod identity;
 mod recover;
-mod rescue;
-mod room;
+mod force_new_ensemble;
+mod space_monitor;
 mod snapshot;
 mod snapshots;
 mod transfer;
@@ -40,28 +39,28 @@ use thiserror::Error;
 pub use self::directory::DirectoryError;
 use self::directory::{DataDirectory, SINGLE};
 pub use self::disk::Faults;
-pub use self::identity::{Ensemble, First, Identity};
-use self::recover::{Found, at};
-pub use self::rescue::open_rescued_epoch;
-use self::room::Room;
-pub use self::snapshot::{Kept, SnapshotError};
+pub use self::identity::{Ensemble, InitialMember, Identity};
+use self::recover::{Recovery, entry_at};
+pub use self::force_new_ensemble::open_rescued_epoch;
+use self::space_monitor::SpaceMonitor;
+pub use self::snapshot::{SnapshotMeta, SnapshotError};
 use self::snapshots::Snapshots;
-pub use self::transfer::{Incoming, Source};
+pub use self::transfer::{SnapshotReceiver, SnapshotSource};
 use crate::state::State;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
 /// Settings of snapshots and log.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Make a snapshot after this many transactions. Default 100,000.
+    /// Take a snapshot after this many transactions. Default 100,000.
     pub snapshot_txns: u64,
-    /// Make a snapshot after this many bytes of transactions. Default 64 MiB.
+    /// Take a snapshot after this many bytes of transactions. Default 64 MiB.
     pub snapshot_bytes: u64,
-    /// The size of one file of the log in bytes. Two are allocated at the start. The largest transaction must
-    /// fit into one. Default 16 MiB.
+    /// The size of a log segment in bytes. Two are allocated at startup. The largest transaction must fit
+    /// into one. Default 16 MiB.
     pub segment_bytes: u64,
-    /// If the log's disk has fewer free bytes than this, [`Storage::is_nearly_full`]. They must have room for
-    /// all accepted requests, and for those that are accepted on a full disk. Default 128 MiB.
+    /// The free space below which the disk [is nearly full](Storage::is_nearly_full). It must suffice for all
+    /// requests in flight, and for those that are accepted on a full disk. Default 128 MiB.
     pub min_free_bytes: u64,
     /// Injects faults; for tests. Default none.
     pub faults: Faults,
@@ -94,10 +93,10 @@ pub enum OpenError {
     /// The log cannot be used.
     #[error("the log cannot be used: {}", chain(.0))]
     Replica(OpenLogError),
-    /// A directory of an earlier version cannot be converted. It is as it was.
-    #[error("the data directory cannot be converted to its new format, and is as it was: {0}")]
+    /// A directory of an earlier version cannot be converted. It is unchanged.
+    #[error("cannot convert the data directory to its new format; it is unchanged: {0}")]
     Convert(String),
-    /// A rescue cannot be made. Both directories are as they were.
+    /// A rescue is impossible. Both directories are unchanged.
     #[error("--rescue: {0}")]
     Rescue(String),
     /// An undamaged record is not a transaction.
@@ -126,17 +125,16 @@ pub enum OpenError {
     Snapshot(SnapshotError),
     /// The newest snapshot cannot be read now, but may be undamaged.
     #[error(
-        "{0}; if that goes on, move the file away: the snapshot before it and the log may have the same data"
+        "{0}; if this persists, move the file away: the previous snapshot and the log may hold the same data"
     )]
     Unreadable(SnapshotError),
     /// A background thread could not be started.
-    #[error("cannot start a thread of the storage: {0}")]
+    #[error("cannot start a storage thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
 /// The advice if a part of the log is lost.
-const RESTORE: &str = "; nothing was changed: restore the data directory from a copy that is whole \
-                       (docs/keeperd/recovery.md#damage)";
+const RESTORE: &str = "; nothing was changed: restore the data directory from a complete copy (docs/keeperd/recovery.md#damage)";
 
 /// An error with its sources in one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
@@ -151,23 +149,23 @@ pub(crate) fn chain(error: &dyn std::error::Error) -> String {
 
 /// Writes the log and the snapshots.
 pub struct Storage {
-    log: LogWriter<Logged>,
+    log: LogWriter<LoggedTxn>,
     snapshots: Snapshots,
-    incoming: Incoming,
-    room: Room,
+    incoming: SnapshotReceiver,
+    space: SpaceMonitor,
     options: Options,
     on_failure: OnFailure,
-    // The last field, so that others can use the directory only when nothing is written any more.
+    // Dropped last, so that the lock is held until all writes have stopped.
     directory: DataDirectory,
 }
 
-/// The content of a directory.
+/// The data recovered from a directory.
 #[derive(Debug)]
 pub struct Opened {
-    /// The state: what is certainly committed of the log.
+    /// The state after the entries that are known to be committed.
     pub state: State,
     /// The rest of the log.
-    pub recovered: Recovered<Logged>,
+    pub recovered: Recovered<LoggedTxn>,
 }
 
 /// A data directory that this process has locked, before its log is opened.
@@ -180,18 +178,18 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory of the server with this number, and creates it if need be. A server that
-    /// `is_alone` is an ensemble by itself from then on.
+    /// Opens the directory of the server in this slot, creating it if necessary. A server that
+    /// `is_standalone` is an ensemble by itself from then on.
     ///
     /// # Errors
     /// See [`OpenError`]. Nothing is lost then.
-    pub fn open(dir: &Path, options: Options, server: u8, is_alone: bool) -> Result<Self, OpenError> {
+    pub fn open(dir: &Path, options: Options, server: u8, is_standalone: bool) -> Result<Self, OpenError> {
         let directory = DataDirectory::open(dir, &options.faults)?;
         let identity = match Identity::read(dir)? {
             Some(identity) => identity,
             None => {
-                // A directory of an earlier version has the data of a server that was alone.
-                let identity = Identity::new(server, is_alone || directory.version == SINGLE);
+                // A directory of an earlier version belongs to a standalone server.
+                let identity = Identity::new(server, is_standalone || directory.version == SINGLE);
                 identity.write(dir, &options.faults)?;
                 identity
             }
@@ -210,17 +208,17 @@ impl Directory {
         &self.identity
     }
 
-    /// The server was started with a list of servers. So it may vote with others from now on, and then its
-    /// log has to be there.
+    /// Records that the server was started with a server list. It may vote with others from now on, so its
+    /// log must exist at later starts.
     pub const fn expect_others(&mut self) {
         self.has_list = true;
     }
 
-    /// Remembers what this server has learned about its ensemble, durably. Blocks.
+    /// Persists what this server has learned about its ensemble. Blocks.
     ///
     /// # Errors
-    /// It cannot be written.
-    pub fn remember(&mut self, identity: Identity) -> Result<(), OpenError> {
+    /// The identity cannot be written.
+    pub fn persist_identity(&mut self, identity: Identity) -> Result<(), OpenError> {
         identity.write(self.directory.path(), &self.options.faults)?;
         self.identity = identity;
         Ok(())
@@ -237,15 +235,15 @@ impl Directory {
 impl Storage {
     /// Opens log and snapshots: loads the newest undamaged snapshot, and reads the log after it.
     ///
-    /// `on_durable` is called on the log's thread. `on_failure` is called at most once for the log and at
-    /// most once for the snapshots, with the problem, for people. From then on, nothing becomes durable, or
-    /// no snapshot is made, and the server should end.
+    /// `on_durable` is called on the log's thread. `on_failure` is called with a message, at most once for
+    /// the log and once for the snapshots. From then on, nothing becomes durable or no snapshot is taken, and
+    /// the server should exit.
     ///
     /// # Errors
-    /// See [`OpenError`]. Nothing is lost then, and nothing was changed except the torn end of the log.
+    /// See [`OpenError`]. Nothing is lost then, and nothing was changed except a torn tail of the log.
     pub fn open(
         directory: Directory,
-        routes: Arc<Routes<Logged>>,
+        routes: Arc<Routes<LoggedTxn>>,
         on_durable: impl FnMut(Option<PersistId>, Synced) + Send + 'static,
         on_failure: OnFailure,
     ) -> Result<(Self, Opened), OpenError> {
@@ -257,27 +255,27 @@ impl Storage {
         if has_list && !identity.has_log {
             Identity { has_log: true, ..identity }.write(directory.path(), &options.faults)?;
         }
-        let Found { state, recovered, log, snapshots, logged_bytes } = found;
+        let Recovery { state, recovered, log, snapshots, logged_bytes } = found;
         let snapshots =
             Snapshots::new(directory.snapshots(), snapshots, logged_bytes, Arc::clone(&on_failure));
-        let room = Room::watch(directory.log(), options.faults.clone(), options.min_free_bytes)?;
-        let incoming = Incoming::new(directory.snapshots(), options.faults.clone());
-        let storage = Self { log, snapshots, incoming, room, options, on_failure, directory };
+        let space = SpaceMonitor::watch(directory.log(), options.faults.clone(), options.min_free_bytes)?;
+        let incoming = SnapshotReceiver::new(directory.snapshots(), options.faults.clone());
+        let storage = Self { log, snapshots, incoming, space, options, on_failure, directory };
         Ok((storage, Opened { state, recovered }))
     }
 
-    /// Hands a batch to the log. Never waits: if the log's queue is full, it is kept until there is room. The
+    /// Hands a batch to the log. Never blocks: if the log's queue is full, the batch is buffered. The
     /// messages in `when_durable` are sent when the batch and all before it are on disk.
     pub fn submit(
         &mut self,
-        log: &[LogRecord<Logged>],
+        log: &[LogRecord<LoggedTxn>],
         persist: Option<PersistId>,
-        when_durable: Vec<Outgoing<Logged>>,
+        when_durable: Vec<Outgoing<LoggedTxn>>,
     ) {
         let bytes = log.iter().map(bytes_of).sum();
         self.log.submit(log, persist, when_durable);
         self.snapshots.logged(bytes);
-        self.room.take(bytes);
+        self.space.take(bytes);
     }
 
     /// Reads the log.
@@ -286,11 +284,11 @@ impl Storage {
         self.log.reader()
     }
 
-    /// Whether the disk is nearly full. The server should then accept no requests that add data. Requests
-    /// that remove data need room in the log as well, and a server that cannot write its log has to end.
+    /// Whether the disk is nearly full. The server should then refuse requests that add data: deletes need
+    /// log space too, and a server that cannot write its log has to exit.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
-        self.room.shortage().is_some()
+        self.space.shortage().is_some()
     }
 
     /// Whether the log keeps up. While it does not, no new requests should be accepted.
@@ -299,47 +297,47 @@ impl Storage {
         self.log.keeps_up()
     }
 
-    /// Begins a snapshot of the state if one is due, and trims the log when one is complete: returns the
-    /// entry before the first that is left. Never waits.
+    /// Starts a snapshot if one is due. When one has completed, trims the log and returns its new base. Never
+    /// blocks.
     pub fn maybe_snapshot(&mut self, state: &State) -> Option<EntryId> {
-        let dispensable = self.snapshots.collect();
-        self.snapshots.maybe_begin(state, &self.options, self.room.shortage());
-        Some(self.log.trim(at(dispensable?), None, None))
+        let trim_version = self.snapshots.collect();
+        self.snapshots.maybe_begin(state, &self.options, self.space.shortage());
+        Some(self.log.trim(entry_at(trim_version?), None, None))
     }
 
-    /// The newest snapshot, for another server. `None` if there is none, or it cannot be read.
+    /// The newest snapshot, for sending to a peer. `None` if there is none, or it cannot be read.
     #[must_use]
-    pub fn source(&self) -> Option<Source> {
-        let newest = self.snapshots.kept().last().filter(|kept| kept.applied != EntryId::ZERO)?;
-        Source::open(&self.directory.snapshots(), *newest).ok()
+    pub fn source(&self) -> Option<SnapshotSource> {
+        let newest = self.snapshots.retained().last().filter(|meta| meta.applied != EntryId::ZERO)?;
+        SnapshotSource::open(&self.directory.snapshots(), *newest).ok()
     }
 
-    /// Where another server's snapshot is received.
+    /// The receiver for a peer's snapshot.
     #[must_use]
-    pub fn incoming(&self) -> Incoming {
+    pub fn incoming(&self) -> SnapshotReceiver {
         self.incoming.clone()
     }
 
-    /// Nothing more can be done: the server should end.
+    /// Reports a fatal error, after which the server exits.
     pub fn fail(&self, reason: &str) {
         (self.on_failure)(reason);
     }
 
-    /// A snapshot of another server was put in place.
-    pub fn adopt(&mut self, kept: Kept) {
-        self.snapshots.adopt(kept);
+    /// Registers an installed snapshot of a peer.
+    pub fn adopt(&mut self, meta: SnapshotMeta) {
+        self.snapshots.adopt(meta);
     }
 
-    /// Writes and syncs all that was submitted, and waits for a snapshot that has begun. Blocks.
+    /// Writes and syncs all that was submitted, and waits for a running snapshot. Blocks.
     pub fn close(self) {
-        let Self { log, snapshots, room: _, options: _, on_failure: _, directory, incoming: _ } = self;
+        let Self { log, snapshots, space: _, options: _, on_failure: _, directory, incoming: _ } = self;
         log.close();
         drop(snapshots);
         drop(directory);
     }
 }
 
-fn bytes_of(record: &LogRecord<Logged>) -> u64 {
+fn bytes_of(record: &LogRecord<LoggedTxn>) -> u64 {
     match record {
         LogRecord::Entry(entry) => footprint(entry) as u64,
         LogRecord::Promise(_) | LogRecord::Base(_) => 0,
@@ -357,7 +355,7 @@ impl std::fmt::Debug for Storage {
 
 impl std::fmt::Debug for Snapshots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Snapshots").field("kept", &self.kept()).finish_non_exhaustive()
+        f.debug_struct("Snapshots").field("kept", &self.retained()).finish_non_exhaustive()
     }
 }
 

@@ -13,53 +13,53 @@ use quorumkv_wal as wal;
 
 use super::directory::DataDirectory;
 use super::disk::Faults;
-use super::snapshot::{self, Kept, SnapshotError};
+use super::snapshot::{self, SnapshotMeta, SnapshotError};
 use super::{OnFailure, OpenError, Options};
 use crate::state::State;
-use crate::txn::Logged;
+use crate::txn::LoggedTxn;
 
 /// The bytes of the log to read at once.
 const REPLAY_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 4 << 20 };
 
-/// The content of a directory.
-pub(super) struct Found {
+/// The result of a recovery.
+pub(super) struct Recovery {
     pub(super) state: State,
-    pub(super) recovered: Recovered<Logged>,
-    pub(super) log: LogWriter<Logged>,
+    pub(super) recovered: Recovered<LoggedTxn>,
+    pub(super) log: LogWriter<LoggedTxn>,
     /// Snapshots on disk that are not known to be damaged, oldest first.
-    pub(super) snapshots: Vec<Kept>,
+    pub(super) snapshots: Vec<SnapshotMeta>,
     /// The bytes of the log after the newest of them.
     pub(super) logged_bytes: u64,
 }
 
-/// Recovers the directory of the server `me`, of an ensemble that began with the members `first`. Whether it
-/// `has_log` says if one has to be there.
+/// Recovers the directory of the server `me`, whose ensemble had the initial members `first`. With `has_log`,
+/// a missing log is an error.
 pub(super) fn recover(
     directory: &DataDirectory,
     options: &Options,
     (me, first, has_log): (NodeId, Configuration, bool),
-    routes: Arc<Routes<Logged>>,
+    routes: Arc<Routes<LoggedTxn>>,
     on_durable: impl FnMut(Option<PersistId>, Synced) + Send + 'static,
     on_failure: OnFailure,
-) -> Result<Found, OpenError> {
+) -> Result<Recovery, OpenError> {
     let at = directory.snapshots();
     let mut snapshots = snapshot::list(&at).map_err(OpenError::Snapshot)?;
     let newest = snapshots.last().map_or(0, |newest| newest.version);
     let (found, damaged) = load_newest(&at, &mut snapshots)?;
     let mut state = found.unwrap_or_else(|| State::first(first));
     let snapshot = state.applied;
-    // The state of an ensemble may be ahead of this server's log. A single voter has applied only what was
+    // In an ensemble, the state may be ahead of this server's log. A single voter applies only what is
     // durable, so its log must have reached every snapshot, even one that can no longer be read.
-    let is_alone = state.is_alone(me);
-    let known_durable = if is_alone { newest } else { 0 };
-    let replayed = if is_alone { replay(&directory.log(), &mut state)? } else { 0 };
+    let is_standalone = state.is_standalone(me);
+    let known_durable = if is_standalone { newest } else { 0 };
+    let replayed = if is_standalone { replay(&directory.log(), &mut state)? } else { 0 };
     let log_options = LogOptions {
         must_exist: has_log,
         files: wal::Options {
             segment_bytes: options.segment_bytes,
             // Much less arrives during one sync, and the memory of a group is never freed.
             group_bytes: 1 << 20,
-            // The queued transactions must find room on a disk that is nearly full.
+            // The queued transactions must fit on a disk that is nearly full.
             queue_bytes: 16 << 20,
             faults: options.faults.hook.clone(),
             ..wal::Options::default()
@@ -92,19 +92,19 @@ pub(super) fn recover(
         zxid = format_args!("{:#x}", logged.unwrap_or_else(|| state.tree.last_zxid())),
         snapshot = %snapshot,
         replayed = state.applied.version.since(snapshot.version),
-        // Others have to say whether these are committed.
+        // Only the ensemble can confirm that these are committed.
         to_confirm = recovered.unapplied.len(),
         "recovered"
     );
     let waiting: u64 = recovered.unapplied.iter().map(|entry| entry.body.bytes().len() as u64).sum();
-    Ok(Found { state, recovered, log, snapshots, logged_bytes: replayed + waiting })
+    Ok(Recovery { state, recovered, log, snapshots, logged_bytes: replayed + waiting })
 }
 
 /// The state of the newest undamaged snapshot, if there is one. Damaged newer ones are removed from the list
 /// and returned.
 pub(super) fn load_newest(
     directory: &Path,
-    snapshots: &mut Vec<Kept>,
+    snapshots: &mut Vec<SnapshotMeta>,
 ) -> Result<(Option<State>, Vec<u64>), OpenError> {
     let mut damaged = Vec::new();
     while let Some(newest) = snapshots.last_mut() {
@@ -117,7 +117,7 @@ pub(super) fn load_newest(
             // This error says nothing about the content of the file.
             Err(error @ SnapshotError::Io { .. }) => return Err(OpenError::Unreadable(error)),
             Err(error @ SnapshotError::Damaged { .. }) => {
-                tracing::error!("{error}; going on with the snapshot before it and more of the log");
+                tracing::error!("{error}; falling back to the previous snapshot and replaying more of the log");
                 damaged.push(newest.version);
                 snapshots.pop();
             }
@@ -126,9 +126,8 @@ pub(super) fn load_newest(
     Ok((None, damaged))
 }
 
-/// Applies the entries that the log of the only voter has after the state, since all of them are committed.
-/// It stops where another voter joins: later entries may not be. Damage to the log is reported when it is
-/// opened.
+/// Applies the log of a sole voter, all of which is committed. Stops at a membership change, after which
+/// entries may not be. Damage to the log is reported when it is opened.
 fn replay(path: &Path, state: &mut State) -> Result<u64, OpenError> {
     let Ok(Some((reader, found))) = wal::Log::read_only(path) else { return Ok(0) };
     let reaches = reader.mark(state.applied.version.get()).map(entry_id) == Some(state.applied);
@@ -147,16 +146,16 @@ fn replay(path: &Path, state: &mut State) -> Result<u64, OpenError> {
     Ok(bytes)
 }
 
-pub(super) fn apply(state: &mut State, entry: &Entry<Logged>) {
+pub(super) fn apply(state: &mut State, entry: &Entry<LoggedTxn>) {
     if let Body::Write(logged) = &*entry.body {
         state.tree.apply(&logged.txn);
     }
     state.applied = entry.id;
 }
 
-fn describe(intact: Option<&Kept>, damaged: &[u64]) -> String {
+fn describe(intact: Option<&SnapshotMeta>, damaged: &[u64]) -> String {
     let mut text = match intact {
-        Some(kept) => format!("the newest undamaged snapshot is of version {:#x}", kept.version),
+        Some(meta) => format!("the newest undamaged snapshot is of version {:#x}", meta.version),
         None => "there is no undamaged snapshot".to_owned(),
     };
     if !damaged.is_empty() {
@@ -166,17 +165,17 @@ fn describe(intact: Option<&Kept>, damaged: &[u64]) -> String {
     text
 }
 
-/// Renames a damaged snapshot, so that it neither counts nor is removed. Somebody may want to examine it.
+/// Renames a damaged snapshot, so that it is ignored but remains available for inspection.
 fn set_aside(directory: &Path, version: u64, faults: &Faults) {
     let path = snapshot::path(directory, version);
     let aside = directory.join(format!("damaged.{version:016x}"));
     match faults.rename(&path, &aside) {
-        Ok(()) => tracing::warn!("the damaged snapshot is now {}", aside.display()),
+        Ok(()) => tracing::warn!("renamed the damaged snapshot to {}", aside.display()),
         Err(error) => tracing::warn!("cannot rename the damaged snapshot {}: {error}", path.display()),
     }
 }
 
-/// The place of a snapshot in the log, for what needs only its version.
-pub(super) const fn at(version: u64) -> EntryId {
+/// An entry id for callers that need only its version.
+pub(super) const fn entry_at(version: u64) -> EntryId {
     EntryId::new(EntryId::ZERO.epoch, Version::new(version))
 }

@@ -1,4 +1,4 @@
-//! The data of one server whose ensemble is lost, for a new ensemble that begins with it alone.
+//! `--rescue`: forces a new ensemble from the data of one survivor, after a permanent loss of quorum.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -24,21 +24,22 @@ const REPLAY_BYTES: u64 = 4 << 20;
 /// The zxid epochs that a rescue skips if the clock is wrong.
 const SKIPPED_EPOCHS: i64 = 1 << 16;
 
-/// The fewest that it skips otherwise. Until the clock has caught up with them, it cannot keep rescues apart.
+/// The minimum that it skips otherwise. Until the clock has caught up with them, it cannot distinguish
+/// rescues.
 const MIN_SKIPPED_EPOCHS: i64 = 64;
 
 /// How far the clock may be behind the last epoch and still be trusted: as far as a few rescues in a row skip.
 const MAX_CLOCK_LAG: i64 = 4 * MIN_SKIPPED_EPOCHS;
 
-/// The start of 2025, in seconds since 1970. Epochs taken from the clock count from here.
+/// The start of 2025, in seconds since the Unix epoch. Epochs taken from the clock count from here.
 const CLOCK_ORIGIN_S: i64 = 1_735_689_600;
 
 /// The highest epoch taken from the clock. A clock that is far ahead leaves half of all epochs unused.
 const MAX_CLOCK_EPOCH: i64 = 1 << 30;
 
 impl Directory {
-    /// Fills the empty directory `dir` with everything that the server of the directory `from` has, committed
-    /// or not. `from` stays as it is. Returns false if this was done before.
+    /// Fills the empty directory `dir` with all data of the directory `from`, committed or not. `from` is
+    /// unchanged. Returns false if this was done before.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -49,16 +50,16 @@ impl Directory {
         // A server that has only waited for the others has no data.
         if let Some(present) = Identity::read(dir)?.filter(|present| present.has_begun) {
             if !present.is_single() {
-                let problem = "has joined an ensemble: give an empty --data-dir";
+                let problem = "has joined an ensemble: --data-dir must be empty";
                 return Err(OpenError::Rescue(format!("{} {problem}", dir.display())));
             }
             tracing::warn!(
-                "--rescue is ignored: --data-dir has data already, as after an earlier rescue. Remove the flag, or the loss of this directory would bring back the old data"
+                "--rescue is ignored: --data-dir already has data, as after an earlier rescue. Remove the flag, or the loss of this directory would bring back the old data"
             );
             return Ok(false);
         }
         if !Identity::read(from)?.is_some_and(|lost| lost.has_begun) {
-            return Err(OpenError::Rescue(format!("{} has no data of a server", from.display())));
+            return Err(OpenError::Rescue(format!("{} has no server data", from.display())));
         }
         let old = DataDirectory::open(from, &options.faults)?;
         let mut snapshots = snapshot::list(&old.snapshots()).map_err(OpenError::Snapshot)?;
@@ -86,11 +87,11 @@ impl Directory {
         open_rescued_epoch(&mut state, i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX));
         let new = DataDirectory::open(dir, &options.faults)?;
         begin(&new, options, &state)?;
-        // Until this is written, it begins anew.
+        // The commit point: a rescue that is interrupted before it starts over.
         identity.write(dir, &options.faults)?;
         tracing::info!(
             from = %from.display(), zxid = format_args!("{zxid:#x}"),
-            "began an ensemble with the data of one server: start all others with empty directories, and remove --rescue before the next start"
+            "forced a new ensemble from the data of one server: start all others with empty directories, and remove --rescue before the next start"
         );
         Ok(true)
     }
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn zxids_skip_the_epochs_of_missed_elections_whatever_the_clock_says() {
+    fn zxids_skip_the_epochs_of_missed_elections_with_any_clock() {
         let epoch = |last: i64, time_ms| rescued((last << 32) + 5, time_ms).tree.last_zxid() >> 32;
         assert_eq!(epoch(3, NOW_MS), 50_000_000);
         assert_eq!(epoch(3, NOW_MS + 1000), 50_000_001, "a second rescue of the same directory");
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rescue_is_made_once_or_refused_but_never_skipped_for_an_empty_directory() {
+    fn a_rescue_runs_once_or_is_refused_but_is_never_skipped_for_an_empty_directory() {
         let (top, options) = (tempfile::tempdir().expect("a directory"), Options::default());
         let [old, waited, member] = ["old", "waited", "member"].map(|name| top.path().join(name));
         drop(Directory::open(&old, options.clone(), 1, true).expect("opened"));
@@ -149,7 +150,7 @@ mod tests {
         let mut joined = Directory::open(&member, options.clone(), 1, false).expect("opened");
         let ensemble = Identity::new(2, true).ensemble;
         joined
-            .remember(Identity { ensemble, has_begun: true, ..joined.identity().clone() })
+            .persist_identity(Identity { ensemble, has_begun: true, ..joined.identity().clone() })
             .expect("written");
         drop(joined);
         for (from, to) in [(&old, &old), (&old, &member), (&waited, &top.path().join("new"))] {

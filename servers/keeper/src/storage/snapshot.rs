@@ -1,9 +1,9 @@
-//! A snapshot: a file with the state as it was right after an entry of the log.
+//! The snapshot file: the state right after an entry of the log.
 //!
-//! Magic (8 bytes), format (u32), version of the entry (u64), the place (its length as u32, then the entry's
-//! id and the members in postcard), the tree, the length of place and tree in bytes (u64), and the CRC-32C of
-//! everything before (u32). Integers are big-endian. The whole file is checked before any of it is decoded.
-//! In format 1 there was no place, and the version was the zxid.
+//! Magic (8 bytes), format (u32), version of the entry (u64), the position (its length as u32, then the
+//! entry's id and the members in postcard), the tree, the length of position and tree in bytes (u64), and the
+//! CRC-32C of everything before (u32). Integers are big-endian. The whole file is verified before any of it
+//! is decoded. Format 1 has no position, and its version is the zxid.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -14,7 +14,7 @@ use quorumkv_protocol::membership::Configuration;
 use thiserror::Error;
 
 use super::disk::Faults;
-use super::recover::at;
+use super::recover::entry_at;
 use crate::state::State;
 use crate::tree::{DecodeError, Tree};
 
@@ -24,8 +24,8 @@ const FORMAT: u32 = 2;
 /// The format of directories of version 1.
 const SINGLE: u32 = 1;
 
-/// The longest place: as many members as there can be, with the longest addresses.
-const MAX_PLACE: u32 = 64 << 10;
+/// The maximum length of a position: the largest membership, with the longest addresses.
+const MAX_POSITION: u32 = 64 << 10;
 const HEADER: usize = 8 + 4 + 8;
 const TRAILER: usize = 8 + 4;
 
@@ -46,7 +46,7 @@ pub enum SnapshotError {
         reason: String,
     },
     /// It was written by another version of this software.
-    #[error("the snapshot {path} has the format {format}, and this keeper knows {FORMAT}")]
+    #[error("the snapshot {path} has format {format}, but this keeper supports {FORMAT}")]
     Format {
         /// The file.
         path: PathBuf,
@@ -72,7 +72,7 @@ fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Snap
 
 /// A snapshot on disk that is not known to be damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Kept {
+pub struct SnapshotMeta {
     /// The version of the last entry that it covers.
     pub version: u64,
     /// The entry with that version; [`EntryId::ZERO`] if the file was not read yet.
@@ -87,7 +87,7 @@ pub(super) fn path(directory: &Path, version: u64) -> PathBuf {
 }
 
 /// The snapshots in a directory, oldest first. Unfinished ones of an earlier process are removed.
-pub(super) fn list(directory: &Path) -> Result<Vec<Kept>, SnapshotError> {
+pub(super) fn list(directory: &Path) -> Result<Vec<SnapshotMeta>, SnapshotError> {
     let mut snapshots = Vec::new();
     for entry in fs::read_dir(directory).map_err(io_error("list", directory))? {
         let entry = entry.map_err(io_error("list", directory))?;
@@ -97,10 +97,10 @@ pub(super) fn list(directory: &Path) -> Result<Vec<Kept>, SnapshotError> {
             fs::remove_file(entry.path()).map_err(io_error("remove", &entry.path()))?;
         } else if let Some(version) = parse_version(name) {
             let bytes = entry.metadata().map_err(io_error("read", &entry.path()))?.len();
-            snapshots.push(Kept { version, applied: EntryId::ZERO, bytes });
+            snapshots.push(SnapshotMeta { version, applied: EntryId::ZERO, bytes });
         }
     }
-    snapshots.sort_unstable_by_key(|kept| kept.version);
+    snapshots.sort_unstable_by_key(|meta| meta.version);
     Ok(snapshots)
 }
 
@@ -119,27 +119,27 @@ fn parse_version(name: &str) -> Option<u64> {
     is_hex.then(|| u64::from_str_radix(hex, 16).ok()).flatten()
 }
 
-/// Writes a snapshot of the state, durably, and returns the size of the file. Gives up if fewer than `least`
-/// bytes of the disk would remain, which are for the log.
+/// Writes a snapshot of the state, durably. Aborts if fewer than `min_free` bytes would remain, which are
+/// reserved for the log.
 pub(super) fn write(
     directory: &Path,
     state: &State,
     faults: &Faults,
-    least: u64,
-) -> Result<Kept, SnapshotError> {
+    min_free: u64,
+) -> Result<SnapshotMeta, SnapshotError> {
     let version = state.applied.version.get();
     let path = path(directory, version);
     let new = path.with_extension(format!("{version:016x}.new"));
     let file = faults.create(&new).map_err(io_error("create", &new))?;
-    let syncing = Syncing { file, unsynced: 0, faults, path: &new, directory, least };
-    let mut out = Summed { inner: BufWriter::with_capacity(BUFFER, syncing), crc: 0, bytes: 0 };
-    let write = |out: &mut Summed<BufWriter<Syncing<'_>>>| {
+    let syncing = SyncingWriter { file, unsynced: 0, faults, path: &new, directory, min_free };
+    let mut out = ChecksumWriter { inner: BufWriter::with_capacity(BUFFER, syncing), crc: 0, bytes: 0 };
+    let write = |out: &mut ChecksumWriter<BufWriter<SyncingWriter<'_>>>| {
         out.write_all(&MAGIC)?;
         out.write_all(&FORMAT.to_be_bytes())?;
         out.write_all(&version.to_be_bytes())?;
-        let place = postcard::to_allocvec(&(state.applied, &state.members)).expect("it encodes");
-        out.write_all(&u32::try_from(place.len()).expect("members are few").to_be_bytes())?;
-        out.write_all(&place)?;
+        let position = postcard::to_allocvec(&(state.applied, &state.members)).expect("it encodes");
+        out.write_all(&u32::try_from(position.len()).expect("members are few").to_be_bytes())?;
+        out.write_all(&position)?;
         state.tree.encode(out)?;
         out.write_all(&(out.bytes - HEADER as u64).to_be_bytes())?;
         out.write_all(&out.crc.to_be_bytes())?;
@@ -151,7 +151,7 @@ pub(super) fn write(
         return Err(io_error("write", &new)(error));
     }
     faults.rename(&new, &path).map_err(io_error("rename", &new))?;
-    Ok(Kept { version, applied: state.applied, bytes: out.bytes })
+    Ok(SnapshotMeta { version, applied: state.applied, bytes: out.bytes })
 }
 
 /// Reads a snapshot.
@@ -176,7 +176,7 @@ pub(super) fn decode<R: Read>(
     let checked = check(&mut BufReader::with_capacity(buffer, open()?), &mut header, body);
     let intact = checked.map_err(io_error("read", path))?;
     if header[..8] != MAGIC {
-        return Err(damaged("it does not begin like a snapshot"));
+        return Err(damaged("its magic number is wrong"));
     }
     if !intact {
         return Err(damaged("its checksum is wrong"));
@@ -186,21 +186,21 @@ pub(super) fn decode<R: Read>(
         return Err(SnapshotError::Format { path: path.to_owned(), format });
     }
     if header[12..] != version.to_be_bytes() {
-        return Err(damaged("it is one of another entry"));
+        return Err(damaged("its header is of another entry"));
     }
     let mut input = BufReader::with_capacity(buffer, open()?);
     input.read_exact(&mut header).map_err(io_error("read", path))?;
     let mut input = input.take(body);
     let (applied, members) = if format == FORMAT {
-        match read_place(&mut input) {
-            Ok(Some(place)) => place,
+        match read_position(&mut input) {
+            Ok(Some(position)) => position,
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
                 return Err(io_error("read", path)(error));
             }
-            Ok(None) | Err(_) => return Err(damaged("it does not say where it stands")),
+            Ok(None) | Err(_) => return Err(damaged("its log position is malformed")),
         }
     } else {
-        (at(version), Configuration::UNKNOWN)
+        (entry_at(version), Configuration::UNKNOWN)
     };
     let tree = Tree::decode(&mut input).map_err(|error| match error {
         DecodeError::Io(source) if source.kind() != io::ErrorKind::UnexpectedEof => {
@@ -209,7 +209,7 @@ pub(super) fn decode<R: Read>(
         error => damaged(&error.to_string()),
     })?;
     if input.limit() > 0 {
-        return Err(damaged("something follows the tree"));
+        return Err(damaged("it has trailing bytes"));
     }
     let is_its_own = match format {
         SINGLE => u64::try_from(tree.last_zxid()) == Ok(version),
@@ -221,23 +221,23 @@ pub(super) fn decode<R: Read>(
     Ok(State { tree, applied, members })
 }
 
-/// Where a snapshot stands, if that is what the file has there.
-fn read_place(input: &mut impl Read) -> io::Result<Option<(EntryId, Configuration)>> {
+/// Reads a snapshot's log position and members. `None` if they are malformed.
+fn read_position(input: &mut impl Read) -> io::Result<Option<(EntryId, Configuration)>> {
     let mut length = [0; 4];
     input.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length);
-    if length > MAX_PLACE {
+    if length > MAX_POSITION {
         return Ok(None);
     }
-    let mut place = vec![0; length as usize];
-    input.read_exact(&mut place)?;
-    Ok(decode_place(&place))
+    let mut position = vec![0; length as usize];
+    input.read_exact(&mut position)?;
+    Ok(decode_position(&position))
 }
 
-fn decode_place(bytes: &[u8]) -> Option<(EntryId, Configuration)> {
-    // In the form of a message, which bounds what it may allocate.
-    let place: (EntryId, Configuration) = quorumkv_protocol::frame::decode(bytes).ok()?;
-    Some(place)
+fn decode_position(bytes: &[u8]) -> Option<(EntryId, Configuration)> {
+    // Decoded like a message, which bounds its allocations.
+    let position: (EntryId, Configuration) = quorumkv_protocol::frame::decode(bytes).ok()?;
+    Some(position)
 }
 
 /// Reads everything once, and checks length and checksum.
@@ -259,13 +259,13 @@ fn check(input: &mut impl Read, header: &mut [u8], body: u64) -> io::Result<bool
 }
 
 /// Computes the checksum of the written bytes.
-struct Summed<W> {
+struct ChecksumWriter<W> {
     inner: W,
     crc: u32,
     bytes: u64,
 }
 
-impl<W: Write> Write for Summed<W> {
+impl<W: Write> Write for ChecksumWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(bytes)?;
         self.crc = crc32c::crc32c_append(self.crc, &bytes[..written]);
@@ -278,17 +278,17 @@ impl<W: Write> Write for Summed<W> {
     }
 }
 
-/// Syncs the written bytes now and then.
-struct Syncing<'a> {
+/// Syncs the written bytes periodically.
+struct SyncingWriter<'a> {
     file: File,
     unsynced: u64,
     faults: &'a Faults,
     path: &'a Path,
     directory: &'a Path,
-    least: u64,
+    min_free: u64,
 }
 
-impl Write for Syncing<'_> {
+impl Write for SyncingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.unsynced += written as u64;
@@ -301,7 +301,7 @@ impl Write for Syncing<'_> {
     fn flush(&mut self) -> io::Result<()> {
         self.faults.sync(&self.file, self.path)?;
         self.unsynced = 0;
-        if self.faults.free(self.directory)? < self.least {
+        if self.faults.free(self.directory)? < self.min_free {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
         }
         Ok(())

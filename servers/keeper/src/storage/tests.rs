@@ -11,13 +11,13 @@ use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{LogRecord, PersistId};
 
-use super::recover::at;
+use super::recover::entry_at;
 use super::{Directory, DirectoryError, Faults, OpenError, Opened, Options, Storage, snapshot};
 use crate::state::State;
-use crate::txn::{Change, Logged, Owner, Txn};
+use crate::txn::{Change, LoggedTxn, Owner, Txn};
 use crate::wire::Acl;
 
-/// Storage with a state to which everything durable is applied, as in a server that is alone.
+/// Storage with a state to which everything durable is applied, as in a standalone server.
 pub(super) struct Server {
     pub(super) storage: Storage,
     pub(super) state: State,
@@ -80,10 +80,10 @@ fn create(zxid: i64) -> Arc<Txn> {
 }
 
 /// The entry of a transaction, whose version is the zxid.
-fn entry(txn: &Txn) -> Entry<Logged> {
+fn entry(txn: &Txn) -> Entry<LoggedTxn> {
     let version = Version::new(txn.zxid.unsigned_abs());
     let id = EntryId::new(Epoch::new(1, NodeId::new(9)), version);
-    Entry { id, body: Body::Write(Logged { txn: txn.clone(), asked: None }).into() }
+    Entry { id, body: Body::Write(LoggedTxn { txn: txn.clone(), origin: None }).into() }
 }
 
 impl Server {
@@ -114,20 +114,20 @@ impl Server {
         }
     }
 
-    /// Makes a snapshot, if that is possible, and trims.
+    /// Takes a snapshot, if possible, and trims.
     pub(super) fn try_snapshot(&mut self) {
         self.storage.snapshots.logged(1 << 40);
         let eager = Options { snapshot_txns: 1, ..self.storage.options.clone() };
         self.storage.snapshots.maybe_begin(&self.state, &eager, None);
-        if let Some(dispensable) = self.storage.snapshots.wait() {
-            self.storage.log.trim(at(dispensable), None, None);
+        if let Some(trim_version) = self.storage.snapshots.wait() {
+            self.storage.log.trim(entry_at(trim_version), None, None);
         }
     }
 
-    /// Makes a snapshot, and trims.
+    /// Takes a snapshot, and trims.
     pub(super) fn snapshot(&mut self) {
         self.try_snapshot();
-        assert_eq!(self.storage.snapshots.kept().last().map(|kept| kept.applied), Some(self.state.applied));
+        assert_eq!(self.storage.snapshots.retained().last().map(|meta| meta.applied), Some(self.state.applied));
     }
 
     pub(super) fn assert_holds(&self, zxid: i64) {
@@ -161,12 +161,12 @@ pub(super) fn flip_byte(path: &Path, at: usize) {
 }
 
 #[test]
-fn a_restart_brings_back_what_was_durable() {
+fn a_restart_recovers_all_durable_transactions() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.assert_holds(0);
     server.write_to(50);
-    // The process ends without a word.
+    // A crash.
     drop(server);
     let mut server = open(dir.path());
     server.assert_holds(50);
@@ -178,7 +178,7 @@ fn a_restart_brings_back_what_was_durable() {
 }
 
 #[test]
-fn however_many_transactions_follow_the_snapshot_all_are_replayed() {
+fn any_number_of_transactions_after_the_snapshot_is_replayed() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(10);
@@ -192,7 +192,7 @@ fn however_many_transactions_follow_the_snapshot_all_are_replayed() {
 }
 
 #[test]
-fn a_stop_in_good_order_writes_what_was_only_queued() {
+fn a_graceful_stop_writes_queued_transactions() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     for zxid in 1..=5_000 {
@@ -206,7 +206,7 @@ fn a_stop_in_good_order_writes_what_was_only_queued() {
 }
 
 #[test]
-fn the_two_newest_snapshots_are_kept_and_the_log_from_the_older_on() {
+fn two_snapshots_are_retained_with_the_log_from_the_older_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     for zxid in [100, 200, 300, 400] {
@@ -234,7 +234,7 @@ fn one_snapshot_alone_does_not_shorten_the_log() {
 }
 
 #[test]
-fn an_end_between_a_snapshot_and_its_trim_does_no_harm() {
+fn a_crash_between_a_snapshot_and_its_trim_is_harmless() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(150);
@@ -264,7 +264,7 @@ fn an_unfinished_snapshot_is_removed() {
 }
 
 #[test]
-fn a_damaged_newest_snapshot_costs_nothing_and_is_set_aside() {
+fn a_damaged_newest_snapshot_loses_nothing_and_is_set_aside() {
     for damage in ["flipped", "header", "trailer", "cut", "empty"] {
         let dir = tempfile::tempdir().expect("a directory");
         let mut server = open(dir.path());
@@ -294,7 +294,7 @@ fn a_damaged_newest_snapshot_costs_nothing_and_is_set_aside() {
 }
 
 #[test]
-fn a_gap_between_snapshot_and_log_is_named() {
+fn a_gap_between_snapshot_and_log_is_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     for zxid in [300, 600, 900] {
@@ -309,12 +309,12 @@ fn a_gap_between_snapshot_and_log_is_named() {
     let error = refused(dir.path()).to_string();
     assert!(error.contains("there is no undamaged snapshot (damaged: 0x384, 0x258)"), "{error}");
     assert!(error.contains(&format!("begins at {first:#x}")), "{error}");
-    // Nothing was renamed: people are to see it as it was.
+    // Nothing was renamed, so that the operator can inspect the directory.
     assert_eq!(snapshots(&dir), [600, 900].map(|zxid: i64| format!("snapshot.{zxid:016x}")));
 }
 
 #[test]
-fn a_damaged_snapshot_still_tells_how_far_the_log_had_reached() {
+fn a_damaged_snapshot_still_proves_how_far_the_log_had_reached() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(50);
@@ -323,7 +323,7 @@ fn a_damaged_snapshot_still_tells_how_far_the_log_had_reached() {
     let bytes = fs::read(snapshot_file(&dir, 50)).expect("read");
     flip_byte(&snapshot_file(&dir, 50), bytes.len() / 2);
     fs::remove_dir_all(dir.path().join("log")).expect("removed");
-    // Not an empty server in place of fifty transactions.
+    // The server must not start empty after fifty transactions.
     assert!(matches!(refused(dir.path()), OpenError::Log(wal::OpenError::Absent { .. })));
     assert_eq!(snapshots(&dir), ["snapshot.0000000000000032"]);
 }
@@ -341,7 +341,7 @@ fn a_log_that_ends_before_the_snapshot_or_is_gone_is_refused() {
 }
 
 #[test]
-fn a_torn_end_of_the_log_is_not_taken_for_a_part_of_it() {
+fn a_torn_tail_of_the_log_is_discarded() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(20);
@@ -377,7 +377,7 @@ fn a_directory_in_use_is_refused_until_it_is_free() {
 }
 
 #[test]
-fn other_peoples_directories_are_left_alone() {
+fn a_foreign_directory_is_left_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("thesis.tex"), "x").expect("written");
     assert!(matches!(refused(dir.path()), OpenError::Directory(DirectoryError::Foreign(..))));
@@ -385,7 +385,7 @@ fn other_peoples_directories_are_left_alone() {
 }
 
 #[test]
-fn files_of_a_deployment_of_zookeeper_do_not_prevent_the_first_start() {
+fn files_of_a_zookeeper_deployment_do_not_prevent_the_first_start() {
     let dir = tempfile::tempdir().expect("a directory");
     for name in ["myid", "initialize", "zookeeper_server.pid", "zoo.cfg.dynamic.100000000"] {
         fs::write(dir.path().join(name), "1").expect("written");
@@ -411,7 +411,7 @@ fn another_format_is_refused() {
 }
 
 #[test]
-fn a_snapshot_of_another_version_is_refused_rather_than_passed_over() {
+fn a_snapshot_of_another_format_is_refused_rather_than_skipped() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(10);
@@ -428,7 +428,7 @@ fn a_snapshot_of_another_version_is_refused_rather_than_passed_over() {
 }
 
 #[test]
-fn a_snapshot_is_due_after_transactions_or_bytes_but_not_for_little() {
+fn a_snapshot_is_due_after_enough_transactions_or_bytes() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(20);
@@ -437,14 +437,14 @@ fn a_snapshot_is_due_after_transactions_or_bytes_but_not_for_little() {
     let never = small();
     let begins = |server: &mut Server, options: &Options| {
         server.storage.snapshots.maybe_begin(&server.state, options, None);
-        let before = server.storage.snapshots.kept().len();
+        let before = server.storage.snapshots.retained().len();
         server.storage.snapshots.wait();
-        server.storage.snapshots.kept().len() > before
+        server.storage.snapshots.retained().len() > before
     };
     assert!(!begins(&mut server, &never));
     assert!(begins(&mut server, &by_txns));
     assert!(!begins(&mut server, &by_txns), "nothing has happened since");
-    // A few transactions are little beside the tree.
+    // A few transactions are negligible compared with the tree.
     server.write_to(22);
     assert!(!begins(&mut server, &Options { snapshot_txns: 1, ..small() }));
     server.write_to(60);
@@ -452,13 +452,13 @@ fn a_snapshot_is_due_after_transactions_or_bytes_but_not_for_little() {
 }
 
 #[test]
-fn what_the_log_cannot_sync_is_never_called_durable() {
+fn a_failed_sync_is_never_reported_as_durable() {
     let dir = tempfile::tempdir().expect("a directory");
     drop(open(dir.path()));
     let hook: wal::FaultHook = Arc::new(|operation, path| {
         let is_log = path.extension().is_some_and(|extension| extension == "wal");
         if is_log && operation == wal::Operation::Sync {
-            Err(std::io::Error::other("out of order"))
+            Err(std::io::Error::other("injected failure"))
         } else {
             Ok(())
         }
@@ -470,7 +470,7 @@ fn what_the_log_cannot_sync_is_never_called_durable() {
     .expect("opened");
     server.append(&[create(1)]);
     let reason = server.failures.recv().expect("told");
-    assert!(reason.contains("the log cannot be written") && reason.contains("out of order"), "{reason}");
+    assert!(reason.contains("the log cannot be written") && reason.contains("injected failure"), "{reason}");
     // Later transactions are accepted, and dropped.
     server.append(&[create(2)]);
     server.append(&[create(3)]);
@@ -479,7 +479,7 @@ fn what_the_log_cannot_sync_is_never_called_durable() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_written_stops_nothing_and_is_not_tried_again_at_once() {
+fn a_failed_snapshot_is_neither_fatal_nor_retried_at_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());
     server.write_to(10);
@@ -491,7 +491,7 @@ fn a_snapshot_that_cannot_be_written_stops_nothing_and_is_not_tried_again_at_onc
     server.storage.snapshots.maybe_begin(&server.state, &eager, None);
     assert_eq!(server.storage.snapshots.wait(), None, "nothing was logged since");
     assert_eq!(snapshots(&dir), Vec::<String>::new());
-    assert!(server.failures.try_recv().is_err(), "it is no reason to end");
+    assert!(server.failures.try_recv().is_err(), "the failure is not fatal");
     // Nothing was trimmed for it.
     assert_eq!(server.first(), 1);
     server.write_to(20);

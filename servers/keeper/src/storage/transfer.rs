@@ -1,4 +1,4 @@
-//! Snapshots on their way from one server to another: the file itself is sent, piece by piece.
+//! Snapshot transfer between servers: the file itself is sent, in chunks.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,29 +11,29 @@ use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
 use super::disk::Faults;
-use super::snapshot::{self, Kept, SnapshotError};
+use super::snapshot::{self, SnapshotMeta, SnapshotError};
 use crate::state::State;
 
-/// The bytes of one piece.
-const PIECE_BYTES: u64 = 1 << 20;
+/// The size of a chunk.
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The file that receives a snapshot. Its name is that of an unfinished one, which is removed at the next
 /// start.
 pub(super) const INCOMING: &str = "snapshot.incoming.new";
 
-/// A snapshot that others can have. It stays readable when its file is removed.
+/// A snapshot that is being sent to peers. It stays readable when its file is removed.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct SnapshotSource {
     id: EntryId,
     file: Arc<File>,
     bytes: u64,
 }
 
-impl Source {
-    pub(super) fn open(directory: &Path, kept: Kept) -> io::Result<Self> {
-        let file = File::open(snapshot::path(directory, kept.version))?;
+impl SnapshotSource {
+    pub(super) fn open(directory: &Path, meta: SnapshotMeta) -> io::Result<Self> {
+        let file = File::open(snapshot::path(directory, meta.version))?;
         let bytes = file.metadata()?.len();
-        Ok(Self { id: kept.applied, file: Arc::new(file), bytes })
+        Ok(Self { id: meta.applied, file: Arc::new(file), bytes })
     }
 
     /// The last entry that it covers.
@@ -42,18 +42,18 @@ impl Source {
         self.id
     }
 
-    /// The piece that begins at a cursor; an empty one begins the file. Blocks.
+    /// The chunk at a cursor; an empty cursor is the start of the file. Blocks.
     ///
     /// # Errors
-    /// The file cannot be read, or the cursor is not one of this file.
-    pub fn piece(&self, cursor: &Bytes) -> io::Result<SnapshotChunk> {
+    /// The file cannot be read, or the cursor is invalid for it.
+    pub fn chunk(&self, cursor: &Bytes) -> io::Result<SnapshotChunk> {
         let begin = if cursor.is_empty() {
             0
         } else {
             let cursor = cursor[..].try_into().map(u64::from_be_bytes);
             cursor.ok().filter(|begin| *begin < self.bytes).ok_or(io::ErrorKind::InvalidInput)?
         };
-        let end = self.bytes.min(begin + PIECE_BYTES);
+        let end = self.bytes.min(begin + CHUNK_BYTES);
         let mut data = vec![0; usize::try_from(end - begin).expect("a piece is short")];
         self.file.read_exact_at(&mut data, begin)?;
         let position = SnapshotPosition { snapshot: self.id, cursor: cursor.clone() };
@@ -63,25 +63,24 @@ impl Source {
     }
 }
 
-/// Receives another server's snapshot.
+/// Receives a peer's snapshot.
 #[derive(Clone, Debug)]
-pub struct Incoming {
+pub struct SnapshotReceiver {
     directory: PathBuf,
     faults: Faults,
-    /// The snapshot that is coming, and how many bytes of it are there. A piece of an earlier one may come
-    /// late.
+    /// The snapshot being received, and its length so far. A chunk of an earlier one may arrive late.
     received: Arc<Mutex<Option<(EntryId, u64)>>>,
 }
 
-impl Incoming {
+impl SnapshotReceiver {
     pub(super) fn new(directory: PathBuf, faults: Faults) -> Self {
         Self { directory, faults, received: Arc::default() }
     }
 
-    /// Stores a piece. Blocks.
+    /// Stores a chunk. Blocks.
     ///
     /// # Errors
-    /// It cannot be written, or does not follow what is there.
+    /// It cannot be written, or is out of order.
     pub fn store(&self, chunk: &SnapshotChunk) -> io::Result<()> {
         let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
         let path = self.directory.join(INCOMING);
@@ -91,7 +90,7 @@ impl Incoming {
             0
         } else {
             let begin = received.take_if(|(of, bytes)| of == snapshot && cursor[..] == bytes.to_be_bytes());
-            begin.ok_or_else(|| io::Error::other("a piece does not follow the one before it"))?.1
+            begin.ok_or_else(|| io::Error::other("a chunk is out of order"))?.1
         };
         let mut file = File::options().append(true).open(&path)?;
         file.write_all(&chunk.data)?;
@@ -99,11 +98,11 @@ impl Incoming {
         Ok(())
     }
 
-    /// Checks the complete snapshot, and gives it its name. Blocks.
+    /// Verifies the complete snapshot, and renames it into place. Blocks.
     ///
     /// # Errors
     /// It is damaged, or cannot be read or written.
-    pub fn install(&self, id: EntryId) -> Result<(State, Kept), SnapshotError> {
+    pub fn install(&self, id: EntryId) -> Result<(State, SnapshotMeta), SnapshotError> {
         let incoming = self.directory.join(INCOMING);
         let io_error = |action, path: &Path| {
             let path = path.to_owned();
@@ -117,6 +116,6 @@ impl Incoming {
         self.faults.sync(&file, &incoming).map_err(io_error("sync", &incoming))?;
         self.faults.rename(&incoming, &path).map_err(io_error("rename", &incoming))?;
         let applied = state.applied;
-        Ok((state, Kept { version, applied, bytes }))
+        Ok((state, SnapshotMeta { version, applied, bytes }))
     }
 }

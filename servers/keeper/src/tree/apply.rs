@@ -1,7 +1,7 @@
 //! Applies transactions to the tree.
 //!
-//! Everything was decided before. If the znode or parent of a change does not exist, the change does nothing.
-//! That happens only if a transaction is applied for the second time.
+//! Transactions are fully determined. If the znode or parent of a change does not exist, the change is a
+//! no-op. That happens only if a transaction is applied a second time.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use bytes::Bytes;
 use super::Tree;
 use super::node::{Children, Node};
 use crate::path;
-use crate::txn::{Applied, Change, Event, Outcome, Owner, Txn};
+use crate::txn::{ApplyResult, Change, Event, Outcome, Owner, Txn};
 use crate::wire::{Acl, EventKind};
 
 /// The transaction of a change.
 #[derive(Clone, Copy)]
-struct At {
+struct TxnContext {
     zxid: i64,
     session: i64,
     time_ms: i64,
@@ -26,7 +26,7 @@ impl Tree {
     ///
     /// # Panics
     /// It does not come after the last one.
-    pub fn apply(&mut self, txn: &Txn) -> Applied {
+    pub fn apply(&mut self, txn: &Txn) -> ApplyResult {
         let first = self.last_zxid + i64::from(!matches!(txn.change, Change::ResumeSession { .. }));
         assert!(txn.zxid >= first, "transaction {} comes after {}", txn.zxid, self.last_zxid);
         let applied = self.redo(txn);
@@ -35,14 +35,14 @@ impl Tree {
     }
 
     /// Applies a transaction, which may have been applied before.
-    pub(crate) fn redo(&mut self, txn: &Txn) -> Applied {
+    pub(crate) fn redo(&mut self, txn: &Txn) -> ApplyResult {
         let mut events = Vec::new();
-        let at = At { zxid: txn.zxid, session: txn.session, time_ms: txn.time_ms };
+        let at = TxnContext { zxid: txn.zxid, session: txn.session, time_ms: txn.time_ms };
         let outcome = self.change(&txn.change, at, &mut events);
-        Applied { outcome, events }
+        ApplyResult { outcome, events }
     }
 
-    fn change(&mut self, change: &Change, at: At, events: &mut Vec<Event>) -> Outcome {
+    fn change(&mut self, change: &Change, at: TxnContext, events: &mut Vec<Event>) -> Outcome {
         match change {
             Change::CreateSession { timeout_ms, password } => {
                 let session = super::Session { timeout_ms: *timeout_ms, password: *password };
@@ -88,7 +88,7 @@ impl Tree {
         acl: &Arc<[Acl]>,
         owner: Owner,
         parent_creations: i32,
-        at: At,
+        at: TxnContext,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let Some(parent_path) = path::parent(path) else { return Outcome::Done };
@@ -109,7 +109,7 @@ impl Tree {
         let (path_of_parent, parent_acl) = (Arc::clone(parent_key), Arc::clone(&parent.acl));
         let node = Node {
             data,
-            acl: self.share(acl),
+            acl: self.intern(acl),
             children: before.as_ref().map_or_else(Children::none, |before| before.children.clone()),
             owner,
             czxid: at.zxid,
@@ -125,7 +125,7 @@ impl Tree {
         if let Some(before) = &before {
             self.unindex(&key, before);
         }
-        self.place(&key, node);
+        self.insert(&key, node);
         self.count_stats(path);
         self.account(path, i64::from(before.is_none()), before.map_or(0, |before| before.data_len()), bytes);
         events.push(Event { kind: EventKind::Created, path: Arc::clone(&key), acl: node_acl });
@@ -133,7 +133,7 @@ impl Tree {
         Outcome::Created { path: key, stat }
     }
 
-    fn delete(&mut self, path: &str, at: At, events: &mut Vec<Event>) {
+    fn delete(&mut self, path: &str, at: TxnContext, events: &mut Vec<Event>) {
         let Some((key, node)) = self.nodes.remove_with_key(path) else { return };
         self.unindex(&key, &node);
         self.account(path, -1, node.data_len(), 0);
@@ -156,7 +156,7 @@ impl Tree {
         path: &str,
         data: Option<Bytes>,
         version: i32,
-        at: At,
+        at: TxnContext,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let Some((key, node)) = self.nodes.get_key_value_mut(path) else { return Outcome::Done };
@@ -180,7 +180,7 @@ impl Tree {
     }
 
     fn set_acl(&mut self, path: &str, acl: &Arc<[Acl]>, version: i32) -> Outcome {
-        let shared = self.share(acl);
+        let shared = self.intern(acl);
         let Some(node) = self.nodes.get_mut(path) else {
             self.release(&shared);
             return Outcome::Done;

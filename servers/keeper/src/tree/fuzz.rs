@@ -1,4 +1,4 @@
-//! Arbitrary bytes in place of trees and quotas.
+//! Fuzzes the decoding of trees and quotas.
 
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
@@ -9,7 +9,7 @@ use crate::fuzz::texts;
 use crate::txn::{Change, Owner, Txn};
 use crate::wire::{Acl, Id};
 
-/// Trees with everything that there can be in one.
+/// Trees that cover every feature.
 pub(crate) fn samples() -> Vec<Tree> {
     let mut tree = Tree::new();
     let mut samples = vec![tree.clone()];
@@ -43,28 +43,28 @@ pub(crate) fn samples() -> Vec<Tree> {
 
 pub(crate) fn encoded(tree: &Tree) -> Vec<u8> {
     let mut bytes = Vec::new();
-    tree.encode(&mut bytes).expect("memory takes everything");
+    tree.encode(&mut bytes).expect("writing to memory cannot fail");
     bytes
 }
 
-/// A decoded tree is valid, and there is one form of it. Only with the flavour of corpora, the first of 32,
-/// is the whole tree walked: that takes long.
+/// A decoded tree is valid and canonically encoded. The invariants are slow to check, so that is done only
+/// for flavour 0 of 32, which corpora use.
 #[test]
 fn tree() {
     fuzz!(samples().iter().map(encoded).collect(), |case: &mut Case| {
         let mut input = &case.bytes[..];
         let (decoded, taken) = peak_of(|| Tree::decode(&mut input));
-        assert!(taken <= 256 * case.bytes.len() + (128 << 10), "{} bytes took {taken}", case.bytes.len());
+        assert!(taken <= 256 * case.bytes.len() + (128 << 10), "{} bytes allocated {taken}", case.bytes.len());
         let Ok(tree) = decoded else { return };
         if case.flavour == 0 {
             tree.check_invariants();
         }
         let read = &case.bytes[..case.bytes.len() - input.len()];
-        assert_eq!(encoded(&tree), read, "accepted a form that is not written");
+        assert_eq!(encoded(&tree), read, "accepted a non-canonical encoding");
     });
 }
 
-/// It is clients who write quotas: what is not understood is left out, and what is understood is kept.
+/// Clients write quotas: unknown parts are dropped, and known ones preserved.
 #[test]
 fn quota() {
     let samples = texts(&[

@@ -5,7 +5,7 @@ use super::Tree;
 
 impl Tree {
     /// The paths of containers that have lost all their children, and of expired TTL znodes without children;
-    /// at most `limit` of them. `now_ms` is in milliseconds since 1970.
+    /// at most `limit` of them. `now_ms` is in milliseconds since the Unix epoch.
     #[must_use]
     pub fn idle(&self, now_ms: i64, limit: usize) -> Vec<String> {
         let late = self

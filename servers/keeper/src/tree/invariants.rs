@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::sums::{MAX_STRETCH, Sum};
+use super::sums::{MAX_SEGMENT, Sum};
 use super::{Tree, path};
 use crate::txn::Owner;
 use crate::wire::Acl;
@@ -12,7 +12,7 @@ impl Tree {
     /// Checks the whole tree.
     ///
     /// # Panics
-    /// It contradicts itself.
+    /// It is inconsistent.
     pub(crate) fn check_invariants(&self) {
         self.check_children();
         self.check_sums();
@@ -36,7 +36,7 @@ impl Tree {
                 quotas.push(Arc::from(root));
             }
         }
-        assert_eq!(self.acls, acls.into(), "ACLs and how many have them");
+        assert_eq!(self.acls, acls.into(), "ACLs and their reference counts");
         assert_eq!(self.ephemerals, ephemerals.into(), "ephemerals by session");
         assert_eq!(self.deadlines, deadlines.into(), "TTL znodes by deadline");
         assert_eq!(self.idle_containers, idle.into(), "containers without children");
@@ -45,13 +45,13 @@ impl Tree {
     }
 
     fn check_sums(&self) {
-        let starts: Vec<_> = self.sums.stretches().map(|(start, _)| start).collect();
+        let starts: Vec<_> = self.sums.segments().map(|(start, _)| start).collect();
         assert_eq!(
             starts.first().map(|start| &***start),
             Some(""),
-            "the first stretch begins before all paths"
+            "the first segment begins before all paths"
         );
-        for (index, (start, sum)) in self.sums.stretches().enumerate() {
+        for (index, (start, sum)) in self.sums.segments().enumerate() {
             let mut actual = Sum::default();
             let is_within =
                 |path: &Arc<str>| path >= start && starts.get(index + 1).is_none_or(|end| path < *end);
@@ -59,10 +59,10 @@ impl Tree {
                 .iter()
                 .filter(|(path, _)| is_within(path))
                 .for_each(|(_, node)| actual += Sum::of(node));
-            assert_eq!(*sum, actual, "the stretch from {start:?}");
+            assert_eq!(*sum, actual, "the segment from {start:?}");
             assert!(
-                sum.znodes <= MAX_STRETCH && (index == 0 || sum.znodes > 0),
-                "{} in the stretch from {start:?}",
+                sum.znodes <= MAX_SEGMENT && (index == 0 || sum.znodes > 0),
+                "{} in the segment from {start:?}",
                 sum.znodes
             );
         }
@@ -93,9 +93,9 @@ impl Tree {
                 .iter()
                 .filter(|(other, _)| is_below(other))
                 .for_each(|(_, node)| below += Sum::of(node));
-            assert_eq!(self.all_children_number(path), below.znodes, "what is below {path}");
+            assert_eq!(self.all_children_number(path), below.znodes, "the descendants of {path}");
             if &**path != "/" {
-                assert_eq!(self.sum_below(path), below, "what is below {path}");
+                assert_eq!(self.sum_below(path), below, "the descendants of {path}");
             }
         }
         assert_eq!(children, BTreeMap::new(), "znodes without a parent");

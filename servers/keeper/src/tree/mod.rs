@@ -1,9 +1,9 @@
-//! The state of the server: znodes and sessions, in memory.
+//! The data tree: znodes and sessions, in memory.
 //!
-//! [`Tree::clone`] takes no time, however large the tree is, because both trees share what neither changes.
-//! So a snapshot is written while the server goes on.
+//! [`Tree::clone`] takes constant time, because the trees share structure. So a snapshot is written while the
+//! server keeps running.
 //!
-//! Znodes are found by their whole path, in one ordered map. Everything below a znode is one range of it.
+//! Znodes are keyed by their full path in one ordered map, so a subtree is a contiguous range.
 
 mod apply;
 mod idle;
@@ -52,7 +52,7 @@ pub struct Tree {
     data_bytes: u64,
     last_zxid: i64,
     /// An empty string, with which the ranges of `ephemerals` begin.
-    nothing: Arc<str>,
+    empty_path: Arc<str>,
 }
 
 /// A session, as it is stored on disk.
@@ -76,7 +76,7 @@ impl Tree {
     pub fn new() -> Self {
         let mut tree = Self::empty();
         for path in [path::ROOT, path::SYSTEM, path::QUOTA, path::CONFIG] {
-            tree.plant(path);
+            tree.add_permanent(path);
         }
         tree
     }
@@ -93,13 +93,13 @@ impl Tree {
             sums: Sums::new(),
             data_bytes: 0,
             last_zxid: 0,
-            nothing: Arc::from(""),
+            empty_path: Arc::from(""),
         }
     }
 
     /// Adds a permanent znode. It does not count as a creation: the root of a new server has a `cversion` of
     /// -1.
-    fn plant(&mut self, path: &str) {
+    fn add_permanent(&mut self, path: &str) {
         let (acl, aversion) = if path == path::CONFIG {
             (vec![Acl { permissions: permission::READ, id: Id::anyone() }], -1)
         } else {
@@ -107,7 +107,7 @@ impl Tree {
         };
         let node = Node {
             data: Some(Bytes::new()),
-            acl: self.share(&acl.into()),
+            acl: self.intern(&acl.into()),
             children: node::Children::none(),
             owner: Owner::Nobody,
             czxid: 0,
@@ -123,7 +123,7 @@ impl Tree {
         if let Some(parent) = path::parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
             Arc::make_mut(parent).children.insert(Arc::clone(&key));
         }
-        self.place(&key, node);
+        self.insert(&key, node);
     }
 
     /// A znode. The empty path is another name of the root, as in ZooKeeper.
@@ -144,7 +144,7 @@ impl Tree {
         self.last_zxid
     }
 
-    /// A living session.
+    /// A live session.
     #[must_use]
     pub fn session(&self, id: i64) -> Option<&Session> {
         self.sessions.get(&id)
@@ -168,7 +168,7 @@ impl Tree {
 
     pub(crate) fn shared_ephemerals_of(&self, session: i64) -> impl Iterator<Item = &Arc<str>> {
         self.ephemerals
-            .range((session, Arc::clone(&self.nothing))..)
+            .range((session, Arc::clone(&self.empty_path))..)
             .take_while(move |(owner, _)| *owner == session)
             .map(|(_, path)| path)
     }
@@ -204,8 +204,8 @@ impl Tree {
         if matches!(path, "" | path::ROOT) { self.len() - 1 } else { self.sum_below(path).znodes }
     }
 
-    /// The ACL, shared with all znodes that have an equal one. Each call needs a later [`Self::release`].
-    fn share(&mut self, acl: &Arc<[Acl]>) -> Arc<[Acl]> {
+    /// Interns an ACL. Each call needs a later [`Self::release`].
+    fn intern(&mut self, acl: &Arc<[Acl]>) -> Arc<[Acl]> {
         if let Some((shared, users)) = self.acls.get_key_value_mut(acl) {
             *users += 1;
             return Arc::clone(shared);
@@ -215,7 +215,7 @@ impl Tree {
     }
 
     fn release(&mut self, acl: &[Acl]) {
-        let users = self.acls.get_mut(acl).expect("an ACL that a znode has is known");
+        let users = self.acls.get_mut(acl).expect("every ACL in use is interned");
         *users -= 1;
         if *users == 0 {
             self.acls.remove(acl);
@@ -223,7 +223,7 @@ impl Tree {
     }
 
     /// Adds a znode, and updates the indexes.
-    fn place(&mut self, path: &Arc<str>, node: Node) {
+    fn insert(&mut self, path: &Arc<str>, node: Node) {
         self.index(path, &node);
         let sum = Sum::of(&node);
         self.nodes.insert(Arc::clone(path), Arc::new(node));
@@ -249,7 +249,7 @@ impl Tree {
 
     /// Removes a znode from the indexes.
     fn unindex(&mut self, path: &Arc<str>, node: &Node) {
-        self.take_from_sums(path, Sum::of(node));
+        self.remove_from_sums(path, Sum::of(node));
         self.data_bytes -= bytes_of(path, node);
         self.release(&node.acl);
         if let Owner::Session(session) = node.owner {

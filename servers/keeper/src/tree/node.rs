@@ -72,7 +72,7 @@ impl Node {
         self.data.as_ref().map_or(0, Bytes::len)
     }
 
-    /// Its stat. Containers and TTL znodes look like others there.
+    /// Its stat, in which containers and TTL znodes look like persistent ones.
     ///
     /// # Panics
     /// It has more children or bytes than fit into 31 bits, which no znode has.
@@ -162,7 +162,7 @@ impl Children {
             }
             Self::Many(paths) => {
                 paths.remove(path);
-                // The limit is half of the other one, so that the form does not change all the time.
+                // Hysteresis: the threshold is half of the other one.
                 if paths.len() <= MAX_LISTED_CHILDREN / 2 {
                     *self = Self::Few(paths.iter().cloned().collect());
                 }

@@ -30,9 +30,9 @@ fn root_of<'a>(path: &'a str, name: &str) -> Option<&'a str> {
 }
 
 impl Tree {
-    /// The deepest path with a quota that equals `path` or is above it.
+    /// The deepest path with a quota that is `path` or one of its ancestors.
     fn quota_on(&self, path: &str) -> Option<&str> {
-        path::deepest_above(path, |upto| self.quotas.get_prev(upto).map(|root| &**root))
+        path::deepest_ancestor(path, |upto| self.quotas.get_prev(upto).map(|root| &**root))
     }
 
     /// Updates the stats of the quota for a path, if there is one.
@@ -61,9 +61,9 @@ impl Tree {
         );
     }
 
-    /// Sets only the data of the znode. No client has asked for this change, so no watcher is notified.
+    /// Sets only the data of the znode. No client requested this change, so no watcher is notified.
     fn write_stats(&mut self, path: &str, stats: &Stats) {
-        let node = self.nodes.get_mut(path).expect("the writer of stats has seen the znode");
+        let node = self.nodes.get_mut(path).expect("the stats znode exists");
         let node = Arc::make_mut(node);
         let before = node.data_len();
         node.data = Some(Bytes::from(stats.to_string()));

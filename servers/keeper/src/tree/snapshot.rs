@@ -18,13 +18,13 @@ use crate::wire::{Acl, Id};
 
 const VERSION: u8 = 1;
 
-/// The most bytes to allocate before they are read.
+/// The maximum allocation ahead of the bytes read.
 const CHUNK: usize = 64 * 1024;
 
 /// Why bytes cannot be decoded.
 #[derive(Debug, Error)]
 pub enum DecodeError {
-    /// They cannot be read, or end too early.
+    /// They cannot be read, or are truncated.
     #[error("read a snapshot: {0}")]
     Io(#[from] io::Error),
     /// They have another version of the format.
@@ -36,7 +36,7 @@ pub enum DecodeError {
 }
 
 impl Tree {
-    /// Writes the tree in many small pieces, so `out` should be buffered.
+    /// Writes the tree in many small writes, so `out` should be buffered.
     ///
     /// # Errors
     /// `out` fails.
@@ -64,14 +64,14 @@ impl Tree {
         put_length(&mut record, self.nodes.len());
         for (path, node) in &self.nodes {
             put_bytes(&mut record, path.as_bytes());
-            let acl = acls.binary_search(&&node.acl).expect("an ACL that a znode has is known");
+            let acl = acls.binary_search(&&node.acl).expect("every ACL in use is interned");
             put_node(&mut record, node, acl);
             flush(&mut record, out)?;
         }
         flush(&mut record, out)
     }
 
-    /// Reads a tree, and not a byte more. It reads many small pieces, so `input` should be buffered.
+    /// Reads a tree, and not a byte more, in many small reads, so `input` should be buffered.
     ///
     /// # Errors
     /// The bytes are not exactly as [`Self::encode`] writes them, or `input` fails. Lengths are not trusted:
@@ -112,7 +112,7 @@ impl Tree {
             last = Some(path);
         }
         if tree.acls.len() < acls.len() {
-            return Err(DecodeError::Damaged("no znode has an ACL"));
+            return Err(DecodeError::Damaged("an ACL is unused"));
         }
         tree.finish()?;
         Ok(tree)
@@ -124,8 +124,8 @@ impl Tree {
             let parent = self.nodes.get_mut(parent).ok_or(DecodeError::Damaged("a znode has no parent"))?;
             Arc::make_mut(parent).children.insert(Arc::clone(path));
         }
-        node.acl = self.share(&node.acl);
-        self.place(path, node);
+        node.acl = self.intern(&node.acl);
+        self.insert(path, node);
         Ok(())
     }
 
@@ -135,7 +135,7 @@ impl Tree {
             .iter()
             .all(|path| self.nodes.contains_key(*path))
         {
-            return Err(DecodeError::Damaged("a znode that is always there is not"));
+            return Err(DecodeError::Damaged("a permanent znode is missing"));
         }
         let idle = self.nodes.iter().filter(|(_, node)| node.is_idle_container());
         self.idle_containers = idle.map(|(path, _)| Arc::clone(path)).collect();
@@ -143,14 +143,14 @@ impl Tree {
     }
 }
 
-/// Writes the collected bytes, and begins anew.
+/// Writes and clears the collected bytes.
 fn flush(record: &mut Vec<u8>, out: &mut impl Write) -> io::Result<()> {
     out.write_all(record)?;
     record.clear();
     Ok(())
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "it is the low bits that are meant")]
+#[allow(clippy::cast_possible_truncation, reason = "only the low bits are wanted")]
 fn put_number(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -274,12 +274,12 @@ impl<R: Read> Reader<'_, R> {
             1 => Owner::Session(self.signed()?),
             2 => Owner::Container,
             3 => Owner::Ttl(self.signed()?),
-            _ => return Err(DecodeError::Damaged("a znode is of no known kind")),
+            _ => return Err(DecodeError::Damaged("a znode is of an unknown kind")),
         };
         let data = match self.byte()? {
             0 => None,
             1 => Some(Bytes::from(self.bytes()?.into_boxed_slice())),
-            _ => return Err(DecodeError::Damaged("data is neither null nor there")),
+            _ => return Err(DecodeError::Damaged("the null flag of a znode's data is invalid")),
         };
         let acl = usize::try_from(self.number()?).ok().and_then(|index| acls.get(index));
         Ok(Node {

@@ -1,7 +1,7 @@
-//! Counts the znodes and bytes in a range of paths, without looking at each znode.
+//! Counts the znodes and bytes in a range of paths, without visiting each znode.
 //!
-//! The order of all paths is divided into stretches of bounded length, each with its sum. A range consists of
-//! a few whole stretches, and a part of one at either end.
+//! The ordered paths are partitioned into segments of bounded length, each with its sum. A range consists of
+//! a few whole segments, and a partial one at either end.
 
 use std::ops::{AddAssign, Bound, SubAssign};
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use imbl::OrdMap;
 use super::Tree;
 use super::node::Node;
 
-/// A longer stretch is divided in two. A large tree has about as many stretches as this.
-pub(super) const MAX_STRETCH: usize = if cfg!(test) { 8 } else { 1024 };
+/// A longer segment is split in two. A large tree has about as many segments as this.
+pub(super) const MAX_SEGMENT: usize = if cfg!(test) { 8 } else { 1024 };
 
 /// The sum of some znodes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -42,11 +42,11 @@ impl SubAssign for Sum {
     }
 }
 
-/// The start of each stretch, and its sum. The first one starts before all paths.
+/// The start of each segment, and its sum. The first one starts before all paths.
 #[derive(Clone, Debug)]
 pub(super) struct Sums(OrdMap<Arc<str>, Sum>);
 
-/// The division into stretches depends on earlier znodes. It says nothing that the tree does not.
+/// The partition depends on the tree's history, and carries no information of its own.
 impl PartialEq for Sums {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -60,13 +60,13 @@ impl Sums {
         Self(OrdMap::unit(Arc::from(""), Sum::default()))
     }
 
-    /// The stretch of a path.
-    fn stretch(&mut self, path: &str) -> (&Arc<str>, &mut Sum) {
-        self.0.get_prev_mut(path).expect("the first stretch begins before all paths")
+    /// The segment of a path.
+    fn segment(&mut self, path: &str) -> (&Arc<str>, &mut Sum) {
+        self.0.get_prev_mut(path).expect("the first segment begins before all paths")
     }
 
     #[cfg(test)]
-    pub(super) fn stretches(&self) -> impl Iterator<Item = (&Arc<str>, &Sum)> {
+    pub(super) fn segments(&self) -> impl Iterator<Item = (&Arc<str>, &Sum)> {
         self.0.iter()
     }
 }
@@ -74,19 +74,19 @@ impl Sums {
 impl Tree {
     /// Adds a znode, which must be in the tree already.
     pub(super) fn add_to_sums(&mut self, path: &str, sum: Sum) {
-        let (start, stretch) = self.sums.stretch(path);
-        *stretch += sum;
-        if stretch.znodes > MAX_STRETCH {
+        let (start, segment) = self.sums.segment(path);
+        *segment += sum;
+        if segment.znodes > MAX_SEGMENT {
             let start = Arc::clone(start);
-            self.cut(&start);
+            self.split(&start);
         }
     }
 
     /// Removes a znode.
-    pub(super) fn take_from_sums(&mut self, path: &str, sum: Sum) {
-        let (start, stretch) = self.sums.stretch(path);
-        *stretch -= sum;
-        if stretch.znodes == 0 && !start.is_empty() {
+    pub(super) fn remove_from_sums(&mut self, path: &str, sum: Sum) {
+        let (start, segment) = self.sums.segment(path);
+        *segment -= sum;
+        if segment.znodes == 0 && !start.is_empty() {
             let start = Arc::clone(start);
             self.sums.0.remove(&start);
         }
@@ -95,22 +95,22 @@ impl Tree {
     /// Changes the number of bytes of a znode.
     pub(super) fn change_sums(&mut self, path: &str, before: usize, bytes: usize) {
         if before != bytes {
-            let (_, stretch) = self.sums.stretch(path);
-            stretch.bytes = stretch.bytes - before + bytes;
+            let (_, segment) = self.sums.segment(path);
+            segment.bytes = segment.bytes - before + bytes;
         }
     }
 
-    /// Divides a stretch in two.
-    fn cut(&mut self, start: &Arc<str>) {
+    /// Splits a segment in two.
+    fn split(&mut self, start: &Arc<str>) {
         let (mut middle, mut rest) = (None, Sum::default());
-        let stretch = self.sums.0.get(start).expect("it is there").znodes;
+        let segment = self.sums.0.get(start).expect("it exists").znodes;
         let range = (Bound::Included(&**start), Bound::Unbounded);
-        for (path, node) in self.nodes.range::<_, str>(range).take(stretch).skip(stretch / 2) {
+        for (path, node) in self.nodes.range::<_, str>(range).take(segment).skip(segment / 2) {
             middle.get_or_insert_with(|| Arc::clone(path));
             rest += Sum::of(node);
         }
-        let middle = middle.expect("a long stretch has two halves");
-        *self.sums.0.get_mut(start).expect("it is there") -= rest;
+        let middle = middle.expect("a long segment has two halves");
+        *self.sums.0.get_mut(start).expect("it exists") -= rest;
         self.sums.0.insert(middle, rest);
     }
 
@@ -120,16 +120,16 @@ impl Tree {
         let (from, to) = (format!("{path}/"), format!("{path}0"));
         let range = (Bound::Included(from.as_str()), Bound::Excluded(to.as_str()));
         let (mut sum, mut last) = (Sum::default(), None);
-        for (start, stretch) in self.sums.0.range::<_, str>(range) {
-            // All stretches but the last one end within the range.
+        for (start, segment) in self.sums.0.range::<_, str>(range) {
+            // All segments but the last one end within the range.
             sum +=
-                last.replace((start, *stretch)).map_or_else(|| self.walk(&from, start), |(_, whole)| whole);
+                last.replace((start, *segment)).map_or_else(|| self.walk(&from, start), |(_, whole)| whole);
         }
         sum += self.walk(last.map_or(&from, |(start, _)| start), &to);
         sum
     }
 
-    /// The sum of a part of a stretch.
+    /// The sum of a part of a segment.
     fn walk(&self, from: &str, to: &str) -> Sum {
         let range = (Bound::Included(from), Bound::Excluded(to));
         let mut sum = Sum::default();

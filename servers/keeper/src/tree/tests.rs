@@ -1,4 +1,4 @@
-//! Quotas, large directories, and trees as bytes.
+//! Quotas, large directories, and the encoding of trees.
 
 use std::io::{self, Read};
 
@@ -46,16 +46,16 @@ impl World {
     }
 
     fn data(&self, path: &str) -> String {
-        let data = self.0.get(path).and_then(|node| node.data()).expect("it is there");
+        let data = self.0.get(path).and_then(|node| node.data()).expect("it exists");
         String::from_utf8(data.to_vec()).expect("it is text")
     }
 }
 
 #[test]
-fn a_new_tree_is_that_of_a_new_zookeeper() {
+fn a_new_tree_matches_zookeepers() {
     let tree = Tree::new();
     tree.check_invariants();
-    let stat = |path: &str| tree.get(path).map(super::Node::stat).expect("it is there");
+    let stat = |path: &str| tree.get(path).map(super::Node::stat).expect("it exists");
     assert_eq!(stat("/"), Stat { cversion: -1, num_children: 1, ..Stat::default() });
     assert_eq!(stat(""), stat("/"));
     assert_eq!(stat("/zookeeper"), Stat { cversion: -2, num_children: 2, ..Stat::default() });
@@ -65,9 +65,9 @@ fn a_new_tree_is_that_of_a_new_zookeeper() {
     assert_eq!((tree.len(), tree.data_bytes(), tree.all_children_number("/")), (4, 44, 3));
 }
 
-/// The answers of Apache ZooKeeper 3.8 after the same operations.
+/// The expected values are those of Apache ZooKeeper 3.8 after the same operations.
 #[test]
-fn the_stats_of_a_quota_are_kept() {
+fn the_stats_of_a_quota_are_maintained() {
     let mut world = World::new();
     let stats = "/zookeeper/quota/q/zookeeper_stats";
     world.create("/q", "abc");
@@ -90,7 +90,7 @@ fn the_stats_of_a_quota_are_kept() {
     assert_eq!(world.data(stats), "count=5,bytes=5=;byteHardLimit=9;countHardLimit=3");
     assert_eq!(world.0.get(stats).map(|node| (node.version, node.mzxid < node.czxid + 4)), Some((1, false)));
 
-    // The deepest quota counts, even while it has nothing to count with.
+    // The deepest quota applies, even while it has no stats znode.
     let inner = "/zookeeper/quota/q/1/zookeeper_stats";
     world.create("/zookeeper/quota/q/1", "");
     world.create("/zookeeper/quota/q/1/zookeeper_limits", "count=1,bytes=-1");
@@ -108,7 +108,7 @@ fn the_stats_of_a_quota_are_kept() {
 }
 
 #[test]
-fn stats_that_make_no_sense_harm_nobody() {
+fn malformed_stats_are_harmless() {
     let mut world = World::new();
     let stats = "/zookeeper/quota/q/zookeeper_stats";
     world.create("/zookeeper/quota/zookeeper_limits", "count=1");
@@ -154,7 +154,7 @@ fn a_large_directory_is_shared_by_clones_and_shrinks_again() {
 }
 
 #[test]
-fn what_is_below_a_path_is_counted_whatever_its_neighbours_are() {
+fn descendants_are_counted_regardless_of_adjacent_paths() {
     let mut world = World::new();
     // '!' comes before '/', and '0' after it.
     for root in ["/a", "/a!", "/a/b", "/a/b!", "/a/b0", "/a0"] {
@@ -195,7 +195,7 @@ fn a_transaction_is_not_applied_twice() {
     world.0.apply(&Txn { zxid: 1, session: 0, time_ms: 0, change: Change::Check });
 }
 
-/// A tree with something of everything.
+/// A tree that covers every feature.
 fn sample() -> Tree {
     let mut world = World::new();
     for session in [7, -7] {
@@ -219,22 +219,22 @@ fn sample() -> Tree {
 
 fn encoded(tree: &Tree) -> Vec<u8> {
     let mut bytes = Vec::new();
-    tree.encode(&mut bytes).expect("memory takes everything");
+    tree.encode(&mut bytes).expect("writing to memory cannot fail");
     bytes
 }
 
-/// Checks that only pieces of a bounded size are requested, because each may be allocated before.
-struct Wary<'a>(&'a [u8]);
+/// Checks that every read is bounded, because its buffer is allocated beforehand.
+struct BoundedReader<'a>(&'a [u8]);
 
-impl Read for Wary<'_> {
-    fn read(&mut self, piece: &mut [u8]) -> io::Result<usize> {
-        assert!(piece.len() <= 64 * 1024, "{} bytes are made room for", piece.len());
-        self.0.read(piece)
+impl Read for BoundedReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        assert!(buffer.len() <= 64 * 1024, "{} bytes were allocated", buffer.len());
+        self.0.read(buffer)
     }
 }
 
 #[test]
-fn a_tree_survives_as_bytes() {
+fn a_tree_round_trips() {
     let tree = sample();
     tree.check_invariants();
     let bytes = encoded(&tree);
@@ -247,29 +247,29 @@ fn a_tree_survives_as_bytes() {
     let big: &'static str = "x".repeat(1 << 20).leak();
     let mut world = World(tree);
     world.create("/big", big);
-    assert_eq!(Tree::decode(&mut Wary(&encoded(&world.0))).expect("it is a tree"), world.0);
+    assert_eq!(Tree::decode(&mut BoundedReader(&encoded(&world.0))).expect("it is a tree"), world.0);
 }
 
 #[test]
-fn a_tree_that_is_cut_short_is_an_error() {
+fn a_truncated_tree_is_an_error() {
     let bytes = encoded(&sample());
     for length in 0..bytes.len() {
-        let error = Tree::decode(&mut &bytes[..length]).expect_err("it is not whole");
+        let error = Tree::decode(&mut &bytes[..length]).expect_err("it is truncated");
         assert!(matches!(error, DecodeError::Io(_)), "{length}: {error}");
     }
 }
 
 #[test]
-fn what_is_no_tree_is_an_error() {
-    let damaged = |bytes: &[u8]| Tree::decode(&mut Wary(bytes)).expect_err("it is no tree").to_string();
+fn a_malformed_tree_is_an_error() {
+    let damaged = |bytes: &[u8]| Tree::decode(&mut BoundedReader(bytes)).expect_err("it is malformed").to_string();
     assert_eq!(damaged(&[2]), "the snapshot has the unknown version 2");
     let huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
-    assert_eq!(damaged(&[1, 0, 0, 0, 0]), "the snapshot is damaged: a znode that is always there is not");
-    // As many sessions, ACLs or znodes as that.
+    assert_eq!(damaged(&[1, 0, 0, 0, 0]), "the snapshot is damaged: a permanent znode is missing");
+    // A huge number of sessions, ACLs or znodes.
     for before in [&[1, 0][..], &[1, 0, 0], &[1, 0, 0, 0]] {
         assert!(damaged(&[before, &huge].concat()).starts_with("read a snapshot"));
     }
-    // A path as long as that, one of 2 GiB, and a number of more than 64 bits.
+    // A huge path, one of 2 GiB, and a number of more than 64 bits.
     assert_eq!(
         damaged(&[&[1, 0, 0, 0, 1], &huge[..]].concat()),
         "the snapshot is damaged: a length is too large"
@@ -287,13 +287,13 @@ fn what_is_no_tree_is_an_error() {
 
 proptest! {
     #[test]
-    fn damage_is_an_error_or_a_tree_that_makes_sense(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+    fn damage_yields_an_error_or_a_consistent_tree(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
         let mut bytes = encoded(&sample());
         for (index, byte) in changes {
             let index = index.index(bytes.len());
             bytes[index] = byte;
         }
-        if let Ok(tree) = Tree::decode(&mut Wary(&bytes)) {
+        if let Ok(tree) = Tree::decode(&mut BoundedReader(&bytes)) {
             // Numbers may be anything, and so may lack the relations that the server gives them.
             prop_assert_eq!(Tree::decode(&mut encoded(&tree).as_slice()).expect("it is a tree"), tree);
         }

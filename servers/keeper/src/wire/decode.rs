@@ -1,7 +1,7 @@
 //! Decodes requests.
 
 use super::op;
-use super::records::AskedAcl;
+use super::records::RequestedAcl;
 use super::request::{
     Check, Create, CreateKind, Delete, MultiOp, ReadOp, Reconfig, Request, RequestError, RequestHeader,
     SetAcl, SetData, SetWatches, WatchKind, WatchMode, Write,
@@ -12,7 +12,7 @@ impl Request {
     /// Decodes a packet: its header, and the request, unless that is malformed.
     ///
     /// # Errors
-    /// The header is malformed, so no answer is possible.
+    /// The header is malformed, so no reply is possible.
     pub fn decode(packet: &[u8]) -> Result<(RequestHeader, Result<Self, RequestError>), JuteError> {
         let mut decoder = Decoder::new(packet);
         let header = RequestHeader { xid: decoder.int()?, op: decoder.int()? };
@@ -86,7 +86,7 @@ fn body(op: i32, decoder: &mut Decoder<'_>) -> Result<Request, RequestError> {
     Ok(request)
 }
 
-/// The beginning of paths. Null matches all.
+/// A path prefix. Null matches all paths.
 fn prefix(decoder: &mut Decoder<'_>) -> Result<String, JuteError> {
     Ok(decoder.nullable()?.unwrap_or_default())
 }
@@ -102,7 +102,7 @@ fn path_and_int(decoder: &mut Decoder<'_>) -> Result<(String, i32), JuteError> {
 fn create(op: i32, decoder: &mut Decoder<'_>) -> Result<Create, RequestError> {
     let path = decoder.string().of(op)?;
     let data = decoder.buffer().of(op)?;
-    let acl = decoder.vector(AskedAcl::decode).of(op)?;
+    let acl = decoder.vector(RequestedAcl::decode).of(op)?;
     let flags = decoder.int().of(op)?;
     let ttl = if op == op::CREATE_TTL { Some(decoder.long().of(op)?) } else { None };
     let kind = match (flags, ttl) {
@@ -124,7 +124,7 @@ fn set_data(decoder: &mut Decoder<'_>) -> Result<SetData, JuteError> {
 }
 
 fn set_acl(decoder: &mut Decoder<'_>) -> Result<SetAcl, JuteError> {
-    Ok(SetAcl { path: decoder.string()?, acl: decoder.vector(AskedAcl::decode)?, version: decoder.int()? })
+    Ok(SetAcl { path: decoder.string()?, acl: decoder.vector(RequestedAcl::decode)?, version: decoder.int()? })
 }
 
 fn check(decoder: &mut Decoder<'_>) -> Result<Check, JuteError> {
@@ -132,7 +132,7 @@ fn check(decoder: &mut Decoder<'_>) -> Result<Check, JuteError> {
 }
 
 fn reconfig(decoder: &mut Decoder<'_>) -> Result<Reconfig, JuteError> {
-    // Some clients leave out what they do not want, and others send an empty text.
+    // Some clients send null for an unused field, and others an empty string.
     let mut text = || Ok(decoder.nullable()?.filter(|text| !text.trim().is_empty()));
     Ok(Reconfig { joining: text()?, leaving: text()?, members: text()?, version: decoder.long()? })
 }

@@ -3,15 +3,15 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// ZooKeeper's error codes (`KeeperException.Code`) that a server sends. Servers send each other the place in
-/// this list, so it only grows at its end.
+/// ZooKeeper's error codes (`KeeperException.Code`) that a server sends. Servers exchange the variant index,
+/// so variants are only ever appended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Error, Serialize, Deserialize)]
 #[repr(i32)]
 pub enum ErrorCode {
-    /// The server has a problem.
+    /// A server-side error.
     #[error("system error")]
     SystemError = -1,
-    /// An operation of a `multi` was not carried out, because another one failed.
+    /// An operation of a `multi` was not executed, because another one failed.
     #[error("runtime inconsistency")]
     RuntimeInconsistency = -2,
     /// A request is malformed.
@@ -41,7 +41,7 @@ pub enum ErrorCode {
     /// The znode has children.
     #[error("directory not empty")]
     NotEmpty = -111,
-    /// The session is over.
+    /// The session has expired.
     #[error("session expired")]
     SessionExpired = -112,
     /// The ACL is invalid.
@@ -50,7 +50,7 @@ pub enum ErrorCode {
     /// Authentication failed.
     #[error("authentication failed")]
     AuthFailed = -115,
-    /// The session is served over another connection.
+    /// The session has moved to another connection.
     #[error("session moved")]
     SessionMoved = -118,
     /// There is no such watch.
@@ -62,13 +62,13 @@ pub enum ErrorCode {
     /// A quota would be exceeded.
     #[error("quota exceeded")]
     QuotaExceeded = -125,
-    /// The servers that a reconfiguration wants do not come together.
+    /// The new configuration has no connected, up-to-date quorum.
     #[error("no quorum of new config is connected and up-to-date with the leader of last committed config")]
     NewConfigNoQuorum = -13,
-    /// Another reconfiguration is not at its end yet.
+    /// Another reconfiguration is in progress.
     #[error("another reconfiguration is in progress")]
     ReconfigInProgress = -14,
-    /// The client reads only, since this server has no leader.
+    /// The session is read-only, because this server has no leader.
     #[error("not a read-only call")]
     NotReadOnly = -119,
 }

@@ -13,7 +13,7 @@ mod request;
 mod response;
 
 pub use error::ErrorCode;
-pub use records::{Acl, AskedAcl, ConnectRequest, ConnectResponse, EventKind, Id, Stat, permission};
+pub use records::{Acl, RequestedAcl, ConnectRequest, ConnectResponse, EventKind, Id, Stat, permission};
 pub use request::{
     Check, Create, CreateKind, Delete, MultiOp, ReadOp, Reconfig, Request, RequestError, RequestHeader,
     SetAcl, SetData, SetWatches, WatchKind, WatchMode, Write,
@@ -21,7 +21,7 @@ pub use request::{
 pub(crate) use response::framed;
 pub use response::{NameList, OpResult, Reply, encode_reply, notification};
 
-/// The longest packet without its length in bytes, which is ZooKeeper's `jute.maxbuffer`.
+/// The maximum packet length in bytes, without the length prefix: ZooKeeper's `jute.maxbuffer`.
 pub const MAX_PACKET: u32 = 0x000f_ffff;
 
 /// Special transaction ids.
@@ -32,7 +32,7 @@ pub mod xid {
     pub const PING: i32 = -2;
     /// `auth`.
     pub const AUTH: i32 = -4;
-    /// `setWatches`, which clients send after they have connected again.
+    /// `setWatches`, which clients send after reconnecting.
     pub const SET_WATCHES: i32 = -8;
 }
 

@@ -17,16 +17,16 @@ pub struct Id {
 /// An entry of an access control list.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Acl {
-    /// A sum of [`permission`]s.
+    /// A bit set of [`permission`]s.
     pub permissions: i32,
     /// The identity that has the permissions.
     pub id: Id,
 }
 
-/// An entry of a list as a client asks for it. Either part of the identity may be null.
+/// An ACL entry as a client requests it. Either part of the identity may be null.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct AskedAcl {
-    /// A sum of [`permission`]s.
+pub struct RequestedAcl {
+    /// A bit set of [`permission`]s.
     pub permissions: i32,
     /// A scheme, as in [`Id::scheme`], or `auth` for the caller.
     pub scheme: Option<String>,
@@ -57,7 +57,7 @@ impl Id {
         Self { scheme: scheme.into(), id: id.into() }
     }
 
-    /// The identity of everybody.
+    /// The identity that matches everyone.
     #[must_use]
     pub fn anyone() -> Self {
         Self::new("world", "anyone")
@@ -69,7 +69,7 @@ impl Id {
 }
 
 impl Acl {
-    /// A list that permits everything to everybody.
+    /// An ACL that grants everything to everyone.
     #[must_use]
     pub fn open() -> Vec<Self> {
         vec![Self { permissions: permission::ALL, id: Id::anyone() }]
@@ -81,8 +81,8 @@ impl Acl {
     }
 }
 
-impl AskedAcl {
-    /// A list that permits everything to everybody.
+impl RequestedAcl {
+    /// An ACL that grants everything to everyone.
     #[must_use]
     pub fn open() -> Vec<Self> {
         Acl::open().into_iter().map(Into::into).collect()
@@ -93,7 +93,7 @@ impl AskedAcl {
     }
 }
 
-impl From<Acl> for AskedAcl {
+impl From<Acl> for RequestedAcl {
     fn from(Acl { permissions, id: Id { scheme, id } }: Acl) -> Self {
         Self { permissions, scheme: Some(scheme), id: Some(id) }
     }
@@ -106,9 +106,9 @@ pub struct Stat {
     pub czxid: i64,
     /// The transaction that last set its data.
     pub mzxid: i64,
-    /// When it was created, in milliseconds since 1970.
+    /// When it was created, in milliseconds since the Unix epoch.
     pub ctime: i64,
-    /// When its data was last set, in milliseconds since 1970.
+    /// When its data was last set, in milliseconds since the Unix epoch.
     pub mtime: i64,
     /// How many times its data was set.
     pub version: i32,
@@ -120,7 +120,7 @@ pub struct Stat {
     pub ephemeral_owner: i64,
     /// Bytes of data.
     pub data_length: i32,
-    /// Its children.
+    /// The number of its children.
     pub num_children: i32,
     /// The transaction that last changed its children.
     pub pzxid: i64,
@@ -164,7 +164,7 @@ pub struct ConnectRequest {
     pub protocol_version: i32,
     /// The last transaction that the client has seen.
     pub last_zxid_seen: i64,
-    /// The wanted session timeout in milliseconds.
+    /// The requested session timeout in milliseconds.
     pub timeout_ms: i32,
     /// The session to resume, or 0 for a new one.
     pub session: i64,
@@ -193,17 +193,16 @@ impl ConnectRequest {
     }
 }
 
-/// The answer to a [`ConnectRequest`].
+/// The response to a [`ConnectRequest`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectResponse {
-    /// The negotiated session timeout in milliseconds; 0 if the session is over.
+    /// The negotiated session timeout in milliseconds; 0 if the session has expired.
     pub timeout_ms: i32,
     /// The session; 0 with a timeout of 0.
     pub session: i64,
     /// Its password.
     pub password: [u8; 16],
-    /// Whether this server only answers reads. Clients that have not sent a byte of their own must not get
-    /// it.
+    /// Whether this server is read-only. Omitted for clients that did not send the flag.
     pub read_only: Option<bool>,
 }
 

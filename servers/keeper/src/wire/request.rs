@@ -4,7 +4,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::ErrorCode;
-use super::records::AskedAcl;
+use super::records::RequestedAcl;
 use crate::jute::JuteError;
 
 /// The header of every request.
@@ -20,7 +20,7 @@ pub struct RequestHeader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RequestError {
     /// The operation is unknown. ZooKeeper answers [`ErrorCode::Unimplemented`] and closes the connection.
-    #[error("there is no operation {0}")]
+    #[error("unknown operation {0}")]
     UnknownOperation(i32),
     /// A field is malformed. ZooKeeper answers [`ErrorCode::MarshallingError`].
     #[error("operation {op} is malformed: {source}")]
@@ -32,7 +32,7 @@ pub enum RequestError {
     },
     /// It names an unknown kind of watch, znode or operation. ZooKeeper answers
     /// [`ErrorCode::MarshallingError`].
-    #[error("operation {op} names a kind that does not exist")]
+    #[error("operation {op} names an unknown kind")]
     NoSuchKind {
         /// The operation.
         op: i32,
@@ -55,11 +55,11 @@ impl RequestError {
 pub enum CreateKind {
     /// Exists until it is deleted.
     Persistent,
-    /// Ends with its session.
+    /// Is deleted with its session.
     Ephemeral,
     /// Is deleted some time after its last child.
     Container,
-    /// Expires when nothing has happened to it for this many milliseconds and it has no children.
+    /// Expires when it has no children and has not been modified for this many milliseconds.
     Ttl(i64),
     /// These flags do not name a kind that the operation can create. The request fails.
     Unknown,
@@ -68,12 +68,12 @@ pub enum CreateKind {
 /// Creates a znode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Create {
-    /// The path; for a sequential znode, its beginning.
+    /// The path; for a sequential znode, its prefix.
     pub path: String,
     /// The data; null stays null, as in ZooKeeper.
     pub data: Option<Bytes>,
     /// The access control list.
-    pub acl: Vec<AskedAcl>,
+    pub acl: Vec<RequestedAcl>,
     /// The kind.
     pub kind: CreateKind,
     /// Whether a number is appended to the name.
@@ -108,7 +108,7 @@ pub struct SetAcl {
     /// The path.
     pub path: String,
     /// The new access control list.
-    pub acl: Vec<AskedAcl>,
+    pub acl: Vec<RequestedAcl>,
     /// The expected version of the ACL, or -1 for any.
     pub version: i32,
 }
@@ -124,7 +124,7 @@ pub struct Check {
 
 /// One operation of a `multi`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the types say it")]
+#[allow(missing_docs, reason = "the types are documented")]
 pub enum MultiOp {
     Create(Create),
     Delete(Delete),
@@ -132,22 +132,22 @@ pub enum MultiOp {
     Check(Check),
 }
 
-/// Changes the servers of the ensemble: step by step, or to those of a new list.
+/// Changes the membership of the ensemble: incrementally, or to a new list.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Reconfig {
     /// Servers to add, or to move, in the syntax of the list.
     pub joining: Option<String>,
-    /// Numbers of servers to remove.
+    /// The ids of servers to remove.
     pub leaving: Option<String>,
     /// The new list.
     pub members: Option<String>,
-    /// The expected version of the present list, or -1 for any.
+    /// The expected version of the current list, or -1 for any.
     pub version: i64,
 }
 
-/// A request that changes something, and goes through the log.
+/// A write request, which goes through the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the types say it")]
+#[allow(missing_docs, reason = "the types are documented")]
 pub enum Write {
     Create(Create),
     Delete(Delete),

@@ -116,13 +116,13 @@ pub fn notification(zxid: i64, kind: EventKind, path: &str) -> Bytes {
     out.freeze()
 }
 
-/// Appends the output of `write`, with its length before it.
+/// Appends the output of `write`, with a length prefix.
 pub(crate) fn framed(out: &mut BytesMut, write: impl FnOnce(&mut Encoder<'_>)) {
     let start = out.len();
     let mut encoder = Encoder::new(out);
     encoder.int(0);
     write(&mut encoder);
-    let length = u32::try_from(out.len() - start - 4).expect("a packet is not that long");
+    let length = u32::try_from(out.len() - start - 4).expect("a packet length fits into 32 bits");
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use crate::raw::{Client, connect_request, packet, read_to_end};
 use crate::{config, start};
 
-/// Short time limits for a fast test.
-fn impatient(config: Config) -> Config {
+/// Short timeouts for a fast test.
+fn with_short_timeouts(config: Config) -> Config {
     let soon = Duration::from_millis(300);
     Config { limits: Limits { connect_timeout: soon, progress_timeout: soon, ..Limits::default() }, ..config }
 }
@@ -26,23 +26,23 @@ async fn send(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 const WRONG_LENGTHS: [i32; 5] = [-1, i32::MIN, 0x10_0000, i32::MAX, 0x7878_7878];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lengths_that_lie_close_the_connection() {
+async fn invalid_lengths_close_the_connection() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut bystander = Client::connect(server.address()).await;
     assert_eq!(bystander.create("/a", b"1").await, Ok("/a".to_owned()));
-    for lie in WRONG_LENGTHS {
-        assert_eq!(send(server.address(), &lie.to_be_bytes()).await, [0; 0], "{lie}");
+    for length in WRONG_LENGTHS {
+        assert_eq!(send(server.address(), &length.to_be_bytes()).await, [0; 0], "{length}");
         let mut client = Client::connect(server.address()).await;
-        client.stream.write_all(&lie.to_be_bytes()).await.expect("written");
-        assert_eq!(read_to_end(&mut client.stream).await, [0; 0], "{lie}");
+        client.stream.write_all(&length.to_be_bytes()).await.expect("written");
+        assert_eq!(read_to_end(&mut client.stream).await, [0; 0], "{length}");
     }
     assert_eq!(bystander.get("/a").await, Ok(b"1".to_vec()));
     server.stop().await.expect("stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_longest_packet_is_taken_and_none_longer() {
+async fn the_packet_limit_is_exact() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;
@@ -68,9 +68,9 @@ async fn the_longest_packet_is_taken_and_none_longer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_silent_and_those_who_stop_in_the_middle_are_closed() {
+async fn silent_and_stalled_connections_are_closed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let server = start(impatient(config(dir.path()))).await;
+    let server = start(with_short_timeouts(config(dir.path()))).await;
     let mut bystander = Client::connect(server.address()).await;
     let request = connect_request(0, &[0; 16]);
     for part in [&[][..], &request[..2], &request[..4], &request[..20], b"ru"] {
@@ -83,13 +83,13 @@ async fn the_silent_and_those_who_stop_in_the_middle_are_closed() {
         client.stream.write_all(&vec![0; announced as usize - 1]).await.expect("written");
         assert_eq!(read_to_end(&mut client.stream).await, [0; 0]);
     }
-    // A session without a request is not silent: its pings are its own affair.
+    // An idle session is not timed out here: sending pings is up to the client.
     assert_eq!(bystander.create("/b", b"2").await, Ok("/b".to_owned()));
     server.stop().await.expect("stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_packet_that_asks_for_no_session_closes_the_connection() {
+async fn a_first_packet_other_than_connect_closes_the_connection() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let get = packet(|encoder| {
@@ -108,7 +108,7 @@ async fn a_first_packet_that_asks_for_no_session_closes_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_refused_after_a_pipeline_is_answered_in_full_first() {
+async fn pipelined_requests_are_answered_before_a_fatal_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;

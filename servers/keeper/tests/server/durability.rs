@@ -42,7 +42,7 @@ async fn a_restart_keeps_znodes_sessions_and_ephemerals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_under_way_when_the_server_stops_is_finished() {
+async fn requests_in_flight_are_finished_at_shutdown() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;
@@ -68,14 +68,14 @@ async fn what_is_under_way_when_the_server_stops_is_finished() {
     server.stop().await.expect("stopped");
 }
 
-/// While the disk stands still, more requests come than the log's queue holds, for longer than sessions last.
+/// During the stall, which outlasts the session timeout, more requests arrive than the log's queue holds.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_stands_still_for_a_while_costs_nobody_anything_but_time() {
+async fn a_disk_stall_only_delays_clients() {
     let dir = tempfile::tempdir().expect("a directory");
-    let stands = Arc::new(AtomicBool::new(false));
-    let still = Arc::clone(&stands);
+    let is_stalled = Arc::new(AtomicBool::new(false));
+    let stalled = Arc::clone(&is_stalled);
     let hook: FaultHook = Arc::new(move |operation, _| {
-        while operation == Operation::Sync && still.load(Ordering::Relaxed) {
+        while operation == Operation::Sync && stalled.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(10));
         }
         Ok(())
@@ -93,10 +93,10 @@ async fn a_disk_that_stands_still_for_a_while_costs_nobody_anything_but_time() {
         clients.push((Client::connect(server.address()).await, requests));
     }
     let stream = TcpStream::connect(server.address()).await.expect("connected");
-    let mut idle = Client::greet(stream, &connect_request_for(5000, 0, &[0; 16])).await;
+    let mut idle = Client::handshake(stream, &connect_request_for(5000, 0, &[0; 16])).await;
     assert_eq!(idle.timeout_ms, 5000);
     assert_eq!(idle.create_with("/ephemeral", b"", 1).await, Ok("/ephemeral".to_owned()));
-    stands.store(true, Ordering::Relaxed);
+    is_stalled.store(true, Ordering::Relaxed);
     let mut writers = Vec::new();
     for (Client { stream, session, .. }, requests) in clients {
         let (read, mut write) = stream.into_split();
@@ -113,7 +113,7 @@ async fn a_disk_that_stands_still_for_a_while_costs_nobody_anything_but_time() {
         tokio::time::sleep(Duration::from_millis(400)).await;
         idle.stream.write_all(&ping).await.expect("written");
     }
-    stands.store(false, Ordering::Relaxed);
+    is_stalled.store(false, Ordering::Relaxed);
     for _ in 0..20 {
         assert!(matches!(idle.reply(-2).await, Some(Ok(_))), "the session has expired");
     }
@@ -128,7 +128,7 @@ async fn a_disk_that_stands_still_for_a_while_costs_nobody_anything_but_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_cannot_be_synced_acknowledges_nothing_and_ends_the_server() {
+async fn a_failed_sync_acknowledges_nothing_and_stops_the_server() {
     let dir = tempfile::tempdir().expect("a directory");
     let broken = Arc::new(AtomicBool::new(false));
     let is_broken = Arc::clone(&broken);
@@ -145,15 +145,15 @@ async fn a_log_that_cannot_be_synced_acknowledges_nothing_and_ends_the_server() 
     assert_eq!(client.create("/before", b"").await, Ok("/before".to_owned()));
     broken.store(true, Ordering::Relaxed);
     client.stream.write_all(&create_request(2, "/after", b"", 0)).await.expect("written");
-    let reason = timeout(WAIT_TIMEOUT, server.failed()).await.expect("it says so");
+    let reason = timeout(WAIT_TIMEOUT, server.failed()).await.expect("the failure is reported");
     assert!(reason.contains("the log cannot be written") && reason.contains("the disk is gone"), "{reason}");
-    assert_eq!(client.reply(2).await, None, "what is not on disk was acknowledged");
+    assert_eq!(client.reply(2).await, None, "a write that is not on disk was acknowledged");
     assert!(server.stop().await.expect_err("failed").contains("the disk is gone"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_is_nearly_full_refuses_what_makes_the_data_larger_until_there_is_room() {
-    const NO_ROOM: i32 = ErrorCode::SystemError.number();
+async fn a_nearly_full_disk_refuses_growth_until_space_is_freed() {
+    const NO_SPACE: i32 = ErrorCode::SystemError.number();
     let dir = tempfile::tempdir().expect("a directory");
     let free = Arc::new(AtomicU64::new(u64::MAX));
     let options = storage::Options {
@@ -171,16 +171,16 @@ async fn a_disk_that_is_nearly_full_refuses_what_makes_the_data_larger_until_the
                 Err(code) => return code,
             }
         }
-        unreachable!("the numbers do not end")
+        unreachable!("the range is unbounded")
     };
-    assert_eq!(timeout(WAIT_TIMEOUT, refused).await, Ok(NO_ROOM));
-    assert_eq!(client.set("/before", b"22").await, Err(NO_ROOM));
+    assert_eq!(timeout(WAIT_TIMEOUT, refused).await, Ok(NO_SPACE));
+    assert_eq!(client.set("/before", b"22").await, Err(NO_SPACE));
     assert_eq!(client.get("/before").await, Ok(b"1".to_vec()));
     let mut other = Client::connect(server.address()).await;
     let delete = other.call(op::DELETE, |encoder| {
         encoder.string("/before").int(-1);
     });
-    assert!(delete.await.is_ok(), "what makes room is refused");
+    assert!(delete.await.is_ok(), "a delete was refused");
     assert!(other.call(op::CLOSE_SESSION, |_| {}).await.is_ok());
     free.store(128 << 20, Ordering::Relaxed);
     let taken = async {
@@ -188,6 +188,6 @@ async fn a_disk_that_is_nearly_full_refuses_what_makes_the_data_larger_until_the
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(WAIT_TIMEOUT, taken).await.expect("there is room again");
+    timeout(WAIT_TIMEOUT, taken).await.expect("there is free space again");
     server.stop().await.expect("stopped");
 }

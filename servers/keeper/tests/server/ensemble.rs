@@ -1,4 +1,4 @@
-//! Several servers: one tree, whoever is asked, and clients that do not notice who leads.
+//! Ensembles: all servers serve the same tree, and leader changes are invisible to clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Ensemble {
         }
     }
 
-    /// Waits until the answer of a server to a word contains this text.
+    /// Waits until a server's response to a word contains this text.
     pub(crate) async fn until(&self, number: u8, word: &[u8], text: &str) {
         let begun = Instant::now();
         loop {
@@ -68,7 +68,7 @@ impl Ensemble {
             if answer.contains(text) {
                 return;
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{number} does not say {text:?}: {answer}");
+            assert!(begun.elapsed() < Duration::from_secs(60), "server {number} does not report {text:?}: {answer}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -81,7 +81,7 @@ impl Ensemble {
         Client::connect(self.servers[&number].address()).await
     }
 
-    /// The number of the server that leads.
+    /// The slot of the leader.
     pub(crate) async fn leader(&self) -> u8 {
         let begun = Instant::now();
         loop {
@@ -90,7 +90,7 @@ impl Ensemble {
                     return number;
                 }
             }
-            assert!(begun.elapsed() < Duration::from_secs(20), "nobody leads");
+            assert!(begun.elapsed() < Duration::from_secs(20), "there is no leader");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -111,7 +111,7 @@ pub(crate) fn list(ids: impl IntoIterator<Item = u64>) -> Servers {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_server_takes_writes_and_shows_the_same_tree() {
+async fn every_server_accepts_writes_and_serves_the_same_tree() {
     let mut ensemble = Ensemble::start(3).await;
     for number in 1..=3 {
         let mut client = ensemble.client(number).await;
@@ -132,7 +132,7 @@ async fn every_server_takes_writes_and_shows_the_same_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_does_not_notice_that_its_servers_leader_has_gone() {
+async fn a_followers_client_does_not_notice_a_leader_change() {
     let mut ensemble = Ensemble::start(3).await;
     let leader = ensemble.leader().await;
     let others: Vec<u8> = (1..=3).filter(|&number| number != leader).collect();
@@ -142,11 +142,11 @@ async fn a_client_does_not_notice_that_its_servers_leader_has_gone() {
     let begun = Instant::now();
     ensemble.stop(leader).await;
     for i in 0..50 {
-        client.create(&format!("/after-{i}"), b"2").await.expect("the same connection goes on");
+        client.create(&format!("/after-{i}"), b"2").await.expect("the connection survives");
     }
     println!("fifty writes after the leader was stopped took {:?}", begun.elapsed());
     assert_eq!(client.get("/before").await, Ok(b"1".to_vec()));
-    // The one that was away has everything when it is back.
+    // The former leader catches up after its restart.
     ensemble.restart(leader).await;
     let mut there = ensemble.client(leader).await;
     there.sync("/").await;

@@ -1,4 +1,4 @@
-//! What probes see of a server that cannot serve.
+//! Health probes of a server that cannot serve.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ async fn a_server_that_was_standalone_at_first_is_not_ready_without_the_others()
     ensemble.start_all().await;
     ensemble.until(1, b"mntr", "zk_quorum_size\t3").await;
     ensemble.stop_all().await;
-    // No snapshot has the new members, and nobody confirms the log.
+    // No snapshot has the new members, and no quorum confirms the log.
     ensemble.start_with(vec![Config { admin_port: Some(0), ..ensemble.settings(1) }]).await;
     let server = &ensemble.servers[&1];
     assert!(ask(server.address(), b"srvr").await.contains("not currently serving"));

@@ -1,4 +1,4 @@
-//! Clients that open too many connections, or do not read their answers.
+//! Clients that open too many connections, or do not read their replies.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use crate::raw::{Client, WAIT_TIMEOUT, connect_request, create_request, get_request, read_to_end};
 use crate::{config, start};
 
-/// Whether a connection from this address of the machine gets a session.
-async fn is_taken(server: &Server, from: Ipv4Addr) -> Option<TcpStream> {
+/// The connection, if one from this local address gets a session.
+async fn try_connect(server: &Server, from: Ipv4Addr) -> Option<TcpStream> {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(SocketAddr::new(IpAddr::V4(from), 0)).expect("bound");
     let mut stream = socket.connect(server.address()).await.expect("connected");
@@ -25,26 +25,26 @@ async fn is_taken(server: &Server, from: Ipv4Addr) -> Option<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_are_bounded_by_address_and_altogether() {
+async fn connections_are_limited_per_address_and_in_total() {
     let dir = tempfile::tempdir().expect("a directory");
     let limits = Limits { connections: 5, ..Limits::default() };
     let server = start(Config { max_client_connections: 2, limits, ..config(dir.path()) }).await;
     let (one, other, third) = (Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3));
-    let first = is_taken(&server, one).await;
-    let _second = is_taken(&server, one).await;
-    assert!(first.is_some() && is_taken(&server, one).await.is_none(), "a third from one address");
+    let first = try_connect(&server, one).await;
+    let _second = try_connect(&server, one).await;
+    assert!(first.is_some() && try_connect(&server, one).await.is_none(), "a third from one address");
     let _others =
-        (is_taken(&server, other).await.expect("taken"), is_taken(&server, other).await.expect("taken"));
-    let last = is_taken(&server, third).await;
-    assert!(last.is_some() && is_taken(&server, third).await.is_none(), "more than five altogether");
-    // A freed place can be used again as soon as the server has noticed.
+        (try_connect(&server, other).await.expect("taken"), try_connect(&server, other).await.expect("taken"));
+    let last = try_connect(&server, third).await;
+    assert!(last.is_some() && try_connect(&server, third).await.is_none(), "more than five altogether");
+    // A freed slot can be reused as soon as the server has noticed.
     drop(first);
     let again = async {
-        while is_taken(&server, one).await.is_none() {
+        while try_connect(&server, one).await.is_none() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(WAIT_TIMEOUT, again).await.expect("the place is free again");
+    timeout(WAIT_TIMEOUT, again).await.expect("the slot is free again");
     server.stop().await.expect("stopped");
 }
 
@@ -56,7 +56,7 @@ async fn narrow(address: SocketAddr) -> Client<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watcher_that_does_not_read_is_closed_and_nobody_else_notices() {
+async fn a_watcher_that_does_not_read_is_closed_without_affecting_others() {
     let dir = tempfile::tempdir().expect("a directory");
     let limits = Limits { outbox_bytes: 256 << 10, ..Limits::default() };
     let server = start(Config { limits, ..config(dir.path()) }).await;
@@ -64,35 +64,35 @@ async fn a_watcher_that_does_not_read_is_closed_and_nobody_else_notices() {
     // Events are as long as the path: there is no need for many.
     let path = format!("/{}", "x".repeat(200_000));
     assert_eq!(writer.create(&path, b"").await, Ok(path.clone()));
-    let mut deaf = narrow(server.address()).await;
-    deaf.call(op::ADD_WATCH, |encoder| {
+    let mut slow = narrow(server.address()).await;
+    slow.call(op::ADD_WATCH, |encoder| {
         encoder.string("/").int(1);
     })
     .await
     .expect("watched");
-    let session = deaf.session;
+    let session = slow.session;
     // Sockets hold some megabytes each.
     for _ in 0..120 {
         writer.set(&path, b"").await.expect("set");
     }
-    let received = read_to_end(&mut deaf.stream).await.len();
+    let received = read_to_end(&mut slow.stream).await.len();
     assert!(received < 120 * 200_000, "the connection was not closed before its end");
     // The session lives, and can be resumed.
-    let again = Client::resume(server.address(), session, &deaf.password).await;
+    let again = Client::resume(server.address(), session, &slow.password).await;
     assert_eq!(again.session, session);
     assert_eq!(writer.get(&path).await, Ok(Vec::new()));
     server.stop().await.expect("stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_asks_for_much_and_does_not_read_is_paused_and_then_closed() {
+async fn a_greedy_client_that_does_not_read_is_paused_and_then_closed() {
     let dir = tempfile::tempdir().expect("a directory");
     let limits = Limits { progress_timeout: Duration::from_millis(500), ..Limits::default() };
     let server = start(Config { limits, ..config(dir.path()) }).await;
     let mut bystander = Client::connect(server.address()).await;
     assert_eq!(bystander.create("/big", &vec![b'x'; 1_000_000]).await, Ok("/big".to_owned()));
     let mut greedy = narrow(server.address()).await;
-    // A hundred gigabytes, if anybody kept them.
+    // A hundred gigabytes, if the replies were buffered.
     let requests: Vec<u8> = (1..=1000).flat_map(|xid| get_request(xid, "/big")).collect();
     let ask = async { while greedy.stream.write_all(&requests).await.is_ok() {} };
     timeout(WAIT_TIMEOUT, ask).await.expect("the server closes");
@@ -101,7 +101,7 @@ async fn a_client_that_asks_for_much_and_does_not_read_is_paused_and_then_closed
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_asks_for_much_and_reads_gets_it_all_in_order() {
+async fn a_greedy_client_that_reads_gets_all_replies_in_order() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;

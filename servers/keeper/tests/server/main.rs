@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use quorumkv_keeper::server::{Config, Server, StartError, Whitelist};
 
-/// A server of a test: any free port, all words, ticks as long as a test must not notice them.
+/// A test server: any free port, all four-letter words, and ticks too long to affect a test.
 fn config(dir: &Path) -> Config {
     Config {
         port: 0,
@@ -35,7 +35,7 @@ async fn start(config: Config) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_in_use_is_named() {
+async fn a_port_in_use_is_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = start(config(dir.path())).await;
     let second = Config { port: first.address().port(), ..Config::new(dir.path().join("other")) };
@@ -46,7 +46,7 @@ async fn a_port_in_use_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_in_use_is_named_and_its_user_goes_on() {
+async fn a_directory_in_use_is_reported_and_its_server_is_unaffected() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = start(config(dir.path())).await;
     let error = Server::start(config(dir.path())).await.expect_err("refused");

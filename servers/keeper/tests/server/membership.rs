@@ -1,4 +1,4 @@
-//! Lists of servers that change between starts, and lists as deployments of ZooKeeper have them.
+//! Server lists that change between starts, and lists from ZooKeeper deployments.
 
 use quorumkv_keeper::ensemble::Servers;
 use quorumkv_keeper::server::Config;
@@ -21,7 +21,7 @@ async fn servers_find_each_other_after_all_addresses_have_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_server_joins_although_it_was_told_outdated_members() {
+async fn an_empty_server_joins_despite_learning_outdated_members() {
     let mut ensemble = Ensemble::plan(list(1..=3));
     let mut single = Config { ensemble: None, ..ensemble.settings(1) };
     (single.storage.snapshot_txns, single.storage.segment_bytes) = (5, 1 << 20);
@@ -62,7 +62,7 @@ async fn three_of_five_servers_that_agree_on_a_shorter_list_survive_the_loss_of_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_have_any_numbers_and_an_observer_serves_without_a_vote() {
+async fn server_ids_are_arbitrary_and_an_observer_serves_without_a_vote() {
     let mut ensemble = Ensemble::plan(list([0, 1001, 7]));
     ensemble.list.0.get_mut(&7).expect("listed").is_observer = true;
     let voters = [0, 1001].map(Servers::slot_of);

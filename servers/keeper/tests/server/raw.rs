@@ -1,4 +1,4 @@
-//! A client that writes bytes.
+//! A minimal client that speaks the wire protocol directly.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ pub(crate) fn connect_request(session: i64, password: &[u8]) -> Vec<u8> {
     connect_request_for(600_000, session, password)
 }
 
-/// Asks for a session that lasts so long without a sign of life.
+/// A connect request with this session timeout.
 pub(crate) fn connect_request_for(timeout_ms: i32, session: i64, password: &[u8]) -> Vec<u8> {
     packet(|encoder| {
         encoder.int(0).long(0).int(timeout_ms).long(session).buffer(Some(password)).boolean(false);
@@ -58,7 +58,7 @@ pub(crate) fn get_request(xid: i32, path: &str) -> Vec<u8> {
     })
 }
 
-/// Reads until the other side closes; an error of the network counts as that.
+/// Reads until the server closes; a network error counts as a close.
 pub(crate) async fn read_to_end(stream: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
     let mut all = Vec::new();
     let _ = timeout(WAIT_TIMEOUT, stream.read_to_end(&mut all)).await.expect("the server closes");
@@ -76,15 +76,15 @@ impl Client<TcpStream> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
-    /// Begins a session (0), or resumes one.
+    /// Creates a session (0), or resumes one.
     pub(crate) async fn over(stream: S, session: i64, password: &[u8]) -> Self {
-        Self::greet(stream, &connect_request(session, password)).await
+        Self::handshake(stream, &connect_request(session, password)).await
     }
 
-    /// Sends a request to connect, and waits for the session.
-    pub(crate) async fn greet(mut stream: S, request: &[u8]) -> Self {
+    /// Sends a connect request, and waits for the session.
+    pub(crate) async fn handshake(mut stream: S, request: &[u8]) -> Self {
         stream.write_all(request).await.expect("written");
-        let reply = receive(&mut stream).await.expect("a reply to the request to connect");
+        let reply = receive(&mut stream).await.expect("a connect response");
         let mut decoder = Decoder::new(&reply);
         assert_eq!(decoder.int(), Ok(0));
         let timeout_ms = decoder.int().expect("a timeout");

@@ -24,7 +24,7 @@ async fn exists(client: &mut Client<TcpStream>, path: &str) -> bool {
 /// If a client were told that its znode does not exist, it would create another one, and wait for the first
 /// one for ever.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_there_after_a_lost_connection_does_not_turn_up_later() {
+async fn a_znode_that_is_absent_after_reconnecting_never_appears_later() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut other = Client::connect(server.address()).await;
@@ -42,7 +42,7 @@ async fn what_is_not_there_after_a_lost_connection_does_not_turn_up_later() {
         }
         drop(kept);
     }
-    // By the time that this is answered, all that was asked before is done.
+    // Once this is answered, all earlier requests are done.
     other.create("/after", b"").await.expect("created");
     for path in &missing {
         assert!(!exists(&mut other, path).await, "{path} was created after all");

@@ -1,4 +1,4 @@
-//! The library as programs use it that were written for a released build.
+//! Programs written against a released build keep compiling.
 
 use std::ffi::OsStr;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use clap::CommandFactory;
 use quorumkv_keeper::config::flags::Flags;
 use quorumkv_keeper::jute::{Decoder, Encoder};
-use quorumkv_keeper::server::{Config, Secure, Server};
+use quorumkv_keeper::server::{Config, TlsConfig, Server};
 use quorumkv_keeper::wire::op;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::AsyncWriteExt;
@@ -21,7 +21,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::raw::{Client, connect_request, read_to_end};
 use crate::{config, start};
 
-/// An issuer of certificates.
+/// A certificate authority.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -51,20 +51,20 @@ impl Authority {
     }
 }
 
-/// A server that asks for certificates of `clients`, if there are any.
+/// A server that requires client certificates from `clients`, if given.
 async fn serve(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> Server {
     start(Config { secure: Some(secure(dir, servers, clients)), ..config(dir) }).await
 }
 
 /// Writes the files for a port with TLS.
-fn secure(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> Secure {
+fn secure(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> TlsConfig {
     let (certificate, key) = servers.issue(&["localhost"], None, "localhost");
     let write = |name: &str, content: String| {
         let path = dir.join(name);
         std::fs::write(&path, content).expect("written");
         path
     };
-    Secure {
+    TlsConfig {
         port: 0,
         certificate: write("cert.pem", certificate.pem()),
         key: write("key.pem", key.serialize_pem()),
@@ -116,7 +116,7 @@ async fn encrypted_and_plain_clients_see_one_tree() {
     let mut stream = TcpStream::connect(secure).await.expect("connected");
     stream.write_all(&connect_request(0, &[0; 16])).await.expect("written");
     let answer = read_to_end(&mut stream).await;
-    assert!(answer.len() < 20, "a session was begun in plain text");
+    assert!(answer.len() < 20, "a session was created in plain text");
     server.stop().await.expect("stopped");
 }
 
@@ -132,7 +132,7 @@ async fn certificates_are_identities() {
     let ids = Decoder::new(&reply).vector(|decoder| Ok((decoder.string()?, decoder.string()?))).expect("ids");
     let x509: Vec<_> = ids.iter().filter(|(scheme, _)| scheme == "x509").map(|(_, id)| id.as_str()).collect();
     assert_eq!(x509, ["CN=alice,O=Example\\, Inc."], "{ids:?}");
-    // The client may name this identity again without a proof, and `auth` means it.
+    // An `auth` request with this scheme needs no credentials, and `auth` in an ACL expands to the subject.
     let auth = |encoder: &mut Encoder<'_>| _ = encoder.int(0).string("x509").buffer(None);
     assert_eq!(alice.call(op::AUTH, auth).await, Ok(vec![]));
     let create = |encoder: &mut Encoder<'_>| {
@@ -155,7 +155,7 @@ async fn certificates_are_identities() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_are_of_no_use_are_named() {
+async fn unusable_files_are_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let (certificate, key) = Authority::new("servers").issue(&["localhost"], None, "localhost");
     let path = |name: &str| dir.path().join(name);
@@ -164,7 +164,7 @@ async fn files_that_are_of_no_use_are_named() {
     std::fs::write(path("other.pem"), KeyPair::generate().expect("a key").serialize_pem()).expect("written");
     std::fs::write(path("empty.pem"), "").expect("written");
     let refused = async |certificate: &str, key: &str, client_ca: Option<&str>| {
-        let secure = Secure {
+        let secure = TlsConfig {
             port: 0,
             certificate: path(certificate),
             key: path(key),

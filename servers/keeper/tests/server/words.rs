@@ -29,7 +29,7 @@ async fn only_words_of_the_whitelist_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_word_may_come_in_pieces_and_with_more_behind_it() {
+async fn a_word_may_be_fragmented_or_followed_by_more_bytes() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut stream = TcpStream::connect(server.address()).await.expect("connected");
@@ -44,7 +44,7 @@ async fn a_word_may_come_in_pieces_and_with_more_behind_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn words_tell_what_is_there() {
+async fn words_report_the_servers_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start(config(dir.path())).await;
     let mut client = Client::connect(server.address()).await;
@@ -74,13 +74,13 @@ async fn words_tell_what_is_there() {
 
     let address = client.stream.local_addr().expect("an address");
     let stat = ask(b"stat").await;
-    // As in ZooKeeper, a connection that asks is one of them; `Connections` counts it as well.
+    // As in ZooKeeper, the requesting connection is listed, and counted in `Connections`.
     let clients = stat.split("Clients:\n").nth(1).and_then(|rest| rest.split("\n\nLatency").next());
     let clients: Vec<_> = clients.expect("a list of clients").lines().collect();
     assert_eq!(clients.len(), 2, "{stat}");
     assert_eq!(clients[0], format!(" /{address}[1](queued=0,recved=4,sent=4)"));
-    let asks = clients[1].strip_prefix(" /127.0.0.1:").expect("an address");
-    assert!(asks.ends_with("[0](queued=0,recved=1,sent=0)"), "{stat}");
+    let requester = clients[1].strip_prefix(" /127.0.0.1:").expect("an address");
+    assert!(requester.ends_with("[0](queued=0,recved=1,sent=0)"), "{stat}");
     let cons = ask(b"cons").await;
     let expected = format!(" /{address}[1](queued=0,recved=4,sent=4,sid={session:#x},lop=GETC,est=");
     assert!(cons.starts_with(&expected) && cons.contains("lcxid=0x3,lzxid=0x2,"), "{cons}");

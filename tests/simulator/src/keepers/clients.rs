@@ -1,4 +1,4 @@
-//! Clients, which hold the ensemble to what it promises.
+//! Clients that check the ensemble's guarantees.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 
-/// A client without answers for so long after the last fault has been forgotten.
+/// A client must get a reply within this time after the last fault.
 const SERVED_WITHIN: u64 = 3_000_000;
 
 /// A client's knowledge of its lock.
@@ -27,22 +27,22 @@ enum Lock {
     Taking,
     Held,
     Releasing,
-    /// The answer was lost. Only the end of the session brings certainty.
+    /// The reply was lost. Only closing the session resolves that.
     Unknown,
 }
 
 /// The role of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
-    /// Writes and reads. It may accept to read from a server without a leader, which may have old data.
-    Writer { accepts_old: bool },
-    /// Changes the servers.
+    /// Writes and reads. It may accept stale reads from a server without a leader.
+    Writer { accepts_stale: bool },
+    /// Changes the membership.
     Operator,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Asked {
-    /// Creates the shared znode, if it is not there.
+enum Request {
+    /// Creates the shared znode, if it does not exist.
     Found,
     /// Creates a znode that names this request.
     Add(u64),
@@ -52,12 +52,12 @@ enum Asked {
     Read {
         watch: bool,
     },
-    /// Everything up to this transaction has to be seen afterwards.
+    /// Everything up to this transaction must be visible afterwards.
     Sync(i64),
     /// Creates the znode of the lock, with the name of this request in it.
     Take(u64),
     Release,
-    /// Other servers are wanted.
+    /// Requests another membership.
     Reconfigure,
     End,
 }
@@ -69,17 +69,17 @@ pub(super) struct Client {
     timeout_us: u64,
     session: i64,
     password: Vec<u8>,
-    pub(super) line: Option<ConnectionId>,
-    is_welcome: bool,
-    /// Whether its server has no leader, so that it may only read.
-    only_reads: bool,
-    /// When it last heard its server, and when it last spoke.
-    heard: u64,
-    spoke: u64,
+    pub(super) connection: Option<ConnectionId>,
+    is_connected: bool,
+    /// Whether its session is read-only, because its server has no leader.
+    is_read_only: bool,
+    /// When it last received a packet, and when it last sent one.
+    received_at: u64,
+    sent_at: u64,
     /// The last transaction that it has seen.
     seen: i64,
     xid: i32,
-    asked: VecDeque<(i32, Asked)>,
+    outstanding: VecDeque<(i32, Request)>,
     /// The number of its last request.
     number: u64,
     lock: Lock,
@@ -96,14 +96,14 @@ impl Client {
             timeout_us: 0,
             session: 0,
             password: vec![0; 16],
-            line: None,
-            is_welcome: false,
-            only_reads: false,
-            heard: 0,
-            spoke: 0,
+            connection: None,
+            is_connected: false,
+            is_read_only: false,
+            received_at: 0,
+            sent_at: 0,
             seen: 0,
             xid: 0,
-            asked: VecDeque::new(),
+            outstanding: VecDeque::new(),
             number: 0,
             lock: Lock::Free,
             watched: None,
@@ -111,13 +111,13 @@ impl Client {
         }
     }
 
-    /// A client without news for two thirds of its timeout takes its connection for broken.
+    /// A client that receives nothing for two thirds of its timeout considers its connection broken.
     const fn trusts_until(&self) -> u64 {
-        self.heard + self.timeout_us * 2 / 3
+        self.received_at + self.timeout_us * 2 / 3
     }
 
     pub(super) const fn may_write(&self) -> bool {
-        self.is_welcome && !self.only_reads
+        self.is_connected && !self.is_read_only
     }
 
     fn believes(&self, now: u64) -> bool {
@@ -132,20 +132,20 @@ impl Client {
         );
     }
 
-    /// Whether it has asked to be let go.
+    /// Whether it has requested to close its session.
     pub(super) fn ends(&self) -> bool {
-        self.asked.iter().any(|(_, asked)| *asked == Asked::End)
+        self.outstanding.iter().any(|(_, request)| *request == Request::End)
     }
 
-    /// Forgets the client's requests, which are not answered any more.
+    /// Drops the connection's state, including the requests that will never be answered.
     fn forget(&mut self) {
-        self.line = None;
-        self.is_welcome = false;
-        self.only_reads = false;
+        self.connection = None;
+        self.is_connected = false;
+        self.is_read_only = false;
         self.watched = None;
-        for (_, asked) in self.asked.drain(..) {
-            match asked {
-                Asked::Take(_) | Asked::Release | Asked::End => self.lock = Lock::Unknown,
+        for (_, request) in self.outstanding.drain(..) {
+            match request {
+                Request::Take(_) | Request::Release | Request::End => self.lock = Lock::Unknown,
                 _ => {}
             }
         }
@@ -166,7 +166,7 @@ fn create(xid: i32, path: &str, data: &str, flags: i32) -> Bytes {
 }
 
 impl World {
-    /// A client does something, if it has a connection, and else looks for one.
+    /// Takes a client's next step, connecting first if necessary.
     pub(super) fn client_step(&mut self, name: usize) {
         let next = self.rng.u64(1_000..60_000);
         self.schedule(next, Event::ClientStep(name));
@@ -175,38 +175,38 @@ impl World {
         }
         let now = self.now;
         let client = &mut self.clients[name];
-        let Some(line) = client.line else {
+        let Some(connection) = client.connection else {
             let ids = self.ids();
             let server = ids[self.rng.usize(0..ids.len())];
-            return self.greet(name, server);
+            return self.connect(name, server);
         };
         if now >= client.trusts_until() {
             return self.client_leaves(name);
         }
-        if !client.is_welcome {
+        if !client.is_connected {
             return;
         }
-        if now - client.spoke > client.timeout_us / 3 {
-            client.spoke = now;
+        if now - client.sent_at > client.timeout_us / 3 {
+            client.sent_at = now;
             let ping = packet(|encoder| {
                 encoder.int(xid::PING).int(op::PING);
             });
-            return self.send_packet(line, ping);
+            return self.send_packet(connection, ping);
         }
-        if !self.clients_rest && self.clients[name].asked.len() < 8 {
+        if !self.clients_are_idle && self.clients[name].outstanding.len() < 8 {
             if self.clients[name].role == Role::Operator
-                && self.clients[name].asked.is_empty()
+                && self.clients[name].outstanding.is_empty()
                 && self.operate()
             {
-                self.ask_for_servers(name, line);
+                self.request_reconfig(name, connection);
             } else {
-                self.request(name, line);
+                self.request(name, connection);
             }
         }
     }
 
-    fn greet(&mut self, name: usize, server: quorumkv_protocol::NodeId) {
-        let Some(line) = self.dial(name, server) else { return };
+    fn connect(&mut self, name: usize, server: quorumkv_protocol::NodeId) {
+        let Some(connection) = self.dial(name, server) else { return };
         let ticks = self.rng.u64(2..10);
         let now = self.now;
         let client = &mut self.clients[name];
@@ -216,122 +216,122 @@ impl World {
         let timeout = i32::try_from(client.timeout_us / 1_000).expect("it is short");
         let hello = packet(|encoder| {
             encoder.int(0).long(client.seen).int(timeout).long(client.session);
-            encoder.buffer(Some(&client.password)).boolean(client.role == Role::Writer { accepts_old: true });
+            encoder.buffer(Some(&client.password)).boolean(client.role == Role::Writer { accepts_stale: true });
         });
-        (client.line, client.heard, client.spoke) = (Some(line), now, now);
+        (client.connection, client.received_at, client.sent_at) = (Some(connection), now, now);
         self.note(|| format!("client {name} comes to {server}"));
-        self.send_packet(line, hello);
+        self.send_packet(connection, hello);
     }
 
-    fn ask_for_servers(&mut self, name: usize, line: ConnectionId) {
+    fn request_reconfig(&mut self, name: usize, connection: ConnectionId) {
         let client = &mut self.clients[name];
-        (client.xid, client.spoke) = (client.xid + 1, self.now);
+        (client.xid, client.sent_at) = (client.xid + 1, self.now);
         let xid = client.xid;
-        client.asked.push_back((xid, Asked::Reconfigure));
+        client.outstanding.push_back((xid, Request::Reconfigure));
         self.note(|| format!("the operator asks {xid}: reconfig"));
         let packet = self.reconfiguration(xid);
-        self.send_packet(line, packet);
+        self.send_packet(connection, packet);
     }
 
-    fn request(&mut self, name: usize, line: ConnectionId) {
+    fn request(&mut self, name: usize, connection: ConnectionId) {
         let (choice, watch) = (self.rng.u32(0..16), self.rng.bool());
         let acknowledged = self.history.acknowledged;
         let now = self.now;
         let client = &mut self.clients[name];
         client.xid += 1;
         let xid = client.xid;
-        let only_reads = client.only_reads || client.role == Role::Operator;
-        let asked = match (client.lock, choice) {
-            _ if only_reads => Asked::Read { watch },
-            (Lock::Unknown, _) => Asked::End,
-            _ if xid == 1 => Asked::Found,
+        let is_read_only = client.is_read_only || client.role == Role::Operator;
+        let request = match (client.lock, choice) {
+            _ if is_read_only => Request::Read { watch },
+            (Lock::Unknown, _) => Request::End,
+            _ if xid == 1 => Request::Found,
             (Lock::Free, 0 | 1) => {
                 client.number += 1;
-                Asked::Take(client.number)
+                Request::Take(client.number)
             }
-            (Lock::Held, 0) => Asked::Release,
+            (Lock::Held, 0) => Request::Release,
             (_, 2..=5) => {
                 client.number += 1;
-                Asked::Add(client.number)
+                Request::Add(client.number)
             }
             (_, 6..=8) => {
                 client.number += 1;
-                Asked::Set(client.number)
+                Request::Set(client.number)
             }
-            (_, 9 | 10) => Asked::Sync(acknowledged),
-            _ => Asked::Read { watch },
+            (_, 9 | 10) => Request::Sync(acknowledged),
+            _ => Request::Read { watch },
         };
-        let packet = match asked {
-            Asked::Found => create(xid, SHARED, "", PERSISTENT),
-            Asked::Add(number) => create(xid, &format!("/{name}-{number}-"), "", SEQUENTIAL),
-            Asked::Set(number) => packet(|encoder| {
+        let packet = match request {
+            Request::Found => create(xid, SHARED, "", PERSISTENT),
+            Request::Add(number) => create(xid, &format!("/{name}-{number}-"), "", SEQUENTIAL),
+            Request::Set(number) => packet(|encoder| {
                 let text = format!("{name}-{number}");
                 encoder.int(xid).int(op::SET_DATA).string(SHARED).buffer(Some(text.as_bytes())).int(-1);
             }),
-            Asked::Read { watch } => packet(|encoder| {
+            Request::Read { watch } => packet(|encoder| {
                 encoder.int(xid).int(op::GET_DATA).string(SHARED).boolean(watch);
             }),
-            Asked::Sync(_) => packet(|encoder| {
+            Request::Sync(_) => packet(|encoder| {
                 encoder.int(xid).int(op::SYNC).string("/");
             }),
-            Asked::Take(number) => create(xid, LOCK, &format!("{name}-{number}"), EPHEMERAL),
-            Asked::Release => packet(|encoder| {
+            Request::Take(number) => create(xid, LOCK, &format!("{name}-{number}"), EPHEMERAL),
+            Request::Release => packet(|encoder| {
                 encoder.int(xid).int(op::DELETE).string(LOCK).int(-1);
             }),
-            Asked::Reconfigure => unreachable!("only the operator asks for that"),
-            Asked::End => packet(|encoder| {
+            Request::Reconfigure => unreachable!("only the operator asks for that"),
+            Request::End => packet(|encoder| {
                 encoder.int(xid).int(op::CLOSE_SESSION);
             }),
         };
-        match asked {
-            Asked::Take(_) => client.lock = Lock::Taking,
-            Asked::Release => client.lock = Lock::Releasing,
+        match request {
+            Request::Take(_) => client.lock = Lock::Taking,
+            Request::Release => client.lock = Lock::Releasing,
             _ => {}
         }
-        client.spoke = now;
-        client.asked.push_back((xid, asked));
-        self.note(|| format!("client {name} asks {xid}: {asked:?}"));
-        self.send_packet(line, packet);
+        client.sent_at = now;
+        client.outstanding.push_back((xid, request));
+        self.note(|| format!("client {name} asks {xid}: {request:?}"));
+        self.send_packet(connection, packet);
     }
 
-    /// A client gives up its connection.
+    /// A client closes its connection.
     pub(super) fn client_leaves(&mut self, name: usize) {
-        if let Some(line) = self.clients[name].line {
+        if let Some(connection) = self.clients[name].connection {
             self.note(|| format!("client {name} leaves its server"));
             self.clients[name].forget();
-            self.hang_up(line);
+            self.disconnect(connection);
         }
     }
 
-    /// A client's connection was closed by the other side.
-    pub(super) fn client_loses(&mut self, name: usize, line: ConnectionId) {
-        if self.clients[name].line == Some(line) {
+    /// A client's connection was closed by the server.
+    pub(super) fn client_loses(&mut self, name: usize, connection: ConnectionId) {
+        if self.clients[name].connection == Some(connection) {
             self.note(|| format!("client {name} loses its connection"));
             self.clients[name].forget();
         }
-        self.client_gone(line);
+        self.client_gone(connection);
     }
 
-    pub(super) fn client_hears(&mut self, name: usize, line: ConnectionId, mut packets: &[u8]) {
+    pub(super) fn client_receives(&mut self, name: usize, connection: ConnectionId, mut packets: &[u8]) {
         let now = self.now;
         let client = &mut self.clients[name];
-        if client.line != Some(line) {
+        if client.connection != Some(connection) {
             return;
         }
         if now >= client.trusts_until() {
             return self.client_leaves(name);
         }
-        client.heard = now;
+        client.received_at = now;
         while packets.has_remaining() {
             let length = packets.get_u32() as usize;
             let (packet, rest) = packets.split_at(length);
             packets = rest;
-            if self.clients[name].is_welcome {
-                self.client_is_told(name, packet);
+            if self.clients[name].is_connected {
+                self.on_reply(name, packet);
             } else {
-                self.client_is_welcomed(name, packet);
+                self.on_connect_response(name, packet);
             }
-            if self.clients[name].line != Some(line) {
+            if self.clients[name].connection != Some(connection) {
                 return;
             }
         }
@@ -340,37 +340,37 @@ impl World {
         assert!(believers.len() <= 1, "clients {believers:?} all believe that they hold the lock");
     }
 
-    fn client_is_welcomed(&mut self, name: usize, packet: &[u8]) {
+    fn on_connect_response(&mut self, name: usize, packet: &[u8]) {
         let mut decoder = Decoder::new(packet);
         let fine = "a server greets as ZooKeeper does";
         let _version = decoder.int().expect(fine);
         let timeout = decoder.int().expect(fine);
         let session = decoder.long().expect(fine);
         let password = decoder.slice().expect(fine).unwrap_or_default().to_vec();
-        let only_reads = decoder.boolean().expect(fine);
+        let is_read_only = decoder.boolean().expect(fine);
         self.note(|| format!("client {name} has session {session:#x}"));
         let client = &mut self.clients[name];
         if session == 0 {
-            // The session is over, and with it the lock.
+            // The session has expired, and with it the lock.
             (client.session, client.lock, client.password) = (0, Lock::Free, vec![0; 16]);
             return self.client_leaves(name);
         }
         client.timeout_us = u64::try_from(timeout).expect("it is positive") * 1_000;
-        (client.is_welcome, client.only_reads) = (true, only_reads);
-        if only_reads && client.session == 0 {
+        (client.is_connected, client.is_read_only) = (true, is_read_only);
+        if is_read_only && client.session == 0 {
             // Only this server knows the session.
             return;
         }
         assert!(client.session == 0 || client.session == session, "a session keeps its name");
         (client.session, client.password) = (session, password);
         if client.role == Role::Operator
-            && let Some(line) = client.line
+            && let Some(connection) = client.connection
         {
-            self.send_packet(line, authentication());
+            self.send_packet(connection, authentication());
         }
     }
 
-    fn client_is_told(&mut self, name: usize, packet: &[u8]) {
+    fn on_reply(&mut self, name: usize, packet: &[u8]) {
         let mut decoder = Decoder::new(packet);
         let fine = "a reply has a header";
         let (xid, zxid) = (decoder.int().expect(fine), decoder.long().expect(fine));
@@ -384,21 +384,21 @@ impl World {
             xid::NOTIFICATION => return client.watched = None,
             _ => {}
         }
-        let (expected, asked) = client.asked.pop_front().expect("only requests are answered");
+        let (expected, request) = client.outstanding.pop_front().expect("only requests are answered");
         assert_eq!(xid, expected, "client {name} is answered in the order of its requests");
         assert!(zxid >= client.seen, "client {name} has seen {:#x} and is shown {zxid:#x}", client.seen);
         client.seen = zxid;
         client.answered = now;
         let is_done = error == 0;
-        match asked {
-            Asked::Add(number) | Asked::Set(number) if is_done => {
+        match request {
+            Request::Add(number) | Request::Set(number) if is_done => {
                 history.expect_done(name, number);
                 history.acknowledged = history.acknowledged.max(zxid);
                 self.summary.acknowledged += 1;
             }
-            Asked::Reconfigure => self.reconfigured(error),
-            Asked::Read { watch } if is_done => {
-                self.summary.old_reads += u64::from(client.only_reads);
+            Request::Reconfigure => self.reconfigured(error),
+            Request::Read { watch } if is_done => {
+                self.summary.old_reads += u64::from(client.is_read_only);
                 let _data = decoder.slice().expect(fine);
                 let _created = decoder.long().expect(fine);
                 let changed = decoder.long().expect(fine);
@@ -411,25 +411,25 @@ impl World {
                     client.watched = Some(changed);
                 }
             }
-            Asked::Read { .. } => {
+            Request::Read { .. } => {
                 assert_eq!(history.changed(zxid), None, "client {name} does not find what is there");
             }
-            Asked::Sync(upto) => {
+            Request::Sync(upto) => {
                 assert!(zxid >= upto, "client {name} misses what was acknowledged before its sync");
             }
-            Asked::Take(_) => {
+            Request::Take(_) => {
                 client.lock = if is_done { Lock::Held } else { Lock::Free };
                 self.summary.locks += u64::from(is_done);
             }
-            Asked::Release => {
+            Request::Release => {
                 assert!(is_done, "client {name} cannot release the lock that it holds: {error}");
                 client.lock = Lock::Free;
             }
-            Asked::End => {
+            Request::End => {
                 (client.session, client.lock, client.password) = (0, Lock::Free, vec![0; 16]);
                 self.client_leaves(name);
             }
-            Asked::Found | Asked::Add(_) | Asked::Set(_) => {
+            Request::Found | Request::Add(_) | Request::Set(_) => {
                 let known = [
                     ErrorCode::NodeExists,
                     ErrorCode::NoNode,

@@ -3,34 +3,34 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumkv_keeper::txn::{Change, Logged};
+use quorumkv_keeper::txn::{Change, LoggedTxn};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{NodeId, Version};
 
-/// The znode that everybody reads and writes.
+/// The znode that all clients read and write.
 pub(super) const SHARED: &str = "/shared";
 
 /// The znode that the holder of the lock has created.
 pub(super) const LOCK: &str = "/lock";
 
-/// All that was committed.
+/// All committed entries.
 #[derive(Default)]
 pub(super) struct History {
-    entries: BTreeMap<Version, Arc<Entry<Logged>>>,
+    entries: BTreeMap<Version, Arc<Entry<LoggedTxn>>>,
     last_zxid: i64,
-    /// The numbers of the last request of each client that was carried out.
+    /// The number of each client's last executed request.
     done: BTreeMap<usize, u64>,
-    /// When the shared znode has changed.
+    /// The zxids at which the shared znode changed.
     changes: Vec<i64>,
     /// The members.
     pub(super) members: Option<Configuration>,
-    /// The highest transaction of which any client knows.
+    /// The highest zxid that was acknowledged to any client.
     pub(super) acknowledged: i64,
 }
 
 impl History {
-    pub(super) fn committed(&mut self, id: NodeId, entry: &Arc<Entry<Logged>>) {
+    pub(super) fn committed(&mut self, id: NodeId, entry: &Arc<Entry<LoggedTxn>>) {
         let version = entry.id.version;
         if let Some(before) = self.entries.get(&version) {
             assert!(
@@ -46,7 +46,7 @@ impl History {
         if let Body::Configure(change) = &*entry.body {
             self.members = Some(change.configuration.clone());
         }
-        if let Body::Write(Logged { txn, .. }) = &*entry.body {
+        if let Body::Write(LoggedTxn { txn, .. }) = &*entry.body {
             let is_new = !matches!(txn.change, Change::ResumeSession { .. });
             assert!(txn.zxid >= self.last_zxid + i64::from(is_new), "transactions have the order of the log");
             self.last_zxid = txn.zxid;
@@ -75,14 +75,14 @@ impl History {
                 self.request(text);
             }
             Change::Create { path, .. } => {
-                // After the client's words comes the number that makes the name unique.
+                // The client's name is followed by the sequence number.
                 self.request(&path[1..path.len() - 11]);
             }
             _ => {}
         }
     }
 
-    /// Every request is carried out once, in the order of its client.
+    /// Every request is executed once, in the order of its client.
     fn request(&mut self, text: &str) {
         let (client, number) = text.split_once('-').expect("clients write their number and the request's");
         let (client, number): (usize, u64) =
@@ -95,7 +95,7 @@ impl History {
         *last = number;
     }
 
-    /// Whether an acknowledged request was carried out.
+    /// Checks that an acknowledged request was executed.
     pub(super) fn expect_done(&self, client: usize, number: u64) {
         let last = self.done.get(&client).copied().unwrap_or(0);
         assert!(

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use fastrand::Rng;
-use quorumkv_keeper::txn::Logged;
+use quorumkv_keeper::txn::LoggedTxn;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica as replica;
 
@@ -29,7 +29,7 @@ impl World {
 }
 
 impl Wires for World {
-    type Payload = Logged;
+    type Payload = LoggedTxn;
 
     fn network(&mut self) -> &mut Network {
         &mut self.network
@@ -43,7 +43,7 @@ impl Wires for World {
         self.now
     }
 
-    fn later(&mut self, delay: u64, wire: Wire<Logged>) {
+    fn later(&mut self, delay: u64, wire: Wire<LoggedTxn>) {
         self.schedule(delay, Event::Wire(wire));
     }
 
@@ -51,11 +51,11 @@ impl Wires for World {
         self.server(id).process.as_mut().map(|process| &mut process.requests)
     }
 
-    fn tell_replica(&mut self, id: NodeId, input: replica::Input<Logged, Infallible>) {
+    fn tell_replica(&mut self, id: NodeId, input: replica::Input<LoggedTxn, Infallible>) {
         let now = self.timestamp();
         if let Some(process) = &mut self.server(id).process {
             process.replica.handle(now, input);
-            self.carry_out(id);
+            self.execute_effects(id);
         }
     }
 }

@@ -1,13 +1,13 @@
-//! The servers of an ensemble: their first start, machines that come and go, and disks that get lost.
+//! The servers of an ensemble: bootstrap, machines that are added and removed, and lost disks.
 //!
-//! A server has a number, which the operator gave it. Its identity is that of its disk. So one that comes
-//! back without its disk is another server with the same number.
+//! A server has a number, which the operator assigns. Its identity belongs to its disk. So one that returns
+//! without its disk is another server with the same number.
 
 use std::collections::BTreeMap;
 
 use quorumkv_keeper::ensemble::{Introduction, Servers, Step, introduce};
 use quorumkv_keeper::state::State;
-use quorumkv_keeper::storage::{Ensemble, First, Identity};
+use quorumkv_keeper::storage::{Ensemble, InitialMember, Identity};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration};
 use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestId};
 use quorumkv_replica::{self as replica, Token};
@@ -16,30 +16,30 @@ use super::servers::Server;
 use super::world::{Event, World};
 use crate::wires::Wires;
 
-/// The token of changes of the members, as in the real server.
+/// The token of membership changes, as in the real server.
 pub(super) const CHANGE: Token = Token(u64::MAX);
 
-/// The random part of an identity stands below the server's number.
+/// The random part of a node id is below the server's number.
 const NUMBER_SHIFT: u32 = 56;
 
-/// The number of the server that an ensemble of one begins with. Its identity has none.
-const ALONE: u8 = 1;
+/// The number of a server that starts standalone, whose node id has none.
+const STANDALONE: u8 = 1;
 
-/// Where a server listens whose operator has given it no list.
-const NOWHERE: &str = "localhost:0";
+/// The placeholder address of a server without a list.
+const NO_ADDRESS: &str = "localhost:0";
 
-/// The machines, and what was learned of the ensemble beyond what its servers know.
+/// The machines, and facts about the ensemble that no single server knows.
 #[derive(Default)]
 pub(super) struct Machines {
-    /// The servers that there are, by their numbers.
+    /// The existing servers, by number.
     at: BTreeMap<u8, NodeId>,
-    /// How many there have been.
+    /// The number of machines created so far.
     count: u64,
-    /// The ensemble: there is one only.
+    /// The id of the only ensemble.
     ensemble: Option<ClusterId>,
 }
 
-/// The list that gives these servers to each of them.
+/// The server list with these numbers.
 pub(super) fn list<'a>(numbers: impl IntoIterator<Item = &'a u8>) -> Servers {
     let text: String = numbers.into_iter().map(|n| format!("server.{n}=h{n}:1:2;3 ")).collect();
     text.parse().expect("it is a list")
@@ -48,37 +48,37 @@ pub(super) fn list<'a>(numbers: impl IntoIterator<Item = &'a u8>) -> Servers {
 /// The number of a server with this identity.
 pub(super) fn number(node: NodeId) -> u8 {
     match u8::try_from(Identity::server_of(node)) {
-        Ok(0) => ALONE,
+        Ok(0) => STANDALONE,
         number => number.expect("it is one byte"),
     }
 }
 
 impl World {
-    /// The servers that there are.
+    /// The existing servers.
     pub(super) fn ids(&self) -> Vec<NodeId> {
         self.machines.at.values().copied().collect()
     }
 
-    /// A server without others, and without a list of them.
+    /// Starts a standalone server, without a list.
     pub(super) fn new_single(&mut self) {
         let node = NodeId::new(self.next_machine());
-        self.add_alone(node, None);
+        self.add_standalone(node, None);
         self.start(node);
     }
 
-    /// A server that begins a new ensemble with a rescued state.
+    /// Starts a server that forces a new ensemble from a rescued state.
     pub(super) fn new_rescued(&mut self, number: u8, mut state: State) {
         let node = NodeId::new((u64::from(number) << NUMBER_SHIFT) | self.next_machine());
-        self.add_alone(node, Some(self.list_for_new()));
+        self.add_standalone(node, Some(self.list_for_new()));
         let server = self.server(node);
         state.members = server.saved[0].members.clone();
         server.saved = [state.clone(), state];
         self.start(node);
     }
 
-    fn add_alone(&mut self, node: NodeId, list: Option<Servers>) {
+    fn add_standalone(&mut self, node: NodeId, list: Option<Servers>) {
         let id = ClusterId::new(self.machines.count);
-        let members = vec![First { node, address: NOWHERE.to_owned() }];
+        let members = vec![InitialMember { node, address: NO_ADDRESS.to_owned() }];
         let ensemble = Ensemble { id, members };
         self.history.members = Some(ensemble.configuration());
         let ensemble = Some(ensemble);
@@ -112,14 +112,14 @@ impl World {
         self.machines.at.get(&number).copied()
     }
 
-    /// A server does not come back.
+    /// Removes a server permanently.
     pub(super) fn abandon(&mut self, id: NodeId) {
         self.crash(id);
         self.machines.at.retain(|_, machine| *machine != id);
         self.note(|| format!("{id} is gone for good"));
     }
 
-    /// Two servers ask each other who they are, until an ensemble exists to which this one belongs.
+    /// Exchanges introductions, until this server belongs to an ensemble.
     pub(super) fn introduce(&mut self, id: NodeId) {
         let Some(list) = self.servers[&id].list.clone() else { return };
         let own = self.servers[&id].number;
@@ -129,21 +129,21 @@ impl World {
             };
             if self.rng.u32(0..4) > 0
                 && let Some(introduction) = self.introduction(other)
-                && let Some(formation) = &mut self.server(id).forming
+                && let Some(bootstrap) = &mut self.server(id).bootstrap
             {
-                formation.heard(introduction);
+                bootstrap.on_introduction(introduction);
             }
         }
         let fresh = self.rng.u64(..);
         let server = self.server(id);
-        let Some(formation) = &mut server.forming else { return };
-        match formation.step(fresh) {
-            Step::Remember(identity) => {
-                formation.remembered(identity.clone());
+        let Some(bootstrap) = &mut server.bootstrap else { return };
+        match bootstrap.step(fresh) {
+            Step::Persist(identity) => {
+                bootstrap.persisted(identity.clone());
                 server.identity = identity;
             }
             Step::Begin(identity) => return self.begin(id, identity),
-            Step::Wait(_) | Step::Differs(_) | Step::Uninvited(_) => {}
+            Step::Wait(_) | Step::ListMismatch(_) | Step::NotMember(_) => {}
         }
         let incarnation = server.incarnation;
         let next = self.rng.u64(20_000..200_000);
@@ -152,11 +152,11 @@ impl World {
 
     fn introduction(&self, id: NodeId) -> Option<Introduction> {
         let server = &self.servers[&id];
-        if let Some(formation) = &server.forming {
-            return Some(formation.introduction());
+        if let Some(bootstrap) = &server.bootstrap {
+            return Some(bootstrap.introduction());
         }
         let members = &server.process.as_ref()?.keeper.state().members;
-        // A server without a list has no port for others.
+        // A server without a list has no peer port.
         let list = server.list.as_ref()?;
         Some(introduce(server.number, &list.addresses(), &server.identity, members))
     }
@@ -172,18 +172,18 @@ impl World {
         self.start(id);
     }
 
-    /// The leader goes on with changes of the members, as its shell does.
-    pub(super) fn arrange(&mut self, id: NodeId) {
+    /// The leader advances the membership towards its target, as the real server does.
+    pub(super) fn reconcile_members(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         let Some((process, _)) = server.process.as_ref().zip(server.list.as_ref()) else { return };
-        let Some(wanted) = process.keeper.wanted() else { return };
+        let Some(target) = process.keeper.target_members() else { return };
         let members = &process.keeper.state().members;
         let (own, incarnation) = (server.number, server.incarnation);
-        let changes = process.keeper.steps().into_iter().chain(wanted.found(members, own, id));
+        let changes = process.keeper.steps().into_iter().chain(target.change_for(members, own, id));
         for change in changes.collect::<Vec<_>>() {
             self.change(id, change);
         }
-        for number in wanted.servers.keys().copied().filter(|&number| number != own) {
+        for number in target.servers.keys().copied().filter(|&number| number != own) {
             let found = self.machine(number).filter(|&other| self.network.permits((id, other)));
             if let Some(found) = found.filter(|&found| self.introduction(found).is_some()) {
                 let delay = self.rng.u64(500..50_000);
@@ -192,16 +192,16 @@ impl World {
         }
     }
 
-    /// The leader has found a server where it looked for one.
+    /// The leader has discovered a server at a target address.
     pub(super) fn found(&mut self, id: NodeId, found: NodeId) {
         let list = self.introduction(found).map(|introduction| introduction.servers);
         let Some(process) = &mut self.server(id).process else { return };
         if let Some(list) = list {
             process.keeper.report_list(number(found), list);
         }
-        let wanted = process.keeper.wanted();
+        let target = process.keeper.target_members();
         let change =
-            wanted.and_then(|wanted| wanted.found(&process.keeper.state().members, number(found), found));
+            target.and_then(|target| target.change_for(&process.keeper.state().members, number(found), found));
         if let Some(change) = change {
             self.change(id, change);
         }
@@ -218,9 +218,9 @@ impl World {
         self.tell_replica(id, replica::Input::Change { token: CHANGE, request, dry_run: false, deadline });
     }
 
-    /// A server loses its disk, and another one starts in its place, if the ensemble can bear that.
+    /// Replaces a server with one that has an empty disk, if the ensemble can tolerate that.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
-        if !self.can_do_without(id) {
+        if !self.can_lose(id) {
             return;
         }
         self.summary.disks_lost += 1;
@@ -229,8 +229,8 @@ impl World {
         self.new_machine(number(id), list);
     }
 
-    /// Whether every configuration that may yet count keeps a majority with disks.
-    fn can_do_without(&self, id: NodeId) -> bool {
+    /// Whether every configuration that may still take effect keeps a majority with disks.
+    fn can_lose(&self, id: NodeId) -> bool {
         if self.machines.ensemble.is_none() {
             return true;
         }
@@ -243,7 +243,7 @@ impl World {
                 bears(it.replica.configuration()) && bears(it.replica.committed_configuration())
             }
             // A server that does not run may have logged a configuration that no other knows.
-            server => server.forming.is_some(),
+            server => server.bootstrap.is_some(),
         };
         let committed = self.history.members.as_ref().is_some_and(bears);
         committed && self.servers[&id].list.is_some() && there.iter().all(bearable)

@@ -1,16 +1,16 @@
-//! Whole ensembles of keepers under random faults, with clients that watch what they are told.
+//! Whole ensembles of keepers under random faults, with clients that check their replies.
 //!
 //! Each server is a replica and a keeper's core, with the same glue between them as in the real server. They
-//! begin without knowing each other, lose their disks, and an operator adds and removes some. Clients write,
-//! read, hold locks and move from server to server. Their guarantees are checked all the while: every request
-//! is carried out once if it was acknowledged, and never twice; each client's requests in their order; a
-//! client never sees an older state than before; after a `sync` it sees everything that was acknowledged
-//! before; and no two clients ever believe that they hold one lock. Each run ends with one of the `scenarios`.
+//! bootstrap without knowing each other, lose their disks, and an operator adds and removes some. Clients
+//! write, read, hold locks and move between servers. These guarantees are checked throughout: a request is
+//! executed exactly once if it was acknowledged, and never twice; each client's requests are executed in
+//! order; reads are monotonic; after a `sync`, a client sees everything that was acknowledged before; and no
+//! two clients ever believe that they hold the same lock. Each run ends with one of the `scenarios`.
 
 mod clients;
 mod history;
-mod lanes;
-mod lines;
+mod forwarding;
+mod connections;
 mod links;
 mod members;
 mod operator;
@@ -24,10 +24,10 @@ use std::ops::Range;
 use crate::run::{Failure, caught, run_all};
 use world::World;
 
-/// How much happened in a run.
+/// The statistics of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Summary {
-    /// Requests that were carried out and acknowledged.
+    /// Requests that were executed and acknowledged.
     pub acknowledged: u64,
     /// Connections that servers have closed.
     pub closed: u64,
@@ -39,22 +39,22 @@ pub struct Summary {
     pub locks: u64,
     /// Sessions that have expired.
     pub expired: u64,
-    /// Servers that got another one's snapshot.
+    /// Snapshots installed from a peer.
     pub snapshots: u64,
     /// Disks that were lost.
     pub disks_lost: u64,
-    /// Changes of the servers that were acknowledged.
+    /// Acknowledged membership changes.
     pub reconfigurations: u64,
     /// Reads that were answered without a leader.
     pub old_reads: u64,
     /// How often each of the final scenarios was played.
     pub scenarios: [u64; scenarios::SCENARIOS],
-    /// The last number of the random source: it is the same if everything before was.
+    /// The last random number of the run, which is equal if the runs were.
     pub fingerprint: u64,
 }
 
 impl Summary {
-    /// Adds what happened in another run.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Self) {
         self.acknowledged += other.acknowledged;
         self.closed += other.closed;
@@ -93,16 +93,16 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Runs a seed to its end. With `tell`, every step is printed.
+/// Runs a seed to its end. With `trace`, every step is printed.
 ///
 /// # Errors
-/// The run has broken an invariant.
-pub fn run(seed: u64, tell: bool) -> Result<Summary, Failure> {
-    let mut world = World::new(seed, tell);
+/// The run has violated an invariant.
+pub fn run(seed: u64, trace: bool) -> Result<Summary, Failure> {
+    let mut world = World::new(seed, trace);
     caught(seed, || world.run()).map_err(|failure| Failure { at: world.now, ..failure })
 }
 
-/// Runs these seeds on so many threads, up to the first that fails.
+/// Runs these seeds on `jobs` threads, up to the first that fails.
 ///
 /// # Errors
 /// See [`run`].

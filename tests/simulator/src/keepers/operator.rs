@@ -1,4 +1,4 @@
-//! The operator, who keeps changing the servers, by new lists for all of them or by `reconfig`.
+//! The operator, who keeps changing the membership, by new server lists or by `reconfig`.
 
 use std::collections::BTreeSet;
 
@@ -12,41 +12,41 @@ use super::clients::packet;
 use super::members::{list, number};
 use super::world::{Event, World};
 
-/// His name and password.
+/// The super user's name and password.
 pub(super) const SUPER: &str = "super:secret";
 
 /// The numbers that servers can have.
 const NUMBERS: std::ops::RangeInclusive<u8> = 1..=6;
 
-/// The most servers that the operator wants.
+/// The maximum size of the target membership.
 const MAX_SERVERS: usize = 5;
 
-/// The servers that the operator wants.
+/// The operator's target membership.
 pub(super) struct Operator {
-    /// The servers that there are to be.
-    pub(super) wanted: BTreeSet<u8>,
-    /// Whether they are the members, and nobody else is.
+    /// The target voters.
+    pub(super) target: BTreeSet<u8>,
+    /// Whether they are exactly the members.
     pub(super) is_served: bool,
-    /// Whether `reconfig` was ever used. From then on lists do not count.
+    /// Whether `reconfig` was ever used. From then on, server lists are ignored.
     pub(super) has_reconfigured: bool,
-    /// The server that is listed as an observer, beside the wanted ones.
+    /// The server that is listed as an observer, in addition to the target voters.
     pub(super) observer: Option<u8>,
-    /// Servers that the operator may switch off, having been told that they are not needed.
+    /// Removed servers that the operator may shut down.
     released: BTreeSet<NodeId>,
-    /// Until the wanted servers are the members, there are never fewer voters than this.
-    pub(super) least: usize,
+    /// The minimum number of voters until the target is reached.
+    pub(super) min_voters: usize,
 }
 
 impl Operator {
-    pub(super) fn new(wanted: BTreeSet<u8>) -> Self {
-        let least = wanted.len();
+    pub(super) fn new(target: BTreeSet<u8>) -> Self {
+        let min_voters = target.len();
         Self {
-            wanted,
+            target,
             is_served: true,
             has_reconfigured: false,
             observer: None,
             released: BTreeSet::new(),
-            least,
+            min_voters,
         }
     }
 }
@@ -64,31 +64,31 @@ fn numbers(members: &Configuration) -> BTreeSet<u8> {
 }
 
 impl World {
-    /// Takes the operator's next step. Returns whether to ask for the wanted servers.
+    /// Takes the operator's next step. Returns whether to send a `reconfig`.
     pub(super) fn operate(&mut self) -> bool {
         if self.operator.is_served {
             if !self.healed && self.rng.u32(0..10) == 0 {
-                self.change_mind();
+                self.change_target();
             }
             return false;
         }
         if self.operator.has_reconfigured {
             return true;
         }
-        if self.has_wanted_servers() {
+        if self.is_target_reached() {
             self.operator.is_served = true;
-            self.operator.least = self.operator.wanted.len();
+            self.operator.min_voters = self.operator.target.len();
         }
         false
     }
 
-    /// Whether a leader knows that the servers which are wanted are the members, and has nothing left to do.
-    pub(super) fn has_wanted_servers(&self) -> bool {
+    /// Whether a leader has reached the target membership, with no change in progress.
+    pub(super) fn is_target_reached(&self) -> bool {
         let Some(process) = self.leader().and_then(|leader| self.servers[&leader].process.as_ref()) else {
             return false;
         };
         let members = &process.keeper.state().members;
-        numbers(members) == self.operator.wanted
+        numbers(members) == self.operator.target
             && members.learners.iter().map(|learner| number(learner.node)).eq(self.operator.observer)
             && process.replica.configuration() == members
     }
@@ -98,34 +98,34 @@ impl World {
     pub(super) fn list_for_new(&self) -> Servers {
         let observer = self.operator.observer;
         let known: BTreeSet<u8> = self.ids().into_iter().map(number).chain(observer).collect();
-        let mut servers = list(known.union(&self.operator.wanted));
+        let mut servers = list(known.union(&self.operator.target));
         for (number, server) in &mut servers.0 {
             server.is_observer = Some(*number) == observer;
         }
         servers
     }
 
-    fn change_mind(&mut self) {
-        let mut wanted = self.operator.wanted.clone();
+    fn change_target(&mut self) {
+        let mut target = self.operator.target.clone();
         for _ in 0..self.rng.usize(1..4) {
             let number = self.rng.u8(NUMBERS);
-            if !wanted.remove(&number) {
-                wanted.insert(number);
+            if !target.remove(&number) {
+                target.insert(number);
             }
         }
-        if wanted.is_empty() || wanted.len() > MAX_SERVERS || wanted == self.operator.wanted {
+        if target.is_empty() || target.len() > MAX_SERVERS || target == self.operator.target {
             return;
         }
         let is_listed = self.ids().iter().all(|id| self.servers[id].list.is_some());
-        let only_grows = wanted.is_superset(&self.operator.wanted);
+        let only_grows = target.is_superset(&self.operator.target);
         let by_lists = !self.operator.has_reconfigured && only_grows && (!is_listed || self.rng.bool());
         if !by_lists && !is_listed {
             return;
         }
-        self.note(|| format!("the operator wants the servers {wanted:?}, by lists: {by_lists}"));
-        let listed = list(&wanted);
+        self.note(|| format!("the operator wants the servers {target:?}, by lists: {by_lists}"));
+        let listed = list(&target);
         if by_lists {
-            // One server after the other is started again.
+            // A rolling restart.
             for id in self.ids() {
                 self.server(id).list = Some(listed.clone());
                 let delay = self.rng.u64(1_000..2_000_000);
@@ -133,11 +133,11 @@ impl World {
             }
         }
         self.operator.has_reconfigured = !by_lists;
-        self.operator.least = self.operator.least.min(wanted.len());
-        self.operator.released.retain(|&id| !wanted.contains(&number(id)));
+        self.operator.min_voters = self.operator.min_voters.min(target.len());
+        self.operator.released.retain(|&id| !target.contains(&number(id)));
         self.operator.is_served = false;
-        self.operator.wanted.clone_from(&wanted);
-        for number in wanted {
+        self.operator.target.clone_from(&target);
+        for number in target {
             if self.machine(number).is_none() {
                 let list = self.list_for_new();
                 self.new_machine(number, list);
@@ -145,12 +145,12 @@ impl World {
         }
     }
 
-    /// His request for other servers.
+    /// The operator's `reconfig` request.
     pub(super) fn reconfiguration(&mut self, xid: i32) -> Bytes {
-        let wanted = &self.operator.wanted;
-        let all = list(wanted).to_string();
+        let target = &self.operator.target;
+        let all = list(target).to_string();
         let leaving: Vec<String> =
-            NUMBERS.filter(|number| !wanted.contains(number)).map(|number| number.to_string()).collect();
+            NUMBERS.filter(|number| !target.contains(number)).map(|number| number.to_string()).collect();
         let as_whole = self.rng.bool();
         packet(|encoder| {
             encoder.int(xid).int(op::RECONFIG);
@@ -163,7 +163,7 @@ impl World {
         })
     }
 
-    /// His request is answered.
+    /// Handles the reply to the operator's `reconfig`.
     pub(super) fn reconfigured(&mut self, error: i32) {
         if error != 0 {
             let known = [
@@ -176,17 +176,17 @@ impl World {
             return;
         }
         let members = self.history.members.as_ref().expect("they have changed, or were logged at first");
-        let (mut voters, wanted) = (numbers(members), &self.operator.wanted);
+        let (mut voters, target) = (numbers(members), &self.operator.target);
         // Between the two steps of a replacement, neither may vote.
         voters.extend(members.replacements.iter().map(|replacement| number(replacement.new)));
         assert!(
-            voters == *wanted,
-            "the operator wants the servers {wanted:?}, is told that all is done, and has {voters:?}"
+            voters == *target,
+            "the operator wants the servers {target:?}, is told that all is done, and has {voters:?}"
         );
         self.summary.reconfigurations += 1;
         self.operator.is_served = true;
-        self.operator.least = wanted.len();
-        let unwanted = self.ids().into_iter().filter(|&id| !self.operator.wanted.contains(&number(id)));
+        self.operator.min_voters = target.len();
+        let unwanted = self.ids().into_iter().filter(|&id| !self.operator.target.contains(&number(id)));
         self.operator.released = unwanted.collect();
         for id in self.operator.released.clone() {
             let delay = self.rng.u64(100..3_000_000);
@@ -194,18 +194,18 @@ impl World {
         }
     }
 
-    /// He switches off what is not needed any more.
+    /// Shuts down a server that is no longer needed.
     pub(super) fn switch_off(&mut self, id: NodeId) {
         if self.operator.released.remove(&id) {
             self.abandon(id);
         }
     }
 
-    /// A server was told that it belongs to the ensemble no more: it ends.
+    /// A server has learned that it was removed from the ensemble, and exits.
     pub(super) fn removed(&mut self, id: NodeId) {
         self.abandon(id);
         let number = number(id);
-        if self.operator.wanted.contains(&number) {
+        if self.operator.target.contains(&number) {
             let list = self.list_for_new();
             self.new_machine(number, list);
         }

@@ -16,10 +16,10 @@ use crate::network::Pair;
 
 const SECOND: u64 = 1_000_000;
 
-/// Between two checks of a condition.
+/// The interval between two checks of a condition.
 const STEP: u64 = SECOND / 20;
 
-/// The limit for an election with fast disks, and for a change of the members.
+/// The time limits for an election with fast disks, and for a membership change.
 const FAILOVER_WITHIN: u64 = 3 * SECOND / 2;
 const CHANGE_WITHIN: u64 = 30 * SECOND;
 
@@ -29,7 +29,7 @@ const REMOVAL_WITHIN: u64 = 12 * SECOND;
 /// The number of the observer. The operator gives it to no voter.
 const OBSERVER: u8 = 7;
 
-/// How many scenarios there are.
+/// The number of scenarios.
 pub(super) const SCENARIOS: usize = 7;
 
 type Scenario = fn(&mut World);
@@ -51,13 +51,13 @@ impl World {
         let chosen = permitted[self.rng.usize(0..permitted.len())];
         self.note(|| format!("scenario {chosen} begins"));
         self.summary.scenarios[chosen] += 1;
-        (self.is_calm, self.clients_rest) = (false, false);
+        (self.is_calm, self.clients_are_idle) = (false, false);
         all[chosen].1(self);
-        self.clients_rest = true;
+        self.clients_are_idle = true;
         self.until(CHANGE_WITHIN, "the servers do not agree after the scenario", |world| {
             let states: Vec<_> = world.ids().iter().map(|&id| world.keeper(id).map(Keeper::state)).collect();
             let applied = |index: usize| states[index].map(|state| state.applied);
-            world.all_are_led() && (1..states.len()).all(|index| applied(index) == applied(0))
+            world.all_have_leader() && (1..states.len()).all(|index| applied(index) == applied(0))
         });
         self.expect_one_tree();
     }
@@ -73,14 +73,14 @@ impl World {
             }
         }
         if ids.len() > 2 && self.rng.bool() {
-            self.crash(self.present_leader());
+            self.crash(self.current_leader());
         } else {
             ids.iter().for_each(|&id| self.restart(id));
         }
-        self.until(5 * SECOND + 8 * sync, "there is no leader with slow disks", Self::all_are_led);
+        self.until(5 * SECOND + 8 * sync, "there is no leader with slow disks", Self::all_have_leader);
         let is_fast = |id: &NodeId| self.servers[id].slow_sync.is_none();
-        if !is_fast(&self.present_leader()) && ids.iter().filter(|id| is_fast(id)).count() > ids.len() / 2 {
-            // The leader may stand down, since a quorum is faster without it.
+        if !is_fast(&self.current_leader()) && ids.iter().filter(|id| is_fast(id)).count() > ids.len() / 2 {
+            // The leader may step down, since a quorum is faster without it.
             self.run_until(self.now + 3 * sync);
         } else {
             self.expect_no_election(3 * sync, "the leader changes because of slow disks");
@@ -90,12 +90,12 @@ impl World {
             self.start(id);
         }
         self.run_until(self.now + 2 * sync);
-        self.until(CHANGE_WITHIN, "a server does not follow after slow disks", Self::all_are_led);
+        self.until(CHANGE_WITHIN, "a server does not follow after slow disks", Self::all_have_leader);
         if ids.len() > 2 {
-            let leader = self.present_leader();
+            let leader = self.current_leader();
             self.isolate(leader);
             self.until(FAILOVER_WITHIN, "failover is slow although the disks are fast again", |world| {
-                world.others(leader).iter().any(|&id| world.keeper(id).is_some_and(Keeper::leads))
+                world.others(leader).iter().any(|&id| world.keeper(id).is_some_and(Keeper::is_leader))
             });
             self.reconnect(leader);
         }
@@ -106,20 +106,20 @@ impl World {
         self.send_clients_away();
         self.run_until(self.now + SECOND / 2);
         let step = self.rng.u64(SECOND..8 * SECOND);
-        self.busy = Some((self.present_leader(), self.now + step));
+        self.busy = Some((self.current_leader(), self.now + step));
         self.expect_no_election(step + 2 * SECOND, "the leader changes because it was busy");
     }
 
     /// Packets of a follower vanish without an error. It closes its clients' connections.
     fn cut_off_follower(&mut self) {
-        let followers = self.others(self.present_leader());
+        let followers = self.others(self.current_leader());
         let follower = followers[self.rng.usize(0..followers.len())];
         self.isolate(follower);
         self.run_until(self.now + 5 * SECOND / 2);
-        let is_there = |line| self.lines.get(&line).is_some_and(|line| line.server == follower);
-        let has_clients = self.clients.iter().any(|it| it.may_write() && it.line.is_some_and(is_there));
+        let is_there = |connection| self.connections.get(&connection).is_some_and(|connection| connection.server == follower);
+        let has_clients = self.clients.iter().any(|it| it.may_write() && it.connection.is_some_and(is_there));
         assert!(
-            !has_clients && !self.keeper(follower).is_some_and(Keeper::is_led),
+            !has_clients && !self.keeper(follower).is_some_and(Keeper::has_leader),
             "{follower} serves clients although it is cut off"
         );
         self.reconnect(follower);
@@ -131,34 +131,34 @@ impl World {
         let mut staying = self.ids();
         self.rng.shuffle(&mut staying);
         let leaving = staying.split_off(staying.len() / 2 + 1);
-        let wanted: BTreeSet<u8> = staying.iter().copied().map(number).collect();
+        let target: BTreeSet<u8> = staying.iter().copied().map(number).collect();
         for (index, &id) in staying.iter().enumerate() {
             if index + 1 == staying.len() {
                 self.let_one_lead(&staying[..index]);
-                self.operator.least = wanted.len();
-                self.operator.wanted.clone_from(&wanted);
+                self.operator.min_voters = target.len();
+                self.operator.target.clone_from(&target);
             }
-            self.server(id).list = Some(list(&wanted));
+            self.server(id).list = Some(list(&target));
             self.restart(id);
-            self.until(CHANGE_WITHIN, "a server with a shorter list does not follow", Self::all_are_led);
+            self.until(CHANGE_WITHIN, "a server with a shorter list does not follow", Self::all_have_leader);
         }
         for id in leaving {
             self.abandon(id);
         }
-        self.until(CHANGE_WITHIN, "a shorter list removes nobody", Self::has_wanted_servers);
+        self.until(CHANGE_WITHIN, "a shorter list removes nobody", Self::is_target_reached);
     }
 
     /// Tries to get one of these servers elected, and lets it lead for long enough to remove members.
     fn let_one_lead(&mut self, servers: &[NodeId]) {
         for _ in 0..3 {
-            let leader = self.present_leader();
+            let leader = self.current_leader();
             if servers.contains(&leader) {
                 return self.run_until(self.now + REMOVAL_WITHIN);
             }
             self.crash(leader);
-            self.until(CHANGE_WITHIN, "the leader has no successor", Self::all_are_led);
+            self.until(CHANGE_WITHIN, "the leader has no successor", Self::all_have_leader);
             self.start(leader);
-            self.until(CHANGE_WITHIN, "the former leader does not follow", Self::all_are_led);
+            self.until(CHANGE_WITHIN, "the former leader does not follow", Self::all_have_leader);
         }
     }
 
@@ -172,7 +172,7 @@ impl World {
             self.until(
                 CHANGE_WITHIN,
                 "a server with an observer in its list does not follow",
-                Self::all_are_led,
+                Self::all_have_leader,
             );
         }
         for _ in 0..2 {
@@ -204,9 +204,9 @@ impl World {
     /// All disks are lost but that of a server which has missed an election. It begins a new ensemble, and
     /// the others join one by one.
     fn rescue(&mut self) {
-        let survivor = self.others(self.present_leader())[0];
+        let survivor = self.others(self.current_leader())[0];
         self.crash(survivor);
-        self.restart(self.present_leader());
+        self.restart(self.current_leader());
         self.run_until(self.now + 2 * SECOND);
         // Acknowledged writes are lost now, so what these clients have seen no longer holds.
         self.send_clients_away();
@@ -222,9 +222,9 @@ impl World {
         // A clock that is far behind is the worst case.
         open_rescued_epoch(&mut state, 0);
         self.history.rescued(state.tree.last_zxid());
-        (self.operator.has_reconfigured, self.operator.least) = (false, 1);
+        (self.operator.has_reconfigured, self.operator.min_voters) = (false, 1);
         self.new_rescued(number(survivor), state);
-        for number in self.operator.wanted.clone() {
+        for number in self.operator.target.clone() {
             if self.machine(number).is_none() {
                 self.run_until(self.now + SECOND / 2);
                 self.new_machine(number, self.list_for_new());
@@ -251,26 +251,26 @@ impl World {
         self.servers[&id].process.as_ref().map(|process| &process.keeper)
     }
 
-    fn present_leader(&self) -> NodeId {
+    fn current_leader(&self) -> NodeId {
         self.leader().expect("all is well, so somebody leads")
     }
 
     /// Whether all servers that run follow one leader.
-    fn all_are_led(&self) -> bool {
+    fn all_have_leader(&self) -> bool {
         let follows = |&id: &NodeId| {
             let server = &self.servers[&id];
             let process = server.process.as_ref();
-            server.forming.is_none()
-                && process.is_none_or(|it| it.keeper.is_led() && it.replica.status().leader == self.leader())
+            server.bootstrap.is_none()
+                && process.is_none_or(|it| it.keeper.has_leader() && it.replica.status().leader == self.leader())
         };
         self.leader().is_some() && self.ids().iter().all(follows)
     }
 
-    /// Whether the wanted servers are the members with their present disks, and follow one leader.
+    /// Whether the target servers are the members with their current disks, and follow one leader.
     fn is_complete(&self) -> bool {
         let is_member =
             |id: &NodeId| self.history.members.as_ref().is_some_and(|it| it.member(*id).is_some());
-        self.has_wanted_servers() && self.all_are_led() && self.ids().iter().all(is_member)
+        self.is_target_reached() && self.all_have_leader() && self.ids().iter().all(is_member)
     }
 
     fn restart(&mut self, id: NodeId) {
@@ -283,16 +283,16 @@ impl World {
         (0..self.clients.len()).for_each(|client| self.client_leaves(client));
     }
 
-    /// Drops all packets between a server and the others. Its lane does not notice that.
+    /// Drops all packets between a server and the others. Its link does not notice that.
     fn isolate(&mut self, id: NodeId) {
         let pairs: Vec<Pair> = self.others(id).into_iter().flat_map(|it| [(id, it), (it, id)]).collect();
         self.network.blocked.extend(pairs);
-        self.lanes_fail_silently = true;
+        self.links_fail_silently = true;
     }
 
     fn reconnect(&mut self, id: NodeId) {
-        self.lanes_fail_silently = false;
-        self.lanes_end(id);
+        self.links_fail_silently = false;
+        self.break_links(id);
         self.network.blocked.clear();
     }
 }

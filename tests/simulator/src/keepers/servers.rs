@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use quorumkv_keeper::acl::digest;
 use quorumkv_keeper::core::{ConnectionId, Effects, Input, Keeper, Notice, Now, Settings};
-use quorumkv_keeper::ensemble::{Formation, Servers};
+use quorumkv_keeper::ensemble::{Bootstrap, Servers};
 use quorumkv_keeper::state::State;
 use quorumkv_keeper::storage::Identity;
-use quorumkv_keeper::txn::Logged;
+use quorumkv_keeper::txn::LoggedTxn;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId, Version};
@@ -27,24 +27,24 @@ use crate::links::Requests;
 use crate::model::disk::Disk;
 use crate::wires::{Wire, Wires};
 
-/// Between the dates of two servers.
+/// The offset between the wall clocks of two servers.
 const DATES_APART_MS: i64 = 5 * 60 * 60 * 1000;
 
 /// The unit of session timeouts, in milliseconds.
 pub(super) const TICK_MS: u32 = 400;
 
 /// The replica's view of a keeper.
-pub(super) struct Decided(Arc<Mutex<Configuration>>);
+pub(super) struct KeeperMachine(Arc<Mutex<Configuration>>);
 
-impl Machine for Decided {
-    type Payload = Logged;
+impl Machine for KeeperMachine {
+    type Payload = LoggedTxn;
     type Request = Infallible;
 
     fn configuration(&self) -> Configuration {
         self.0.lock().expect("nobody panics").clone()
     }
 
-    fn evaluate(&self, request: Infallible, _: &Log<Logged>) -> Result<Logged, Unreadable> {
+    fn evaluate(&self, request: Infallible, _: &Log<LoggedTxn>) -> Result<LoggedTxn, Unreadable> {
         match request {}
     }
 }
@@ -54,12 +54,12 @@ pub(super) struct Server {
     /// Its number in the operator's list.
     pub(super) number: u8,
     pub(super) identity: Identity,
-    /// The servers of its ensemble, as the operator has listed them. Without a list it is alone.
+    /// The operator's server list. Without one, the server is standalone.
     pub(super) list: Option<Servers>,
-    /// Its knowledge of the others before it takes part in an ensemble.
-    pub(super) forming: Option<Formation>,
-    pub(super) disk: Disk<Logged>,
-    /// The snapshots that it has, older first.
+    /// Its bootstrap state, until it belongs to an ensemble.
+    pub(super) bootstrap: Option<Bootstrap>,
+    pub(super) disk: Disk<LoggedTxn>,
+    /// Its snapshots, older first.
     pub(super) saved: [State; 2],
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
@@ -71,19 +71,19 @@ pub(super) struct Server {
 
 /// A running server.
 pub(super) struct Process {
-    pub(super) replica: Replica<Decided>,
+    pub(super) replica: Replica<KeeperMachine>,
     members: Arc<Mutex<Configuration>>,
     pub(super) keeper: Keeper,
-    /// Requests of other servers that are not answered yet.
+    /// Outstanding requests of peers.
     pub(super) requests: Requests,
-    /// The server that it has a lane to, or tries to have one.
+    /// The server to which it has, or is opening, a forwarding link.
     pub(super) leader: Option<NodeId>,
-    /// The names of the lanes of other servers, by their numbers.
-    pub(super) lanes: BTreeMap<u32, u64>,
-    /// Packets of clients that have to wait.
+    /// The names of the followers' links, by their numbers.
+    pub(super) links: BTreeMap<u32, u64>,
+    /// Client packets that are held back.
     held: BTreeMap<ConnectionId, VecDeque<Bytes>>,
     unsynced: Vec<u64>,
-    /// When the leader was last heard, and the ticks since.
+    /// When the leader was last heard from, and the ticks since.
     silence: (Timestamp, u64),
 }
 
@@ -96,7 +96,7 @@ impl Server {
             number,
             identity,
             list,
-            forming: None,
+            bootstrap: None,
             disk: Disk::new(),
             saved,
             process: None,
@@ -106,7 +106,7 @@ impl Server {
         }
     }
 
-    /// It knows its ensemble, and takes part in it from now on.
+    /// Joins the ensemble of this identity.
     pub(super) fn begin(&mut self, identity: Identity) {
         let incarnation = self.incarnation;
         *self = Self { incarnation, ..Self::new(self.number, identity, self.list.take()) };
@@ -114,7 +114,7 @@ impl Server {
 }
 
 impl World {
-    /// The time at a server. Their dates differ by hours.
+    /// The clocks of a server. Wall clocks differ by hours.
     fn clock(&self, id: NodeId) -> Now {
         let wall_ms = 1_700_000_000_000 + i64::from(self.servers[&id].number % 5) * DATES_APART_MS;
         Now { monotonic_ms: self.now / 1000, steady_ms: self.now / 1000, wall_ms }
@@ -127,27 +127,27 @@ impl World {
     /// Starts a server with what it has on disk.
     pub(super) fn start(&mut self, id: NodeId) {
         let now = self.clock(id);
-        let read_only_mode = self.serves_reads_always;
+        let read_only_mode = self.read_only_mode;
         if self.history.members.is_some() && !self.servers[&id].identity.has_begun {
-            // It would look in vain for servers that have gone since it was started first.
+            // Its old list may name only servers that have since been removed.
             self.server(id).list = Some(self.list_for_new());
         }
         let server = self.server(id);
-        if server.process.is_some() || server.forming.is_some() {
+        if server.process.is_some() || server.bootstrap.is_some() {
             return;
         }
         server.incarnation += 1;
         let incarnation = server.incarnation;
         if let Some(list) = server.list.as_ref().filter(|_| !server.identity.has_begun) {
-            let formation = Formation::new(server.number, list.addresses(), server.identity.clone());
-            server.forming = Some(formation.with_observers(list.observers()));
+            let bootstrap = Bootstrap::new(server.number, list.addresses(), server.identity.clone());
+            server.bootstrap = Some(bootstrap.with_observers(list.observers()));
             return self.schedule(0, Event::Introduce(id, incarnation));
         }
         let state = server.saved[1].clone();
         let recovered = server.disk.recover(state.applied);
         let members = Arc::new(Mutex::new(state.members.clone()));
         let settings = replica::Settings {
-            election: Election::BuiltIn,
+            election: Election::Own,
             compare: std::time::Duration::from_secs(1_000_000),
             ..replica::Settings::default()
         };
@@ -162,12 +162,12 @@ impl World {
         };
         let keeper = Keeper::new(state, keeper, now);
         server.process = Some(Process {
-            replica: Replica::new(id, &recovered, Decided(Arc::clone(&members)), settings),
+            replica: Replica::new(id, &recovered, KeeperMachine(Arc::clone(&members)), settings),
             members,
             keeper,
             requests: Requests::default(),
             leader: None,
-            lanes: BTreeMap::new(),
+            links: BTreeMap::new(),
             held: BTreeMap::new(),
             unsynced: Vec::new(),
             silence: (Timestamp::ZERO, 0),
@@ -187,15 +187,15 @@ impl World {
     pub(super) fn crash(&mut self, id: NodeId) {
         let survivors = self.rng.usize(0..4);
         let server = self.server(id);
-        if server.process.take().is_none() && server.forming.take().is_none() {
+        if server.process.take().is_none() && server.bootstrap.take().is_none() {
             return;
         }
         server.disk.crash(survivors);
         server.last_sync = 0;
         self.note(|| format!("{id} is killed"));
         self.summary.crashes += 1;
-        self.lines_end(id);
-        self.lanes_end(id);
+        self.close_connections(id);
+        self.break_links(id);
         for other in self.others(id) {
             self.sever((id, other));
             self.sever((other, id));
@@ -204,11 +204,11 @@ impl World {
         }
     }
 
-    pub(super) fn tell_keeper(&mut self, id: NodeId, input: Input) {
+    pub(super) fn handle_keeper_input(&mut self, id: NodeId, input: Input) {
         let now = self.clock(id);
         if let Some(process) = &mut self.server(id).process {
             process.keeper.handle(now, input);
-            self.carry_out(id);
+            self.execute_effects(id);
         }
     }
 
@@ -226,14 +226,14 @@ impl World {
         process.silence = (status.leader_heard, ticks);
         process.keeper.handle(now, Input::LeaderSilence(ticks * TICK / 1000));
         process.keeper.handle(now, Input::Tick);
-        self.carry_out(id);
+        self.execute_effects(id);
         if self.rng.bool() {
-            self.arrange(id);
+            self.reconcile_members(id);
         }
     }
 
-    /// Carries out the effects of keeper and replica, until there are no more.
-    pub(super) fn carry_out(&mut self, id: NodeId) {
+    /// Executes the effects of keeper and replica, until there are no more.
+    pub(super) fn execute_effects(&mut self, id: NodeId) {
         let (now, at) = (self.clock(id), self.timestamp());
         loop {
             let entropy = self.rng.u64(..);
@@ -242,39 +242,39 @@ impl World {
                 let age = u64::try_from(at.since(lease).as_millis()).expect("it is short");
                 process.keeper.handle(now, Input::Lease(age));
             }
-            if process.keeper.is_behind() {
+            if process.keeper.has_backlog() {
                 process.keeper.handle(now, Input::Committed(Vec::new()));
             }
             let effects = process.keeper.flush();
-            self.carry_out_keepers(id, effects);
+            self.execute_keeper_effects(id, effects);
             let Some(process) = &mut self.server(id).process else { return };
             let effects = process.replica.flush(entropy);
-            let is_told = self.carry_out_replicas(id, effects);
-            let is_behind =
-                self.server(id).process.as_ref().is_some_and(|process| process.keeper.is_behind());
-            if !is_told && !is_behind {
+            let has_input = self.execute_replica_effects(id, effects);
+            let has_backlog =
+                self.server(id).process.as_ref().is_some_and(|process| process.keeper.has_backlog());
+            if !has_input && !has_backlog {
                 break;
             }
         }
         self.follow(id);
     }
 
-    fn carry_out_keepers(&mut self, id: NodeId, effects: Effects) {
+    fn execute_keeper_effects(&mut self, id: NodeId, effects: Effects) {
         let at = self.timestamp();
         let deadline = at + std::time::Duration::from_secs(2);
         let Some(process) = &mut self.server(id).process else { return };
         for logged in effects.log {
-            // A server that has lost the lead drops it.
+            // A deposed leader drops the proposal.
             let _ = process.replica.propose(at, logged);
         }
         for number in effects.syncs {
             process.replica.handle(at, replica::Input::Barrier { token: Token(number), deadline });
         }
-        let lanes = process.lanes.clone();
-        self.say(id, effects.asks);
-        for (number, tell) in effects.tells {
-            if let Some(&lane) = lanes.get(&number) {
-                self.tell(lane, tell);
+        let links = process.links.clone();
+        self.forward(id, effects.forwards);
+        for (number, reply) in effects.leader_replies {
+            if let Some(&link) = links.get(&number) {
+                self.reply(link, reply);
             }
         }
         for (connection, bytes) in effects.sends {
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    fn carry_out_replicas(&mut self, id: NodeId, effects: replica::Effects<Logged>) -> bool {
+    fn execute_replica_effects(&mut self, id: NodeId, effects: replica::Effects<LoggedTxn>) -> bool {
         let (now, at) = (self.clock(id), self.timestamp());
         let incarnation = self.server(id).incarnation;
         for message in effects.sends {
@@ -317,8 +317,8 @@ impl World {
             let delay = server.last_sync - time;
             self.schedule(delay, Event::Durable(id, incarnation, batch));
         }
-        let mut is_told = !effects.apply.is_empty();
-        if is_told {
+        let mut has_input = !effects.apply.is_empty();
+        if has_input {
             self.committed(id, &effects.apply);
             let Some(process) = &mut self.server(id).process else { return false };
             process.keeper.handle(now, Input::Committed(effects.apply));
@@ -333,7 +333,7 @@ impl World {
                 self.note(|| format!("{id}: the change of the members is answered: {reply:?}"));
             } else if matches!(reply, Reply::Ready) {
                 process.keeper.handle(now, Input::Synced(token.0, true));
-                is_told = true;
+                has_input = true;
             } else {
                 process.unsynced.push(token.0);
             }
@@ -348,23 +348,23 @@ impl World {
                 replica::Notice::Established { epoch, .. } => {
                     process.keeper.handle(now, Input::Elected(epoch));
                     self.summary.leaders += 1;
-                    is_told = true;
+                    has_input = true;
                 }
-                replica::Notice::SteppedDown { .. } => {
-                    let lanes = std::mem::take(&mut process.lanes);
-                    process.keeper.handle(now, Input::StoodDown);
-                    is_told = true;
-                    lanes.into_values().for_each(|lane| self.break_lane(lane));
+                replica::Notice::StoodDown { .. } => {
+                    let links = std::mem::take(&mut process.links);
+                    process.keeper.handle(now, Input::SteppedDown);
+                    has_input = true;
+                    links.into_values().for_each(|link| self.break_link(link));
                 }
                 replica::Notice::Degraded(_) => {
-                    process.replica.handle(at, replica::Input::StepDown);
-                    is_told = true;
+                    process.replica.handle(at, replica::Input::StandDown);
+                    has_input = true;
                 }
                 replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {
                     let replica = &process.replica;
                     let is_rearranging = replica.configuration().id != replica.committed_configuration().id;
-                    process.keeper.handle(now, Input::Rearranging(is_rearranging));
-                    is_told = true;
+                    process.keeper.handle(now, Input::MembershipChanging(is_rearranging));
+                    has_input = true;
                 }
                 replica::Notice::Removed { .. } => {
                     self.removed(id);
@@ -374,7 +374,7 @@ impl World {
                 _ => {}
             }
         }
-        is_told
+        has_input
     }
 
     pub(super) fn durable(&mut self, id: NodeId, upto: PersistId) {
@@ -420,7 +420,7 @@ impl World {
         }
     }
 
-    /// Another server's snapshot takes the place of the state.
+    /// Replaces the state with a peer's snapshot.
     pub(super) fn install(&mut self, id: NodeId, snapshot: EntryId) {
         let state = self.snapshots[&snapshot].clone();
         self.summary.snapshots += 1;
@@ -433,7 +433,7 @@ impl World {
         self.tell_replica(id, replica::Input::Installed { snapshot });
     }
 
-    /// Makes a snapshot, and trims the log up to the one before.
+    /// Takes a snapshot, and trims the log up to the previous one.
     pub(super) fn save(&mut self, id: NodeId) {
         let server = self.server(id);
         let Some(process) = &server.process else { return };
@@ -449,7 +449,7 @@ impl World {
         }
     }
 
-    /// Keeps a lane to the current leader.
+    /// Maintains a forwarding link to the current leader.
     fn follow(&mut self, id: NodeId) {
         let Some(process) = &mut self.server(id).process else { return };
         let leader = process.replica.status().leader.filter(|&leader| leader != id);
@@ -459,46 +459,46 @@ impl World {
         let had_lane = std::mem::replace(&mut process.leader, leader).is_some();
         if had_lane {
             // It may have ended unnoticed.
-            self.leave_lane(id);
-            self.tell_keeper(id, Input::LaneLost);
+            self.close_link(id);
+            self.handle_keeper_input(id, Input::LinkLost);
         }
         if let Some(leader) = leader {
-            self.open_lane(id, leader);
+            self.open_link(id, leader);
         }
     }
 
     pub(super) fn client_opens(&mut self, id: NodeId, connection: ConnectionId) {
         let address = SocketAddr::from(([10, 0, 0, 1], 1));
         let entropy = self.rng.u128(..).to_be_bytes();
-        self.tell_keeper(id, Input::Opened { connection, address, certificate: None, entropy });
+        self.handle_keeper_input(id, Input::Opened { connection, address, certificate: None, entropy });
     }
 
-    /// A packet of a client arrives at a server, which takes it in once it has time for that client.
+    /// Queues a client's packet at a server, which handles it once the connection is not busy.
     pub(super) fn client_packet(&mut self, id: NodeId, connection: ConnectionId, frame: Bytes) {
         if let Some(process) = &mut self.server(id).process {
             process.held.entry(connection).or_default().push_back(frame);
-            self.take_in(id, connection);
+            self.feed_packets(id, connection);
         }
     }
 
-    pub(super) fn take_in(&mut self, id: NodeId, connection: ConnectionId) {
+    pub(super) fn feed_packets(&mut self, id: NodeId, connection: ConnectionId) {
         loop {
             let server = self.server(id);
             let incarnation = server.incarnation;
             let Some(process) = &mut server.process else { return };
             let Some(held) = process.held.get_mut(&connection) else { return };
             if process.keeper.is_busy(connection) {
-                return self.schedule(1_000, Event::TakeIn(id, incarnation, connection));
+                return self.schedule(1_000, Event::FeedPackets(id, incarnation, connection));
             }
             let Some(frame) = held.pop_front() else { return };
-            self.tell_keeper(id, Input::Frame { connection, frame });
+            self.handle_keeper_input(id, Input::Frame { connection, frame });
         }
     }
 
     pub(super) fn client_is_gone(&mut self, id: NodeId, connection: ConnectionId) {
         if let Some(process) = &mut self.server(id).process {
             process.held.remove(&connection);
-            self.tell_keeper(id, Input::Closed { connection });
+            self.handle_keeper_input(id, Input::Closed { connection });
         }
     }
 }

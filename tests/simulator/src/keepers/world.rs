@@ -1,4 +1,4 @@
-//! One run: servers, clients and faults, in the order in which things happen.
+//! One run: servers, clients and faults, in event order.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorumkv_keeper::core::ConnectionId;
 use quorumkv_keeper::state::State;
-use quorumkv_keeper::txn::Logged;
+use quorumkv_keeper::txn::LoggedTxn;
 use quorumkv_protocol::membership::Replacement;
 use quorumkv_protocol::{EntryId, NodeId};
 use quorumkv_replica::{self as replica, PersistId};
@@ -16,8 +16,8 @@ use quorumkv_replica::{self as replica, PersistId};
 use super::Summary;
 use super::clients::{Client, Role};
 use super::history::History;
-use super::lanes::{Lane, Said};
-use super::lines::Line;
+use super::forwarding::{ForwardingLink, LinkMessage};
+use super::connections::ClientConnection;
 use super::members::{Machines, list, number};
 use super::operator::Operator;
 use super::servers::Server;
@@ -26,56 +26,56 @@ use crate::network::{Network, Pair};
 use crate::queue::Queue;
 use crate::wires::{Wire, Wires};
 
-/// How long there are faults, in microseconds.
+/// The duration of the faults, in microseconds.
 const CHAOS: u64 = 20_000_000;
 
-/// How long after them clients go on, and have to get answers again.
+/// How long clients continue afterwards, and must be served again.
 const RECOVERY: u64 = 10_000_000;
 
-/// How long after the faults the ensemble has the servers that its operator wants.
+/// The time limit after the faults for reaching the operator's target membership.
 const SETTLED: u64 = 60_000_000;
 
-/// How long after the last request all servers agree.
+/// The time limit after the last request for all servers to agree.
 const AGREE_WITHIN: u64 = 3_000_000;
 
-/// Between two ticks of a server's replica.
+/// The tick interval of a server's replica.
 const HEARTBEAT: u64 = 10_000;
 
-/// Between two ticks of a server's keeper.
+/// The tick interval of a server's keeper.
 pub(super) const TICK: u64 = 100_000;
 
-/// Something that will happen. Work that a server had begun before it was killed carries its incarnation, and
-/// comes to nothing.
+/// A scheduled event. Work that a server began before it was killed carries its old incarnation, and is
+/// discarded.
 pub(super) enum Event {
     Heartbeat(NodeId, u64),
     Tick(NodeId, u64),
     Start(NodeId),
-    /// The operator starts a server again, to have it read its list.
+    /// The operator restarts a server, so that it reads its new list.
     Restart(NodeId),
     SwitchOff(NodeId),
-    /// A server without an ensemble asks others who they are.
+    /// A server without an ensemble exchanges introductions.
     Introduce(NodeId, u64),
-    /// The leader finds a server where one is wanted.
+    /// The leader discovers a server at a target address.
     Found(NodeId, u64, NodeId),
-    Wire(Wire<Logged>),
+    Wire(Wire<LoggedTxn>),
     Refused(NodeId, NodeId),
     Durable(NodeId, u64, PersistId),
-    Report(NodeId, u64, Box<replica::Input<Logged, std::convert::Infallible>>),
+    Report(NodeId, u64, Box<replica::Input<LoggedTxn, std::convert::Infallible>>),
     Install(NodeId, u64, EntryId),
-    /// Something arrives over a lane.
-    Said(u64, Said),
-    /// A server tries again to open a lane to this leader.
-    Lane(NodeId, u64, NodeId),
-    /// The server that made a lane notices that it has ended.
-    LaneEnds(NodeId, u64, u64),
+    /// A message arrives over a forwarding link.
+    LinkMessage(u64, LinkMessage),
+    /// A server retries opening a link to this leader.
+    RetryLink(NodeId, u64, NodeId),
+    /// A follower notices that its link is closed.
+    LinkClosed(NodeId, u64, u64),
     ClientStep(usize),
     ToServer(ConnectionId, Bytes),
     ToClient(ConnectionId, Bytes),
     /// The client notices that its connection has ended.
-    LineEnds(ConnectionId),
+    ConnectionClosed(ConnectionId),
     /// The server notices it.
     ClientGone(ConnectionId),
-    TakeIn(NodeId, u64, ConnectionId),
+    FeedPackets(NodeId, u64, ConnectionId),
     Fault,
     Unblock(Vec<Pair>),
     Save,
@@ -85,48 +85,48 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) now: u64,
     pub(super) summary: Summary,
-    /// All servers that there have ever been.
+    /// All servers that have ever existed.
     pub(super) servers: BTreeMap<NodeId, Server>,
     pub(super) machines: Machines,
     pub(super) operator: Operator,
-    /// Whether servers answer reads without a leader, to those who accept it.
-    pub(super) serves_reads_always: bool,
+    /// Whether servers run in read-only mode when they have no leader.
+    pub(super) read_only_mode: bool,
     /// Snapshots that were offered to others.
     pub(super) snapshots: BTreeMap<EntryId, State>,
     pub(super) network: Network,
-    pub(super) lanes: BTreeMap<u64, Lane>,
-    pub(super) lane_names: u64,
-    pub(super) lines: BTreeMap<ConnectionId, Line>,
-    pub(super) line_names: u64,
+    pub(super) links: BTreeMap<u64, ForwardingLink>,
+    pub(super) link_names: u64,
+    pub(super) connections: BTreeMap<ConnectionId, ClientConnection>,
+    pub(super) connection_names: u64,
     pub(super) clients: Vec<Client>,
     pub(super) history: History,
-    /// Whether clients ask nothing more.
-    pub(super) clients_rest: bool,
+    /// Whether clients have stopped sending requests.
+    pub(super) clients_are_idle: bool,
     /// Whether they do not even connect.
     pub(super) clients_are_away: bool,
-    /// Whether a lane that is blocked stays open, and drops what is sent.
-    pub(super) lanes_fail_silently: bool,
+    /// Whether a link that is blocked stays open, and drops what is sent.
+    pub(super) links_fail_silently: bool,
     /// A server that handles no ticks until this time, and sends keepalives instead.
     pub(super) busy: Option<(NodeId, u64)>,
     pub(super) healed: bool,
-    /// Whether nothing goes wrong any more but the death of a leader: no other server closes a connection
-    /// then.
+    /// Whether the only remaining fault is the death of a leader, so that no other server may close a
+    /// connection.
     pub(super) is_calm: bool,
     events: Queue<Event>,
-    is_told: bool,
+    is_traced: bool,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, is_told: bool) -> Self {
+    pub(super) fn new(seed: u64, is_traced: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
         let count = [3, 3, 5, 1][rng.usize(0..4)];
         let mut clients: Vec<Client> = (0..rng.usize(2..6))
-            .map(|name| Client::new(name, Role::Writer { accepts_old: rng.bool() }))
+            .map(|name| Client::new(name, Role::Writer { accepts_stale: rng.bool() }))
             .collect();
         if rng.bool() {
             clients.push(Client::new(clients.len(), Role::Operator));
         }
-        let serves_reads_always = rng.bool();
+        let read_only_mode = rng.bool();
         Self {
             rng,
             now: 1_000_000,
@@ -134,28 +134,28 @@ impl World {
             servers: BTreeMap::new(),
             machines: Machines::default(),
             operator: Operator::new((1..=count).collect()),
-            serves_reads_always,
+            read_only_mode,
             snapshots: BTreeMap::new(),
             network: Network::default(),
-            lanes: BTreeMap::new(),
-            lane_names: 0,
-            lines: BTreeMap::new(),
-            line_names: 0,
+            links: BTreeMap::new(),
+            link_names: 0,
+            connections: BTreeMap::new(),
+            connection_names: 0,
             clients,
             history: History::default(),
-            clients_rest: false,
+            clients_are_idle: false,
             clients_are_away: false,
-            lanes_fail_silently: false,
+            links_fail_silently: false,
             busy: None,
             healed: false,
             is_calm: false,
             events: Queue::new(),
-            is_told,
+            is_traced,
         }
     }
 
     pub(super) fn run(&mut self) -> Summary {
-        let first = self.operator.wanted.clone();
+        let first = self.operator.target.clone();
         if first.len() == 1 {
             self.new_single();
         } else {
@@ -174,11 +174,11 @@ impl World {
         self.run_until(CHAOS);
         self.heal();
         self.run_until(CHAOS + RECOVERY / 2);
-        while !self.operator.is_served || !self.has_wanted_servers() {
+        while !self.operator.is_served || !self.is_target_reached() {
             assert!(
                 self.now < CHAOS + SETTLED,
                 "the operator never gets the servers {:?}",
-                self.operator.wanted
+                self.operator.target
             );
             self.run_until(self.now + RECOVERY / 10);
         }
@@ -193,7 +193,7 @@ impl World {
         for client in &self.clients {
             client.expect_answers(self.now);
         }
-        self.clients_rest = true;
+        self.clients_are_idle = true;
         self.run_until(settled + RECOVERY / 2 + AGREE_WITHIN);
         self.expect_one_tree();
         self.play_scenario();
@@ -204,12 +204,12 @@ impl World {
     pub(super) fn run_until(&mut self, end: u64) {
         while let Some((time, event)) = self.events.pop_until(end) {
             self.now = time;
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now = end;
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
             Event::Heartbeat(id, incarnation) => {
                 if self.lives(id, incarnation) {
@@ -235,7 +235,7 @@ impl World {
             Event::SwitchOff(id) => self.switch_off(id),
             Event::Introduce(id, incarnation) => {
                 let server = &self.servers[&id];
-                if server.forming.is_some() && server.incarnation == incarnation {
+                if server.bootstrap.is_some() && server.incarnation == incarnation {
                     self.introduce(id);
                 }
             }
@@ -265,27 +265,27 @@ impl World {
                     self.install(id, snapshot);
                 }
             }
-            Event::Said(lane, said) => self.said(lane, said),
-            Event::Lane(id, incarnation, leader) => {
+            Event::LinkMessage(link, message) => self.on_link_message(link, message),
+            Event::RetryLink(id, incarnation, leader) => {
                 let is_wanted =
                     self.servers[&id].process.as_ref().is_some_and(|it| it.leader == Some(leader));
-                if self.lives(id, incarnation) && is_wanted && !self.has_lane(id) {
-                    self.open_lane(id, leader);
+                if self.lives(id, incarnation) && is_wanted && !self.has_link(id) {
+                    self.open_link(id, leader);
                 }
             }
-            Event::LaneEnds(id, incarnation, lane) => {
+            Event::LinkClosed(id, incarnation, link) => {
                 if self.lives(id, incarnation) {
-                    self.lane_ends(id, lane);
+                    self.on_link_closed(id, link);
                 }
             }
             Event::ClientStep(client) => self.client_step(client),
-            Event::ToServer(line, packet) => self.packet_arrives(line, packet),
-            Event::ToClient(line, packets) => self.answers_arrive(line, &packets),
-            Event::LineEnds(line) => self.line_ends(line),
-            Event::ClientGone(line) => self.client_gone(line),
-            Event::TakeIn(id, incarnation, line) => {
+            Event::ToServer(connection, packet) => self.packet_arrives(connection, packet),
+            Event::ToClient(connection, packets) => self.answers_arrive(connection, &packets),
+            Event::ConnectionClosed(connection) => self.on_connection_closed(connection),
+            Event::ClientGone(connection) => self.client_gone(connection),
+            Event::FeedPackets(id, incarnation, connection) => {
                 if self.lives(id, incarnation) {
-                    self.take_in(id, line);
+                    self.feed_packets(id, connection);
                 }
             }
             Event::Fault => self.fault(),
@@ -324,9 +324,9 @@ impl World {
                 }
             }
             8 => {
-                let lanes: Vec<u64> = self.lanes.keys().copied().collect();
-                if let Some(&lane) = lanes.last() {
-                    self.break_lane(lane);
+                let links: Vec<u64> = self.links.keys().copied().collect();
+                if let Some(&link) = links.last() {
+                    self.break_link(link);
                 }
             }
             9 => self.lose_disk(id),
@@ -349,7 +349,7 @@ impl World {
         self.schedule(back, Event::Start(id));
     }
 
-    /// Nothing gets through between this server and some others, in one direction or both.
+    /// Partitions this server from some others, in one direction or both.
     fn cut_off(&mut self, id: NodeId) {
         let mut pairs = Vec::new();
         let both = self.rng.bool();
@@ -377,8 +377,8 @@ impl World {
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let leads = |server: &Server| server.process.as_ref().is_some_and(|process| process.keeper.leads());
-        self.servers.iter().find(|(_, server)| leads(server)).map(|(&id, _)| id)
+        let is_leader = |server: &Server| server.process.as_ref().is_some_and(|process| process.keeper.is_leader());
+        self.servers.iter().find(|(_, server)| is_leader(server)).map(|(&id, _)| id)
     }
 
     fn any_server(&mut self) -> NodeId {
@@ -403,15 +403,15 @@ impl World {
         self.events.push(self.now + delay, event);
     }
 
-    pub(super) fn note(&self, line: impl FnOnce() -> String) {
-        if self.is_told {
+    pub(super) fn note(&self, message: impl FnOnce() -> String) {
+        if self.is_traced {
             // The reader may have closed the pipe.
-            let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
+            let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, message());
         }
     }
 
-    /// A server was told that these entries are committed.
-    pub(super) fn committed(&mut self, id: NodeId, entries: &[Arc<quorumkv_protocol::entry::Entry<Logged>>]) {
+    /// Records entries that a server has learned to be committed.
+    pub(super) fn committed(&mut self, id: NodeId, entries: &[Arc<quorumkv_protocol::entry::Entry<LoggedTxn>>]) {
         let before = self.history.members.clone();
         for entry in entries {
             self.history.committed(id, entry);
@@ -426,13 +426,13 @@ impl World {
         let observer = self.operator.observer;
         assert!(members.voters.iter().all(|voter| Some(number(voter.node)) != observer), "an observer votes");
         assert!(
-            voters >= self.operator.least,
+            voters >= self.operator.min_voters,
             "there are {voters} voters, and the operator has never wanted fewer than {}",
-            self.operator.least
+            self.operator.min_voters
         );
     }
 
-    /// Every server has applied the same, to the last byte.
+    /// Checks that all servers have applied identical states.
     pub(super) fn expect_one_tree(&self) {
         let ids = self.ids();
         let state = |id: &NodeId| self.servers[id].process.as_ref().expect("all run again").keeper.state();

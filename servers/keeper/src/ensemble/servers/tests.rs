@@ -5,7 +5,7 @@ fn parsed(text: &str) -> Result<String, String> {
 }
 
 #[test]
-fn the_lists_of_zookeepers_files_are_understood() {
+fn zookeepers_server_lists_are_parsed() {
     let one = "server.1=zoo1:2888:3888:participant;0.0.0.0:2181\n";
     for text in [
         "server.1=zoo1:2888:3888;2181",
@@ -33,27 +33,27 @@ fn a_reconfiguration_adds_moves_and_removes_servers() {
     };
     let all = ["1=a:1", "2=b:1", "3=c:1"].map(ToOwned::to_owned).to_vec();
     assert_eq!(changed("", "", None).as_ref(), Ok(&all));
-    assert_eq!(changed("server.4=d:1:2;3", "1, 9", None).expect("it is one"), ["2=b:1", "3=c:1", "4=d:1"]);
-    assert_eq!(changed("server.3=d:1:2;3", "", None).expect("it is one"), ["1=a:1", "2=b:1", "3=d:1"]);
+    assert_eq!(changed("server.4=d:1:2;3", "1, 9", None).expect("a valid change"), ["2=b:1", "3=c:1", "4=d:1"]);
+    assert_eq!(changed("server.3=d:1:2;3", "", None).expect("a valid change"), ["1=a:1", "2=b:1", "3=d:1"]);
     let text = format!("{servers}version=100000000");
-    assert_eq!(changed("server.4=d:1:2;3", "1", Some(&text)).as_ref(), Ok(&all), "a new list counts alone");
+    assert_eq!(changed("server.4=d:1:2;3", "1", Some(&text)).as_ref(), Ok(&all), "a new list overrides joining and leaving");
     for (joining, leaving) in [("d:1:2;3", ""), ("server.4=a:1:2;3", ""), ("", "server.1"), ("", "1,2,3")] {
         assert!(changed(joining, leaving, None).is_err(), "{joining} {leaving}");
     }
 }
 
 #[test]
-fn what_is_wrong_with_a_list_is_named() {
+fn errors_name_the_problem() {
     for (text, problem) in [
         ("", "has 0"),
         ("a:2888", "not a server"),
         ("server.1=a:2888", "not a server"),
         ("server.1=a:2888:x", "not a server"),
         ("server.1=::1:2888:3888", "not a server"),
-        ("server.-1=a:2888:3888", "not the number of a server"),
-        ("server.x=a:2888:3888", "not the number of a server"),
+        ("server.-1=a:2888:3888", "not a server id"),
+        ("server.x=a:2888:3888", "not a server id"),
         ("server.1001=a:1:2 server.1128=b:1:2", "1001 and 1128 cannot be used together"),
-        ("server.1=a:2888:3888 server.1=b:2888:3888", "two servers with the number 1"),
+        ("server.1=a:2888:3888 server.1=b:2888:3888", "two servers with the id 1"),
         ("server.1=a:2888:3888 server.2=a:2888:3889", "the address a:2888"),
         ("server.1=a:2888:3888:observer", "has 0"),
     ] {
@@ -65,7 +65,7 @@ fn what_is_wrong_with_a_list_is_named() {
 }
 
 #[test]
-fn any_numbers_roles_and_client_addresses_are_kept() {
+fn ids_roles_and_client_addresses_are_preserved() {
     let text = "server.1001=c:1:2:OBSERVER;[::1]:3 server.255=b:1:2;10.0.0.2:3 server.0=a:1:2;3";
     let shown = "server.0=a:1:2:participant;0.0.0.0:3\nserver.255=b:1:2:participant;10.0.0.2:3\n\
                  server.1001=c:1:2:observer;[::1]:3\n";

@@ -1,4 +1,4 @@
-//! The answer to `conf`.
+//! The response to `conf`.
 
 use super::{Settings, system};
 use crate::core::Keeper;

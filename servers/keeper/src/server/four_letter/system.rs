@@ -1,9 +1,9 @@
-//! The data about the system in the four-letter words.
+//! System information for the four-letter words.
 
 use std::fs;
 use std::path::Path;
 
-/// Without the one for this call; -1 if the system does not tell.
+/// The number of open files, excluding the one for this call; -1 if unknown.
 pub(super) fn open_files() -> i64 {
     let count = fs::read_dir("/proc/self/fd").map(Iterator::count);
     count.ok().and_then(|count| i64::try_from(count).ok()).map_or(-1, |count| count - 1)
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_found_by_number() {
+    fn a_user_is_found_by_uid() {
         let passwd =
             "root:x:0:0:root:/root:/bin/bash\nbroken\nkeeper:x:1001:1001:,,,:/var/lib/keeper:/bin/false\n";
         let of = |id| user(passwd, id);

@@ -1,34 +1,34 @@
-//! Arbitrary streams in arbitrary pieces.
+//! Fuzzes the framing with arbitrary streams in arbitrary chunks.
 
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
 
 use super::*;
 
-/// The packets in a stream that comes in pieces as long as `pieces` says, over and over; and what is left, or
-/// the length that makes no sense.
-fn take_out(stream: &[u8], pieces: &[u8]) -> (Vec<Bytes>, Result<usize, [u8; 4]>) {
+/// The packets of a stream that arrives in chunks of these lengths, cyclically; and the number of bytes left,
+/// or the invalid length prefix.
+fn decode_stream(stream: &[u8], chunks: &[u8]) -> (Vec<Bytes>, Result<usize, [u8; 4]>) {
     let (mut decoder, mut frames, mut rest) = (Decoder::default(), Vec::new(), stream);
-    let mut lengths = pieces.iter().cycle();
+    let mut lengths = chunks.iter().cycle();
     let mut ended = Ok(());
     while !rest.is_empty() && ended.is_ok() {
         let length = lengths.next().map_or(rest.len(), |&length| usize::from(length).max(1));
-        let (piece, later) = rest.split_at(length.min(rest.len()));
+        let (chunk, later) = rest.split_at(length.min(rest.len()));
         rest = later;
-        ended = decoder.feed(piece, &mut frames);
-        assert!(decoder.wanted() <= u32::MAX as usize);
+        ended = decoder.feed(chunk, &mut frames);
+        assert!(decoder.expected_len() <= u32::MAX as usize);
     }
-    // As the reading half does after whole packets.
+    // As the read half does after complete packets.
     match ended.and_then(|()| complete(&decoder.rest, MAX_PACKET)) {
         Ok(end) => {
             assert_eq!(end, 0, "a whole packet was left");
             (frames, Ok(decoder.rest.len()))
         }
         Err(ConnectionError::Length(header)) => (frames, Err(header)),
-        Err(other) => panic!("nothing else can be wrong with bytes: {other}"),
+        Err(other) => panic!("unexpected error: {other}"),
     }
 }
 
-/// The first byte says how many of those after it are lengths of pieces.
+/// The first byte is the number of chunk lengths that follow it.
 #[test]
 fn packets_in_pieces() {
     let packet =
@@ -41,12 +41,12 @@ fn packets_in_pieces() {
     ];
     fuzz!(samples, |case: &mut Case| {
         let (count, rest) = case.bytes.split_first().unwrap_or((&0, &[]));
-        let (pieces, stream) = rest.split_at(usize::from(*count % 8).min(rest.len()));
-        let ((frames, end), taken) = peak_of(|| take_out(stream, pieces));
-        assert!(taken <= 32 * stream.len() + 1024, "{} bytes took {taken}", stream.len());
-        assert_eq!((&frames, &end), (&take_out(stream, &[]).0, &take_out(stream, &[]).1), "pieces matter");
+        let (chunks, stream) = rest.split_at(usize::from(*count % 8).min(rest.len()));
+        let ((frames, end), taken) = peak_of(|| decode_stream(stream, chunks));
+        assert!(taken <= 32 * stream.len() + 1024, "{} bytes allocated {taken}", stream.len());
+        assert_eq!((&frames, &end), (&decode_stream(stream, &[]).0, &decode_stream(stream, &[]).1), "the chunking changed the result");
         let again: Vec<u8> = frames.iter().flat_map(|frame| packet(frame)).collect();
-        assert!(stream.starts_with(&again), "what was taken out is not what came in");
+        assert!(stream.starts_with(&again), "the packets differ from the input");
         match end {
             Ok(left) => assert_eq!(again.len() + left, stream.len()),
             Err(header) => {

@@ -1,4 +1,4 @@
-//! The owner and its clients: their packets, one connection after the other, and what the keeper sends them.
+//! The owner's client side: feeds packets to the keeper, connection by connection, and sends its output.
 
 use bytes::Buf;
 
@@ -7,9 +7,9 @@ use super::{Connection, Owner};
 use crate::core::{ConnectionId, Effects, Input, Notice};
 
 impl Owner {
-    /// Hands a connection's packets to the keeper as long as it accepts them, and has more read when none are
-    /// left. Returns whether any was handed over.
-    pub(super) fn take_in(&mut self, id: ConnectionId) -> bool {
+    /// Hands a connection's packets to the keeper while it accepts them, and resumes reading when none are
+    /// left. Returns whether there was progress.
+    pub(super) fn feed_packets(&mut self, id: ConnectionId) -> bool {
         let resumes = self.resume(id);
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let before = connection.held.len();
@@ -18,28 +18,28 @@ impl Owner {
         }
         let now = self.clock.now();
         while !connection.held.is_empty() {
-            if self.keeper.is_busy(id) || !connection.link.outbox.has_room() {
+            if self.keeper.is_busy(id) || !connection.handle.outbox.has_capacity() {
                 self.stalled.insert(id);
                 return resumes || connection.held.len() < before;
             }
             if let Some(frame) = connection.held.pop_front() {
-                self.facts.received += 1;
+                self.status.received += 1;
                 self.keeper.handle(now, Input::Frame { connection: id, frame });
             }
         }
         connection.charge = None;
-        connection.link.gate.add_permits(1);
+        connection.handle.gate.add_permits(1);
         self.stalled.remove(&id);
         true
     }
 
-    /// Continues with the answers of a connection, if they had to wait and there is room for them now.
+    /// Continues the paused replies of a connection, if its outbox has capacity now.
     pub(super) fn resume(&mut self, id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get_mut(&id).filter(|connection| connection.is_waiting)
         else {
             return false;
         };
-        if !connection.link.outbox.has_room() {
+        if !connection.handle.outbox.has_capacity() {
             self.stalled.insert(id);
             return false;
         }
@@ -49,26 +49,26 @@ impl Owner {
         true
     }
 
-    /// Continues with packets that had to wait. Returns whether any was handed over.
-    pub(super) fn go_on(&mut self) -> bool {
-        // Begins with another connection each time, because one turn may not suffice for all.
+    /// Continues with the stalled connections. Returns whether there was progress.
+    pub(super) fn advance_stalled(&mut self) -> bool {
+        // Round-robin, because one turn may not suffice for all.
         let (after, upto) = (self.stalled.range(self.turn..), self.stalled.range(..self.turn));
         let stalled: Vec<_> = after.chain(upto).copied().collect();
         let Some(ConnectionId(first)) = stalled.first().copied() else { return false };
         self.turn = ConnectionId(first + 1);
         let mut progress = false;
         for id in stalled {
-            progress |= self.take_in(id);
+            progress |= self.feed_packets(id);
         }
         progress
     }
 
-    pub(super) fn tell_of(slow: &Connection) {
-        tracing::warn!(address = %slow.address, "closes a connection: its client does not read what it is sent");
+    pub(super) fn warn_of_slow_client(slow: &Connection) {
+        tracing::warn!(address = %slow.address, "closing connection: the client is too slow to read its replies");
     }
 
-    pub(super) fn carry_out_keepers(&mut self, effects: Effects) {
-        let Effects { log, asks, tells, syncs, sends, closes, waiting, notices } = effects;
+    pub(super) fn execute_keeper_effects(&mut self, effects: Effects) {
+        let Effects { log, forwards, leader_replies, syncs, sends, closes, waiting, notices } = effects;
         if let Some(last) = log.last() {
             self.logged = last.txn.zxid;
             self.member.propose(log);
@@ -76,26 +76,26 @@ impl Owner {
         for number in syncs {
             self.member.sync(number);
         }
-        if let Some(lane) = self.lane.as_mut().filter(|_| !asks.is_empty()) {
-            lane.say(asks);
+        if let Some(link) = self.link.as_mut().filter(|_| !forwards.is_empty()) {
+            link.send(forwards);
         }
-        self.tell(tells);
+        self.send_leader_replies(leader_replies);
         for (id, bytes) in sends {
-            self.facts.sent += packets(&bytes);
+            self.status.sent += packets(&bytes);
             let Some(connection) = self.connections.get(&id) else { continue };
-            if !connection.link.outbox.push(bytes) {
-                Self::tell_of(connection);
+            if !connection.handle.outbox.push(bytes) {
+                Self::warn_of_slow_client(connection);
             }
         }
-        let outboxes = self.connections.values().map(|connection| (connection, &connection.link.outbox));
-        for connection in outbox::relieve(&self.outboxes, &outboxes) {
-            Self::tell_of(connection);
+        let outboxes = self.connections.values().map(|connection| (connection, &connection.handle.outbox));
+        for connection in outbox::evict(&self.outboxes, &outboxes) {
+            Self::warn_of_slow_client(connection);
         }
         for id in closes {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.held.clear();
                 connection.charge = None;
-                connection.link.outbox.close();
+                connection.handle.outbox.close();
             }
             self.stalled.remove(&id);
         }
@@ -106,7 +106,7 @@ impl Owner {
             }
         }
         for notice in notices {
-            self.facts.expired_sessions += u64::from(matches!(notice, Notice::SessionExpired { .. }));
+            self.status.expired_sessions += u64::from(matches!(notice, Notice::SessionExpired { .. }));
             self.notices.log(notice);
         }
     }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use quorumkv_protocol::{Epoch, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::admin::Measured;
-use super::super::connection::{Link, Peer};
+use super::super::admin::MetricsSnapshot;
+use super::super::connection::{ConnectionHandle, Peer};
 use super::super::four_letter::Word;
 use super::super::frames::Batch;
-use super::super::lanes::LaneEvent;
-use super::super::locator::Sighting;
-use super::super::newcomers::Newcomer;
-use crate::core::{Ask, ConnectionId, Tell};
+use super::super::forwarding::LinkEvent;
+use super::super::locator::ProbeResponse;
+use super::super::discovery::JoiningServer;
+use crate::core::{Forward, ConnectionId, LeaderReply};
 
-/// Events from connections.
+/// An event for the owner.
 #[derive(Debug)]
 pub(in crate::server) enum Event {
     /// A new connection has sent its first packet.
@@ -25,32 +25,32 @@ pub(in crate::server) enum Event {
         /// Random bytes.
         entropy: [u8; 16],
         /// The handle of the connection.
-        link: Arc<Link>,
+        handle: Arc<ConnectionHandle>,
     },
-    /// Packets were received. They hold one permit of the link's gate.
+    /// Packets were received. They hold one permit of the connection's gate.
     Packets { connection: ConnectionId, batch: Batch },
-    /// The outbox has room again.
-    Room(ConnectionId),
-    /// The connection has ended. Sent once for each opened one.
+    /// The outbox has capacity again.
+    Capacity(ConnectionId),
+    /// The connection was closed. Sent once for each opened one.
     Closed(ConnectionId),
-    /// Somebody asks for the metrics.
-    Measure { reply: oneshot::Sender<Measured> },
+    /// The metrics are requested.
+    Metrics { reply: oneshot::Sender<MetricsSnapshot> },
     /// A four-letter word was received.
     Word { word: Word, from: SocketAddr, reply: oneshot::Sender<String> },
-    /// Something happened to the lane of this server with this number.
-    Lane { number: u64, event: LaneEvent },
-    /// Another server wants a lane. It gets one if this server leads.
-    LaneWanted {
+    /// An event of this server's forwarding link with this number.
+    ForwardingLink { number: u64, event: LinkEvent },
+    /// A follower requests a forwarding link, which is accepted if this server leads.
+    LinkRequested {
         server: NodeId,
-        tells: mpsc::Sender<Vec<Tell>>,
+        leader_replies: mpsc::Sender<Vec<LeaderReply>>,
         reply: oneshot::Sender<Option<(Epoch, u32)>>,
     },
-    /// Another server has said something over its lane.
-    Asked { lane: u32, ask: Ask },
-    /// The lane of another server has ended.
-    LaneClosed { lane: u32 },
-    /// A server has come back without its disk.
-    Newcomer(Newcomer),
-    /// A server of the ensemble has answered at an address of the list.
-    Sighted(Sighting),
+    /// A follower has forwarded a message.
+    Forwarded { link: u32, forward: Forward },
+    /// A follower's link was closed.
+    LinkClosed { link: u32 },
+    /// A server was discovered at a target address.
+    JoiningServer(JoiningServer),
+    /// A member has responded at a listed address.
+    Located(ProbeResponse),
 }
