@@ -45,6 +45,7 @@ pub mod requests;
 mod rounds;
 mod samples;
 mod sync_times;
+mod target_members;
 mod time;
 mod waiting;
 #[cfg(feature = "mutants")]
@@ -59,4 +60,5 @@ pub use kv::{Keyed, StateView};
 pub use log::{Log, footprint};
 pub use machine::{Machine, Request, Unreadable};
 pub use replica::{Load, Membership, PeerProgress, Replica, Status};
+pub use target_members::TargetMembers;
 pub use time::Timestamp;

@@ -3,12 +3,12 @@
 use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 
-use crate::acl::{authenticate, fixup, permits, redacted};
 use crate::config::settings::Time;
-use crate::jute::{Decoder, Encoder};
-use crate::path;
+use crate::core::acl::{authenticate, fixup, permits, redacted};
+use crate::wire::jute::{Decoder, Encoder};
+use crate::wire::path;
 use crate::wire::{
-    RequestedAcl, ConnectRequest, Create, Id, MultiOp, ReadOp, Reconfig, Request, RequestError, SetWatches,
+    ConnectRequest, Create, Id, MultiOp, ReadOp, Reconfig, Request, RequestError, RequestedAcl, SetWatches,
     Write, op,
 };
 
@@ -238,7 +238,10 @@ fn authentication() {
         let (ids, taken) = peak_of(|| authenticate(scheme, Some(auth), &[], Some("super:hash")));
         assert!(taken <= 16 * auth.len() + 512, "{} bytes allocated {taken}", auth.len());
         if let Ok(ids) = ids {
-            assert!(ids.iter().all(|id| id.scheme == "digest"), "the super user's password cannot be guessed");
+            assert!(
+                ids.iter().all(|id| id.scheme == "digest"),
+                "the super user's password cannot be guessed"
+            );
         }
     });
 }

@@ -1,30 +1,62 @@
-//! A coordination server that speaks ZooKeeper's client protocol.
+//! A coordination server that speaks ZooKeeper's client protocol: `keeperd`, or embedded with
+//! [`server::Server::start`].
+//!
+//! # The life of a write
+//!
+//! 1. A connection's task reads the packet, and hands it to the *owner*: the one task that holds the state
+//!    machine ([`core::Keeper`]), the replica and the storage.
+//! 2. A follower forwards it to the leader over a *forwarding link* ([`core::Forward`]).
+//! 3. The leader evaluates it against the tree and all uncommitted changes ([`core::prepare`]). The resulting
+//!    transaction records the outcome, so applying it cannot fail.
+//! 4. `quorumkv-replica` commits the transaction once a quorum has synced it.
+//! 5. Every server applies it to its [tree](core::tree) and notifies its watchers. The server that received
+//!    the request recognizes it by its [origin](core::txn::Origin), and replies.
+//!
+//! Reads are served from the local tree, in FIFO order with the client's writes. `sync` is a read barrier.
+//!
+//! # Failures
+//!
+//! - **Leader changes are invisible to clients.** Once a new epoch's opening entry is applied, each earlier
+//!   request has been applied or never will be, so the rest are resubmitted in order.
+//! - **Only the leader expires sessions.** A server withholds its replies unless the leader has recently
+//!   confirmed the session, so no client relies on one that has expired.
+//! - **A lost disk is a new identity.** The server rejoins as a learner and replaces its predecessor
+//!   ([`core::ensemble`]).
+//!
+//! # Modules
+//!
+//! Each depends only on those above it. docs/keeperd/design.md has the details of the design.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`wire`] | ZooKeeper's protocol: jute, paths, requests and replies |
+//! | [`core`] | the state machine, without IO; the simulator runs the same code |
+//! | [`storage`] | the data directory: log, snapshots and identity |
+//! | [`server`] | sockets, tasks and clocks around the two |
+//! | [`config`] | flags, variables, TOML and `zoo.cfg` |
+//! | [`program`] | the `keeperd` command |
 
-pub mod acl;
 pub mod config;
 pub mod core;
-pub mod ensemble;
 #[cfg(test)]
 mod fuzz;
-pub mod jute;
-pub mod path;
-pub mod prepare;
 pub mod program;
 pub mod server;
-pub mod state;
 pub mod storage;
-pub mod tree;
-pub mod txn;
 pub mod wire;
 
-// Released names of what has moved to `quorumkv-server`.
+pub use self::core::ensemble;
+
+// Released paths of items that have moved.
+#[doc(hidden)]
+pub use self::{
+    core::{acl, prepare, state, tree, txn},
+    program::process,
+    wire::{jute, path},
+};
 #[doc(hidden)]
 pub use quorumkv_server::signals;
-
 #[doc(hidden)]
 pub mod monitoring {
     pub use quorumkv_server::admin::{OPENMETRICS, register_build, register_process};
 }
-
-#[doc(hidden)]
-pub mod process;

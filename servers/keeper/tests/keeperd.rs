@@ -138,7 +138,10 @@ fn usage_errors_are_one_line_and_exit_code_2() {
     assert!(refused(&["--host", "0.0.0.0"]).contains("--insecure"));
     assert!(refused(&["--log", "=="]).contains("is not a filter"));
     assert!(refused(&["--insecure=perhaps"]).contains("--insecure"));
-    assert!(!dir.path().join("data").exists(), "the directory was created before the settings were validated");
+    assert!(
+        !dir.path().join("data").exists(),
+        "the directory was created before the settings were validated"
+    );
 }
 
 #[test]

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use quorumkv_keeper::storage::Identity;
 use quorumkv_protocol::NodeId;
+use quorumkv_replica::TargetMembers;
 use serde::{Deserialize, Serialize};
 
 use super::admin::refused;
@@ -53,7 +53,7 @@ pub(super) struct Removal {
 /// The broker id that a node id contains.
 #[must_use]
 pub fn broker_number(node: NodeId) -> i32 {
-    i32::try_from(Identity::server_of(node)).unwrap_or_default()
+    TargetMembers::slot_in(node).into()
 }
 
 impl Core {

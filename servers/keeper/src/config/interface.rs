@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::flags::Flags;
-use crate::ensemble;
+use crate::core::ensemble;
 
 /// Sets the host at which ZooKeeper would listen: that of the server's own entry in the list, or all
 /// interfaces. Without `--insecure`, only loopback is allowed. Returns a warning if the operator would expect

@@ -16,8 +16,8 @@ use quorumkv_server::logging::LogFormat;
 use quorumkv_server::settings::{Common, Profile, SettingError, Time, in_range, layered};
 use thiserror::Error;
 
-use crate::ensemble::{self, ServerListError, Servers};
-use crate::server::{self, Limits, UnknownWord, TlsConfig, Whitelist};
+use crate::core::ensemble::{self, ServerListError, Servers};
+use crate::server::{self, Limits, TlsConfig, UnknownWord, Whitelist};
 use crate::storage;
 use flags::Flags;
 
@@ -57,9 +57,7 @@ pub enum ConfigError {
     #[error(transparent)]
     Setting(#[from] SettingError),
     /// `--data-dir` is missing.
-    #[error(
-        "--data-dir is required (or ZOO_DATA_DIR, or dataDir in zoo.cfg)"
-    )]
+    #[error("--data-dir is required (or ZOO_DATA_DIR, or dataDir in zoo.cfg)")]
     NoDataDir,
     /// A TLS setting is given without another that it requires.
     #[error("--{given} requires --{missing}")]
@@ -90,9 +88,7 @@ pub enum ConfigError {
     #[error("--servers: {0}")]
     Servers(#[from] ServerListError),
     /// One of `--id` and `--servers` is missing.
-    #[error(
-        "an ensemble requires both --servers and --id (or a file myid in the data directory)"
-    )]
+    #[error("an ensemble requires both --servers and --id (or a file myid in the data directory)")]
     HalfEnsemble,
     /// `--servers` does not list this server.
     #[error("--id is {0}, but --servers has no server.{0}")]

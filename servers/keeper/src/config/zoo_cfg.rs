@@ -8,7 +8,7 @@ use super::ConfigError;
 use super::flags::Flags;
 use super::properties::Properties;
 use super::settings::Time;
-use crate::ensemble::Servers;
+use crate::core::ensemble::Servers;
 use crate::server::{Limits, Whitelist};
 
 /// Fills in the unset flags. Returns warnings that name each ignored key.
@@ -94,8 +94,7 @@ fn words(text: &str, warnings: &mut Vec<String>) -> String {
     let words = text.split(',').map(str::trim).chain(["srvr"]);
     let (known, unknown): (Vec<_>, Vec<_>) = words.partition(|word| word.parse::<Whitelist>().is_ok());
     if !unknown.is_empty() {
-        warnings
-            .push(format!("ignoring unknown four-letter words: {}", unknown.join(", ")));
+        warnings.push(format!("ignoring unknown four-letter words: {}", unknown.join(", ")));
     }
     known.join(",")
 }

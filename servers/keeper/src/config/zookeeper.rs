@@ -10,7 +10,7 @@ use super::flags::Flags;
 use super::properties::{self, Properties};
 use super::settings::SettingError;
 use super::{ConfigError, zoo_cfg};
-use crate::ensemble::Servers;
+use crate::core::ensemble::Servers;
 
 /// The image's variables, and the corresponding keys of `zoo.cfg`.
 const VARIABLES: [(&str, &str); 5] = [

@@ -29,7 +29,8 @@ fn an_event_is_encoded_once_for_all_watchers() {
     harness.commit(harness.logged);
     let effects = harness.keeper.flush();
     let is_watcher = |id: &ConnectionId| watchers.contains(id);
-    let notified: Vec<_> = effects.sends.iter().filter(|(id, _)| is_watcher(id)).map(|(_, bytes)| bytes).collect();
+    let notified: Vec<_> =
+        effects.sends.iter().filter(|(id, _)| is_watcher(id)).map(|(_, bytes)| bytes).collect();
     assert_eq!(notified.len(), 50);
     assert!(notified.iter().all(|bytes| bytes.as_ptr() == notified[0].as_ptr()), "they are the same bytes");
 }
@@ -100,7 +101,9 @@ fn a_watcher_that_disconnects_during_delivery_gets_no_event() {
     harness.keeper.flush();
     let (gone, malformed) = (watchers[1498], watchers[1499]);
     harness.keeper.handle(harness.now, Input::Closed { connection: gone });
-    harness.keeper.handle(harness.now, Input::Frame { connection: malformed, frame: Bytes::from_static(&[0]) });
+    harness
+        .keeper
+        .handle(harness.now, Input::Frame { connection: malformed, frame: Bytes::from_static(&[0]) });
     harness.durable();
     assert_eq!((harness.packets(gone), harness.packets(malformed)), (vec![], vec![]));
     assert_eq!(harness.closed, [malformed]);

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::ConnectionId;
-use super::replies::ReplyShape;
 use super::forwarding::Refusal;
 use super::leader::SessionParams;
+use super::replies::ReplyShape;
 use super::send_buffer::SendBuffer;
 use crate::wire::{ConnectResponse, ErrorCode, Id, Reply, Request, encode_reply, framed};
 
@@ -251,7 +251,9 @@ impl Connection {
     pub(super) fn is_ready(&self, applied: i64) -> bool {
         self.queue.front().is_some_and(|queued| match &queued.item {
             Item::After { zxid, .. }
-            | Item::Submitted { decision: Decision::Refused(Refusal { after: zxid, .. }), .. } => *zxid <= applied,
+            | Item::Submitted { decision: Decision::Refused(Refusal { after: zxid, .. }), .. } => {
+                *zxid <= applied
+            }
             Item::Submitted { decision, .. } => !matches!(decision, Decision::Pending),
             Item::Sync { is_fresh, .. } => *is_fresh,
             Item::Read(_) => self.read_barrier <= applied,
@@ -261,7 +263,9 @@ impl Connection {
     /// The request that was submitted with this ticket.
     pub(super) fn submitted(&mut self, ticket: u64) -> Option<(&LeaderOp, &mut Decision)> {
         self.queue.iter_mut().find_map(|queued| match &mut queued.item {
-            Item::Submitted { ticket: its, operation, decision } if *its == ticket => Some((&*operation, decision)),
+            Item::Submitted { ticket: its, operation, decision } if *its == ticket => {
+                Some((&*operation, decision))
+            }
             _ => None,
         })
     }

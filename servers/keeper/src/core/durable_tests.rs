@@ -64,7 +64,8 @@ fn a_session_cannot_be_resumed_before_it_is_durable() {
     let mut harness = Harness::new();
     let me = harness.open(1);
     harness.connect(me, 0, &[0; 16]);
-    let session = harness.keeper.connections().find_map(|view| view.session).expect("the session was created");
+    let session =
+        harness.keeper.connections().find_map(|view| view.session).expect("the session was created");
     let thief = harness.open(2);
     harness.connect(thief, session, &[7; 16]);
     assert_eq!(harness.connect_response(thief), (0, 0), "no client can know the session yet");

@@ -8,8 +8,8 @@ use quorumkv_protocol::Epoch;
 use quorumkv_protocol::entry::Entry;
 
 use super::forwarding::{Forward, LeaderReply};
-use crate::acl::Subject;
-use crate::txn::LoggedTxn;
+use crate::core::acl::Subject;
+use crate::core::txn::LoggedTxn;
 
 /// Identifies a connection. Ids are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -8,14 +8,14 @@ use std::mem;
 use quorumkv_protocol::NodeId;
 
 use super::forwarding::{LOCAL_LINK, Refusal, SELF};
-use super::server_list::Reports;
 use super::reconfig::PendingReconfig;
+use super::server_list::Reports;
 use super::sessions::Sessions;
 use super::{Notice, Now, Settings};
-use crate::prepare::{Caller, PendingChanges};
-use crate::state::State;
-use crate::tree::Tree;
-use crate::txn::{Origin, Change, LoggedTxn, Txn};
+use crate::core::prepare::{Caller, PendingChanges};
+use crate::core::state::State;
+use crate::core::tree::Tree;
+use crate::core::txn::{Change, LoggedTxn, Origin, Txn};
 use crate::wire::{ErrorCode, Id, Write};
 
 /// The maximum number of containers and TTL znodes to delete at once.
@@ -151,7 +151,13 @@ impl LeaderContext<'_> {
     }
 
     /// Evaluates a write. Returns `None` if it was proposed.
-    pub(super) fn write(&mut self, origin: Origin, session: i64, ids: &[Id], write: Write) -> Option<Refusal> {
+    pub(super) fn write(
+        &mut self,
+        origin: Origin,
+        session: i64,
+        ids: &[Id],
+        write: Write,
+    ) -> Option<Refusal> {
         let leader = &mut *self.leader;
         match leader.sessions.is_owned_by(session, leader.server_of(origin.link)?) {
             None => return Some(leader.refused(ErrorCode::SessionExpired)),
@@ -192,7 +198,12 @@ impl LeaderContext<'_> {
     ///
     /// In an ensemble this is logged: the previous server may still hold requests of the client, which must
     /// not be executed after the move. It learns from the log that it no longer owns the session.
-    pub(super) fn resume(&mut self, origin: Origin, params: SessionParams, is_standalone: bool) -> Option<Refusal> {
+    pub(super) fn resume(
+        &mut self,
+        origin: Origin,
+        params: SessionParams,
+        is_standalone: bool,
+    ) -> Option<Refusal> {
         let SessionParams { session, timeout_ms, password } = params;
         let leader = &mut *self.leader;
         let server = leader.server_of(origin.link)?;

@@ -8,20 +8,27 @@
 //! A read is answered from the applied state at once, unless its connection still waits for an earlier reply:
 //! replies are in FIFO order. So no client ever observes a change that a crash could undo.
 
-mod replies;
-mod forwarder;
-mod connection;
-mod interface;
-mod forwarding;
-mod leader;
-mod server_list;
-mod metrics;
-mod send_buffer;
+pub mod acl;
+pub mod ensemble;
+pub mod prepare;
+pub mod state;
+pub mod tree;
+pub mod txn;
+
 mod apply;
+mod connection;
+mod forwarder;
+mod forwarding;
+mod interface;
+mod leader;
+mod metrics;
 mod read_only;
 mod reads;
 mod reconfig;
+mod replies;
 mod requests;
+mod send_buffer;
+mod server_list;
 mod sessions;
 mod settings;
 mod views;
@@ -36,25 +43,32 @@ use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::{Epoch, NodeId};
 
 pub use connection::{Latency, Statistics};
+pub use forwarding::{Forward, LeaderReply, Refusal};
 pub use interface::{ConnectionId, Effects, Input, Notice, Now};
-pub use forwarding::{Forward, Refusal, LeaderReply};
 pub(crate) use lists::CONFIG_VERSION;
 pub use metrics::{LatencyHistogram, Metrics};
 pub use settings::Settings;
 pub use views::ConnectionView;
 pub use watches::WatchSummary;
 
-use crate::acl::Subject;
-use crate::ensemble::Servers;
-use crate::state::State;
-use crate::tree::Tree;
-use crate::txn::LoggedTxn;
+use crate::core::acl::Subject;
+use crate::core::ensemble::Servers;
+use crate::core::state::State;
+use crate::core::tree::Tree;
+use crate::core::txn::LoggedTxn;
 use crate::wire::Id;
-use forwarder::Forwarder;
-use connection::{Connection, Item, Phase};
-use leader::Leader;
 use apply::Delivery;
+use connection::{Connection, Item, Phase};
+use forwarder::Forwarder;
+use leader::Leader;
 use watches::Watches;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    Forward as Ask, LatencyHistogram as Latencies, LeaderReply as Tell, Metrics as Measures,
+    Refusal as Refused,
+};
 
 /// Backpressure: a connection with this many bytes of output since the last flush is not read.
 const OUT_BYTES: usize = 1 << 20;
@@ -182,7 +196,9 @@ impl Keeper {
             Input::LeaderReplied(reply) => self.on_leader_reply(reply),
             Input::Forwarded(link, forward) => self.on_forward(link, forward),
             Input::Synced(number, is_fresh) => self.synced(number, is_fresh),
-            Input::MembershipChanging(is_membership_changing) => self.set_membership_changing(is_membership_changing),
+            Input::MembershipChanging(is_membership_changing) => {
+                self.set_membership_changing(is_membership_changing)
+            }
             Input::DiskFull(full) => self.disk_full = full,
             Input::Tick => self.tick(),
         }

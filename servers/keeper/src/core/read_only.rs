@@ -28,7 +28,8 @@ impl Keeper {
 
     /// A silent leader counts as none. The link stays open, because a partition may heal before TCP gives up.
     pub(super) fn leader_silence(&mut self, silence_ms: u64) {
-        let is_partitioned = mutant!(CutOffKeepsClients => false, else silence_ms > self.leaderless_limit_ms());
+        let is_partitioned =
+            mutant!(CutOffKeepsClients => false, else silence_ms > self.leaderless_limit_ms());
         if std::mem::replace(&mut self.is_partitioned, is_partitioned) && self.has_leader() {
             self.leaderless_since_ms = None;
             for id in self.all_connections() {

@@ -2,7 +2,7 @@
 
 use super::tests::{Harness, failed, ok};
 use super::*;
-use crate::jute::Decoder;
+use crate::wire::jute::Decoder;
 use crate::wire::{ErrorCode, op};
 
 /// Long enough for a server without a leader to enter read-only mode.
@@ -10,10 +10,22 @@ const LONG_MS: u64 = MIN_LEADERLESS_MS + 500;
 
 impl Harness {
     /// Connects a client. Returns its session and whether that is read-only, or `None` if it was refused.
-    fn reader(&mut self, number: u64, seen: i64, session: i64, allows_read_only: bool) -> Option<(i64, bool)> {
+    fn reader(
+        &mut self,
+        number: u64,
+        seen: i64,
+        session: i64,
+        allows_read_only: bool,
+    ) -> Option<(i64, bool)> {
         let connection = self.open(number);
         self.frame(connection, |encoder| {
-            encoder.int(0).long(seen).int(4000).long(session).buffer(Some(&[7; 16])).boolean(allows_read_only);
+            encoder
+                .int(0)
+                .long(seen)
+                .int(4000)
+                .long(session)
+                .buffer(Some(&[7; 16]))
+                .boolean(allows_read_only);
         });
         let packets = self.take(connection);
         let mut decoder = Decoder::new(packets.first()?);

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::connection::Connection;
 use super::watches::Watches;
 use super::{ConnectionId, Settings, server_list};
-use crate::acl::{permits, redacted, visible_ids};
-use crate::path::CONFIG;
-use crate::state::State;
-use crate::tree::{Node, Tree};
+use crate::core::acl::{permits, redacted, visible_ids};
+use crate::core::state::State;
+use crate::core::tree::{Node, Tree};
+use crate::wire::path::CONFIG;
 use crate::wire::{
     ErrorCode, EventKind, Id, OpResult, ReadOp, Reply, Request, SetWatches, Stat, WatchMode, notification,
     permission,
@@ -52,7 +52,8 @@ impl Reader<'_> {
             Request::Exists { path, watch } => self.exists(path, *watch),
             Request::GetData { path, watch } => {
                 let node = self.readable(path, permission::READ)?;
-                let servers = if path == CONFIG { server_list::shown(self.state, self.settings) } else { None };
+                let servers =
+                    if path == CONFIG { server_list::shown(self.state, self.settings) } else { None };
                 let reply = match servers {
                     Some(data) => {
                         let data_length = i32::try_from(data.len()).unwrap_or(i32::MAX);

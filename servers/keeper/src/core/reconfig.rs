@@ -7,14 +7,14 @@
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Change as Step;
 
-use super::forwarding::{LOCAL_LINK, Refusal, LeaderReply};
+use super::forwarding::{LOCAL_LINK, LeaderReply, Refusal};
 use super::leader::LeaderContext;
 use super::server_list::{self, CONFIG_VERSION, List};
 use super::{Keeper, Notice};
-use crate::acl::permits;
-use crate::ensemble::{Roster, Servers};
-use crate::path::CONFIG;
-use crate::txn::{Origin, Change};
+use crate::core::acl::permits;
+use crate::core::ensemble::{Roster, Servers};
+use crate::core::txn::{Change, Origin};
+use crate::wire::path::CONFIG;
 use crate::wire::{ErrorCode, Id, Reconfig, permission};
 
 /// The timeout for discovering a server, or for the next membership change, in milliseconds.
@@ -50,8 +50,14 @@ impl LeaderContext<'_> {
         match self.requested_servers(ids, reconfig) {
             Ok(servers) => {
                 let progress_ms = self.now.monotonic_ms;
-                self.leader.pending_reconfig =
-                    Some(PendingReconfig { origin, session, servers, progress_ms, logged: None, stored_early: None });
+                self.leader.pending_reconfig = Some(PendingReconfig {
+                    origin,
+                    session,
+                    servers,
+                    progress_ms,
+                    logged: None,
+                    stored_early: None,
+                });
                 None
             }
             Err(code) => Some(self.leader.refused(code)),
@@ -127,7 +133,9 @@ impl Keeper {
     /// Handles an applied membership change.
     pub(super) fn members_changed(&mut self) {
         let now = self.now;
-        if let Some(pending_reconfig) = self.leader.as_mut().and_then(|leader| leader.pending_reconfig.as_mut()) {
+        if let Some(pending_reconfig) =
+            self.leader.as_mut().and_then(|leader| leader.pending_reconfig.as_mut())
+        {
             pending_reconfig.progress_ms = now.monotonic_ms;
         }
         self.advance_reconfig();

@@ -5,8 +5,8 @@ use quorumkv_protocol::membership::{Change, Configuration, Member};
 
 use super::tests::{Harness, failed, ok};
 use super::*;
-use crate::acl::digest;
-use crate::path::CONFIG;
+use crate::core::acl::digest;
+use crate::wire::path::CONFIG;
 use crate::wire::{ErrorCode, op};
 
 const LIST: &str = "server.1=h1:1:2:participant\nserver.2=h2:1:2:participant\nversion=0";
@@ -58,11 +58,17 @@ fn a_reconfiguration_is_answered_when_its_target_is_reached() {
     harness.reconfigure(client, 1, "server.3=h3:1:2;3", "", -1);
     harness.keeper.settings.reconfig_enabled = true;
     harness.reconfigure(client, 2, "server.3=h3:1:2;3", "", -1);
-    assert_eq!(harness.packets(client), [failed(1, ErrorCode::ReconfigDisabled), failed(2, ErrorCode::NoAuth)]);
+    assert_eq!(
+        harness.packets(client),
+        [failed(1, ErrorCode::ReconfigDisabled), failed(2, ErrorCode::NoAuth)]
+    );
     harness.become_super(client);
     harness.reconfigure(client, 3, "server.3=h3:1:2;3", "", 7);
     harness.reconfigure(client, 4, "nonsense", "", 0);
-    assert_eq!(harness.packets(client), [failed(3, ErrorCode::BadVersion), failed(4, ErrorCode::BadArguments)]);
+    assert_eq!(
+        harness.packets(client),
+        [failed(3, ErrorCode::BadVersion), failed(4, ErrorCode::BadArguments)]
+    );
 
     harness.reconfigure(client, 5, "server.3=h3:1:2;3", "2", 0);
     harness.reconfigure(client, 6, "", "3", -1);
@@ -106,7 +112,9 @@ fn a_reconfiguration_with_an_unreachable_server_is_aborted() {
     harness.input(Input::Lease(0));
     harness.bare(client, -2, op::PING);
     assert_eq!(harness.packets(client), [failed(1, ErrorCode::NewConfigNoQuorum), ok(-2)]);
-    assert!(harness.keeper.target_members().is_some_and(|target| target.servers.len() == 2 && !target.is_exact));
+    assert!(
+        harness.keeper.target_members().is_some_and(|target| target.servers.len() == 2 && !target.is_exact)
+    );
 }
 
 fn shown(harness: &Harness) -> String {

@@ -3,8 +3,8 @@
 
 use super::tests::{Harness, Packet, event, failed, frame, ok};
 use super::*;
-use crate::acl::digest;
-use crate::jute::Encoder;
+use crate::core::acl::digest;
+use crate::wire::jute::Encoder;
 use crate::wire::{ErrorCode, op};
 
 impl Harness {

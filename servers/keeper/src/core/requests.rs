@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
 
-use super::replies::ReplyShape;
-use super::connection::{RequestMeta, Connection, Item, Phase, QueuedRequest, LeaderOp};
+use super::connection::{Connection, Item, LeaderOp, Phase, QueuedRequest, RequestMeta};
 use super::leader::{Leader, SessionParams};
+use super::replies::ReplyShape;
 use super::{ConnectionId, Keeper, Notice};
-use crate::acl::authenticate;
+use crate::core::acl::authenticate;
 use crate::wire::{
     ConnectRequest, ConnectResponse, ErrorCode, Id, Reply, Request, RequestError, RequestHeader,
 };
@@ -77,7 +77,11 @@ impl Keeper {
         }
         if !has_leader {
             // Another server may have a leader.
-            return if self.is_read_only() { self.connect_read_only(id, request) } else { self.close_connection(id) };
+            return if self.is_read_only() {
+                self.connect_read_only(id, request)
+            } else {
+                self.close_connection(id)
+            };
         }
         if session == 0 {
             return self.begin_session(id);

@@ -52,7 +52,8 @@ impl Sessions {
         now_ms: u64,
     ) {
         let deadline_ms = Self::deadline((self.interval_ms, self.grace_ms), timeout_ms, now_ms);
-        let before = self.live.insert(id, LiveSession { timeout_ms, deadline_ms, password, server, closing: false });
+        let before =
+            self.live.insert(id, LiveSession { timeout_ms, deadline_ms, password, server, closing: false });
         assert!(before.is_none(), "a session is added once");
         self.by_deadline.entry(deadline_ms).or_default().insert(id);
     }

@@ -9,7 +9,7 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{EntryId, NodeId};
 
 use super::*;
-use crate::jute::{Decoder, Encoder};
+use crate::wire::jute::{Decoder, Encoder};
 use crate::wire::{ErrorCode, op};
 
 const TIMEOUT_MS: i32 = 4_000;
@@ -456,7 +456,11 @@ fn a_leader_with_a_stale_lease_withholds_replies() {
     assert_eq!(harness.packets(client), [ok(-2)]);
     harness.advance(1);
     harness.bare(client, -2, op::PING);
-    assert_eq!(harness.packets(client), [], "another leader could expire the session while the client relies on it");
+    assert_eq!(
+        harness.packets(client),
+        [],
+        "another leader could expire the session while the client relies on it"
+    );
     harness.input(Input::Lease(0));
     assert_eq!(harness.packets(client), [ok(-2)]);
 }

@@ -9,8 +9,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::ConnectionId;
-use crate::path;
-use crate::txn::Event;
+use crate::core::txn::Event;
+use crate::wire::path;
 use crate::wire::{EventKind, WatchKind, WatchMode};
 
 /// A set of [`WatchMode`]s.

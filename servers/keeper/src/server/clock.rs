@@ -30,10 +30,7 @@ impl Clock {
     fn at(&mut self, monotonic: Instant, wall: SystemTime) -> Now {
         let step = monotonic.saturating_duration_since(self.last);
         if step > MAX_STEP {
-            tracing::warn!(
-                ?step,
-                "process pause detected; extending sessions by its duration"
-            );
+            tracing::warn!(?step, "process pause detected; extending sessions by its duration");
         }
         self.passed += step.min(MAX_STEP);
         self.last = monotonic;

@@ -13,10 +13,10 @@ use tokio::time::timeout;
 use super::Limits;
 use super::four_letter::{Whitelist, Word};
 use super::frames::{Batch, Budget, Frames};
-use super::outbox::{Outbox, CapacityNotifier, OutboxBudget};
+use super::outbox::{CapacityNotifier, Outbox, OutboxBudget};
 use super::owner::Event;
-use crate::acl::Subject;
 use crate::core::ConnectionId;
+use crate::core::acl::Subject;
 
 /// How long to wait for the client to close after the last byte was sent. Closing earlier, with unread
 /// requests, would make the kernel discard replies.
@@ -162,8 +162,8 @@ mod tests {
     use bytes::Bytes;
     use tokio::io::{AsyncReadExt, duplex, split};
 
-    use super::super::Limits;
     use super::*;
+    use crate::server::Limits;
 
     const PACKET: [u8; 8] = [0, 0, 0, 4, 1, 2, 3, 4];
 

@@ -10,7 +10,7 @@ use quorumkv_server::listener::{ListenError, Listener};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Config;
-use crate::ensemble::{Address, Servers};
+use crate::core::ensemble::{Address, Servers};
 
 /// The timeout of a DNS lookup at startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,11 +12,11 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::owner::Event;
 use super::peers::{LocalServer, PeerPort};
-use super::{Config, StartError, blocking, fail, bootstrap, interfaces};
-use crate::ensemble::{self, Roster};
-use crate::state::State;
+use super::{Config, StartError, blocking, bootstrap, fail, interfaces};
+use crate::core::ensemble::{self, Roster};
+use crate::core::state::State;
+use crate::core::txn::LoggedTxn;
 use crate::storage::{Directory, Identity, Opened, Storage};
-use crate::txn::LoggedTxn;
 
 /// The parts of a server that has joined.
 pub(super) struct JoinedServer {
@@ -34,9 +34,11 @@ pub(super) async fn join(
     (stopping, closing): (&CancellationToken, &CancellationToken),
     to_failure: &Arc<watch::Sender<Option<String>>>,
 ) -> Result<JoinedServer, StartError> {
-    let (dir, options, ensemble_config) = (config.data_dir.clone(), config.storage.clone(), config.ensemble.clone());
+    let (dir, options, ensemble_config) =
+        (config.data_dir.clone(), config.storage.clone(), config.ensemble.clone());
     let server = ensemble_config.as_ref().map_or(0, |ensemble_config| ensemble_config.server);
-    let is_standalone = ensemble_config.as_ref().is_none_or(|ensemble_config| ensemble_config.servers.0.len() == 1);
+    let is_standalone =
+        ensemble_config.as_ref().is_none_or(|ensemble_config| ensemble_config.servers.0.len() == 1);
     if let Some(from) = config.rescue.clone() {
         let (dir, options) = (dir.clone(), options.clone());
         blocking(move || Directory::rescue(&from, &dir, &options, server)).await??;
@@ -61,8 +63,14 @@ pub(super) async fn join(
             StartError::Ensemble(problem)
         })?;
         let identity = directory.identity().clone();
-        let local = LocalServer::new(ensemble_config.server, ensemble_config.servers.addresses(), identity, Arc::clone(&members));
-        let port = PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
+        let local = LocalServer::new(
+            ensemble_config.server,
+            ensemble_config.servers.addresses(),
+            identity,
+            Arc::clone(&members),
+        );
+        let port =
+            PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
         for listener in interfaces::listen_for_servers(config, own, &ensemble_config.servers).await? {
             tracing::info!(address = %listener.address(), "listening for peers");
             PeerListener::spawn(port.clone(), listener, MAX_PEER_CONNECTIONS, &tasks, stopping.clone());
@@ -119,8 +127,10 @@ fn check_owner(identity: &Identity, ensemble_config: &ensemble::Config) -> Resul
 fn warn_of_differences(ensemble_config: &ensemble::Config, members: &Configuration) {
     let roster = Roster::new(&ensemble_config.servers, false);
     let unlisted = members.voters.iter().filter(|voter| !roster.includes(voter));
-    let unlisted: Vec<u64> =
-        unlisted.filter_map(|voter| roster.slot_of(voter)).map(|slot| ensemble_config.servers.id_of(slot)).collect();
+    let unlisted: Vec<u64> = unlisted
+        .filter_map(|voter| roster.slot_of(voter))
+        .map(|slot| ensemble_config.servers.id_of(slot))
+        .collect();
     if !unlisted.is_empty() {
         tracing::warn!(
             ?unlisted,

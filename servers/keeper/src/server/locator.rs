@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::owner::Event;
 use super::peers;
-use crate::ensemble::{self, Introduction};
+use crate::core::ensemble::{self, Introduction};
 
 /// The interval between two rounds of probes.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -8,21 +8,21 @@
 //! client that reads so slowly that watch events pile up is disconnected.
 
 mod admin;
+mod bootstrap;
 mod clock;
 mod connection;
 mod dates;
+mod discovery;
 mod disks;
-mod bootstrap;
+mod forwarding;
 mod four_letter;
 mod frames;
 #[cfg(test)]
 mod fuzz;
 mod interfaces;
 mod join;
-mod forwarding;
 mod listener;
 mod locator;
-mod discovery;
 mod notices;
 mod outbox;
 mod owner;
@@ -62,8 +62,12 @@ pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
 pub use self::tls::{TlsConfig, TlsError};
 
+// Released names.
+#[doc(hidden)]
+pub use self::{TlsConfig as Secure, UnknownWord as NoWord};
+
 /// An event from other servers, for the replica.
-type PeerEvent = quorumkv_node::PeerEvent<crate::txn::LoggedTxn>;
+type PeerEvent = quorumkv_node::PeerEvent<crate::core::txn::LoggedTxn>;
 
 /// The capacity of the owner's event queue. It exceeds what all connections together can queue, so none of
 /// them waits.
@@ -212,7 +216,8 @@ impl Server {
             tracing::info!(address = %listener.address(), "listening for TLS clients");
             tasks.spawn(clients.run(listener.refusing(slots), acceptor));
         }
-        let owner = Owner::new(state, storage, member, config.settings(), status, outboxes, keep_open.clone());
+        let owner =
+            Owner::new(state, storage, member, config.settings(), status, outboxes, keep_open.clone());
         let sources = Sources {
             events,
             peers: peers_out,

@@ -402,7 +402,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn closing_does_not_wait_for_a_client_that_reads_nothing() {
         let (ended, after) = blocked(Outbox::abort).await;
-        assert!(matches!(ended, ConnectionError::Overflow) && after.as_secs() == 1, "{ended} after {after:?}");
+        assert!(
+            matches!(ended, ConnectionError::Overflow) && after.as_secs() == 1,
+            "{ended} after {after:?}"
+        );
         let (ended, after) = blocked(Outbox::close).await;
         assert!(matches!(ended, ConnectionError::Stalled) && after.as_secs() == 6, "{ended} after {after:?}");
     }

@@ -22,19 +22,19 @@ use super::PeerEvent;
 use super::admin::MetricsSnapshot;
 use super::clock::Clock;
 use super::connection::{ConnectionHandle, Peer};
+use super::discovery::Discovery;
 use super::disks::Disks;
+use super::forwarding::{ForwardingLink, LinkEvent};
 use super::four_letter::{self, Status};
 use super::frames::Charge;
-use super::forwarding::{ForwardingLink, LinkEvent};
 use super::locator::Locator;
-use super::discovery::Discovery;
 use super::notices::Notices;
 use super::outbox::OutboxBudget;
 use super::tasks::TaskResult;
-use crate::core::{ConnectionId, Input, Keeper, Settings, LeaderReply};
-use crate::state::State;
+use crate::core::state::State;
+use crate::core::txn::LoggedTxn;
+use crate::core::{ConnectionId, Input, Keeper, LeaderReply, Settings};
 use crate::storage::Storage;
-use crate::txn::LoggedTxn;
 
 /// The maximum number of events to handle before their effects are executed.
 const MAX_EVENTS_PER_TURN: usize = 1024;

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::forwarding;
 use super::owner::Event;
-use crate::ensemble::{Introduction, introduce};
+use crate::core::ensemble::{Introduction, introduce};
+use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
-use crate::txn::LoggedTxn;
 
 /// This server as its peers see it, which changes during bootstrap.
 #[derive(Clone, Debug)]

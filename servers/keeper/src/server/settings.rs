@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::{TlsConfig, Whitelist};
 use crate::core::Settings;
+use crate::core::ensemble;
+use crate::storage;
 use crate::wire::MAX_PACKET;
-use crate::{ensemble, storage};
 
 /// The settings of a server. New versions add fields, so end a literal with `..Config::new(data_dir)`.
 #[derive(Clone, Debug)]

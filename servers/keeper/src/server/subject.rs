@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::acl::Subject;
+use crate::core::acl::Subject;
 
 /// The attributes that have a name, by the encoding of their object identifier.
 const NAMES: [(&[u8], &str); 9] = [

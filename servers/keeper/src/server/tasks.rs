@@ -13,9 +13,9 @@ use quorumkv_wal as wal;
 use tokio::sync::mpsc;
 
 use super::PeerEvent;
-use crate::state::State;
-use crate::storage::{SnapshotReceiver, SnapshotMeta, SnapshotSource};
-use crate::txn::LoggedTxn;
+use crate::core::state::State;
+use crate::core::txn::LoggedTxn;
+use crate::storage::{SnapshotMeta, SnapshotReceiver, SnapshotSource};
 
 /// The result of a task.
 #[derive(Debug)]
@@ -34,7 +34,11 @@ pub(super) enum TaskResult {
 
 type KeeperPeers = Peers<PeerEvent, LoggedTxn>;
 
-fn run(peers: &KeeperPeers, to_owner: mpsc::Sender<TaskResult>, work: impl FnOnce() -> TaskResult + Send + 'static) {
+fn run(
+    peers: &KeeperPeers,
+    to_owner: mpsc::Sender<TaskResult>,
+    work: impl FnOnce() -> TaskResult + Send + 'static,
+) {
     peers.tasks.spawn_blocking(move || {
         // The owner may have exited.
         let _ = to_owner.blocking_send(work());
@@ -42,7 +46,12 @@ fn run(peers: &KeeperPeers, to_owner: mpsc::Sender<TaskResult>, work: impl FnOnc
 }
 
 /// Reads entries for a lagging peer.
-pub(super) fn read_log(peers: &KeeperPeers, reader: wal::Reader, read: LogRead, to_owner: mpsc::Sender<TaskResult>) {
+pub(super) fn read_log(
+    peers: &KeeperPeers,
+    reader: wal::Reader,
+    read: LogRead,
+    to_owner: mpsc::Sender<TaskResult>,
+) {
     run(peers, to_owner, move || {
         let entries = read_entries(&reader, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
             tracing::debug!(to = %read.to, "cannot read entries from the log: {error}");
@@ -100,7 +109,12 @@ pub(super) fn store_chunk(
 }
 
 /// Installs a peer's snapshot as the newest.
-pub(super) fn install(peers: &KeeperPeers, incoming: SnapshotReceiver, snapshot: EntryId, to_owner: mpsc::Sender<TaskResult>) {
+pub(super) fn install(
+    peers: &KeeperPeers,
+    incoming: SnapshotReceiver,
+    snapshot: EntryId,
+    to_owner: mpsc::Sender<TaskResult>,
+) {
     run(peers, to_owner, move || match incoming.install(snapshot) {
         Ok((state, meta)) => {
             tracing::info!(%snapshot, znodes = state.tree.len(), "installed a peer's snapshot");

@@ -15,9 +15,9 @@ use quorumkv_wal as wal;
 use super::directory::{DataDirectory, LOG, SNAPSHOTS, io_error};
 use super::snapshot::{self, SnapshotError};
 use super::{OpenError, Options};
-use crate::state::State;
-use crate::tree::Tree;
-use crate::txn::Txn;
+use crate::core::state::State;
+use crate::core::tree::Tree;
+use crate::core::txn::Txn;
 
 /// The bytes of the log to read at once.
 const REPLAY_BYTES: u64 = 4 << 20;
@@ -86,7 +86,9 @@ fn recover(directory: &DataDirectory) -> Result<Tree, OpenError> {
             Err(error @ SnapshotError::Format { .. }) => return Err(OpenError::Snapshot(error)),
             Err(error @ SnapshotError::Io { .. }) => return Err(OpenError::Unreadable(error)),
             Err(error @ SnapshotError::Damaged { .. }) => {
-                tracing::error!("{error}; falling back to the previous snapshot and replaying more of the log");
+                tracing::error!(
+                    "{error}; falling back to the previous snapshot and replaying more of the log"
+                );
             }
         }
     }

@@ -11,11 +11,11 @@ use quorumkv_wal as wal;
 
 use super::directory::parse_format;
 use super::{SnapshotError, convert, snapshot};
+use crate::core::state::State;
+use crate::core::tree::Tree;
+use crate::core::tree::fuzz::{encoded, samples};
+use crate::core::txn::{Change, Owner, Txn};
 use crate::fuzz::texts;
-use crate::state::State;
-use crate::tree::Tree;
-use crate::tree::fuzz::{encoded, samples};
-use crate::txn::{Change, Owner, Txn};
 use crate::wire::{Acl, Id};
 
 const ZXID: i64 = 300;

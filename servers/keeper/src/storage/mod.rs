@@ -16,14 +16,14 @@
 mod convert;
 mod directory;
 mod disk;
+mod force_new_ensemble;
 #[cfg(test)]
 mod fuzz;
 mod identity;
 mod recover;
-mod force_new_ensemble;
-mod space_monitor;
 mod snapshot;
 mod snapshots;
+mod space_monitor;
 mod transfer;
 
 use std::path::{Path, PathBuf};
@@ -39,15 +39,21 @@ use thiserror::Error;
 pub use self::directory::DirectoryError;
 use self::directory::{DataDirectory, SINGLE};
 pub use self::disk::Faults;
-pub use self::identity::{Ensemble, InitialMember, Identity};
-use self::recover::{Recovery, entry_at};
 pub use self::force_new_ensemble::open_rescued_epoch;
-use self::space_monitor::SpaceMonitor;
-pub use self::snapshot::{SnapshotMeta, SnapshotError};
+use self::recover::{Recovery, entry_at};
+pub use self::snapshot::{SnapshotError, SnapshotMeta};
 use self::snapshots::Snapshots;
+use self::space_monitor::SpaceMonitor;
 pub use self::transfer::{SnapshotReceiver, SnapshotSource};
-use crate::state::State;
-use crate::txn::LoggedTxn;
+pub use crate::core::ensemble::{Ensemble, Identity, InitialMember};
+use crate::core::state::State;
+use crate::core::txn::LoggedTxn;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    InitialMember as First, SnapshotMeta as Kept, SnapshotReceiver as Incoming, SnapshotSource as Source,
+};
 
 /// Settings of snapshots and log.
 #[derive(Clone, Debug)]
@@ -359,7 +365,5 @@ impl std::fmt::Debug for Snapshots {
     }
 }
 
-#[cfg(test)]
-mod disk_tests;
 #[cfg(test)]
 mod tests;

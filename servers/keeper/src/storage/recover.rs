@@ -13,10 +13,10 @@ use quorumkv_wal as wal;
 
 use super::directory::DataDirectory;
 use super::disk::Faults;
-use super::snapshot::{self, SnapshotMeta, SnapshotError};
+use super::snapshot::{self, SnapshotError, SnapshotMeta};
 use super::{OnFailure, OpenError, Options};
-use crate::state::State;
-use crate::txn::LoggedTxn;
+use crate::core::state::State;
+use crate::core::txn::LoggedTxn;
 
 /// The bytes of the log to read at once.
 const REPLAY_BYTES: u64 = if cfg!(test) { 1 << 10 } else { 4 << 20 };
@@ -117,7 +117,9 @@ pub(super) fn load_newest(
             // This error says nothing about the content of the file.
             Err(error @ SnapshotError::Io { .. }) => return Err(OpenError::Unreadable(error)),
             Err(error @ SnapshotError::Damaged { .. }) => {
-                tracing::error!("{error}; falling back to the previous snapshot and replaying more of the log");
+                tracing::error!(
+                    "{error}; falling back to the previous snapshot and replaying more of the log"
+                );
                 damaged.push(newest.version);
                 snapshots.pop();
             }

@@ -15,8 +15,8 @@ use thiserror::Error;
 
 use super::disk::Faults;
 use super::recover::entry_at;
-use crate::state::State;
-use crate::tree::{DecodeError, Tree};
+use crate::core::state::State;
+use crate::core::tree::{DecodeError, Tree};
 
 const MAGIC: [u8; 8] = *b"qkvksnap";
 const FORMAT: u32 = 2;

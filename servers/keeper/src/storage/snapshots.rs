@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use quorumkv_protocol::EntryId;
 
-use super::snapshot::{self, SnapshotMeta, SnapshotError};
+use super::snapshot::{self, SnapshotError, SnapshotMeta};
 use quorumkv_node::log::OnFailure;
 
 use super::Options;
-use crate::state::State;
+use crate::core::state::State;
 
 /// The number of snapshots to retain. The log reaches back to the oldest of them.
 const RETAINED_SNAPSHOTS: usize = 2;
@@ -49,7 +49,12 @@ struct RunningSnapshot {
 
 impl Snapshots {
     /// Continues with the snapshots on disk, oldest first.
-    pub(super) fn new(directory: PathBuf, retained: Vec<SnapshotMeta>, logged_bytes: u64, on_failure: OnFailure) -> Self {
+    pub(super) fn new(
+        directory: PathBuf,
+        retained: Vec<SnapshotMeta>,
+        logged_bytes: u64,
+        on_failure: OnFailure,
+    ) -> Self {
         Self {
             directory,
             retained,
@@ -79,7 +84,9 @@ impl Snapshots {
         if self.running.is_some() || self.failed {
             return;
         }
-        if self.is_due(state, options) || shortage.is_some_and(|free| self.reclaims_space(state, options, free)) {
+        if self.is_due(state, options)
+            || shortage.is_some_and(|free| self.reclaims_space(state, options, free))
+        {
             self.begin(state.clone(), options);
         }
     }

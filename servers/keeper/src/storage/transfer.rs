@@ -11,8 +11,8 @@ use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
 use super::disk::Faults;
-use super::snapshot::{self, SnapshotMeta, SnapshotError};
-use crate::state::State;
+use super::snapshot::{self, SnapshotError, SnapshotMeta};
+use crate::core::state::State;
 
 /// The size of a chunk.
 const CHUNK_BYTES: u64 = 1 << 20;

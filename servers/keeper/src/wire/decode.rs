@@ -6,7 +6,7 @@ use super::request::{
     Check, Create, CreateKind, Delete, MultiOp, ReadOp, Reconfig, Request, RequestError, RequestHeader,
     SetAcl, SetData, SetWatches, WatchKind, WatchMode, Write,
 };
-use crate::jute::{Decoder, JuteError};
+use crate::wire::jute::{Decoder, JuteError};
 
 impl Request {
     /// Decodes a packet: its header, and the request, unless that is malformed.
@@ -124,7 +124,11 @@ fn set_data(decoder: &mut Decoder<'_>) -> Result<SetData, JuteError> {
 }
 
 fn set_acl(decoder: &mut Decoder<'_>) -> Result<SetAcl, JuteError> {
-    Ok(SetAcl { path: decoder.string()?, acl: decoder.vector(RequestedAcl::decode)?, version: decoder.int()? })
+    Ok(SetAcl {
+        path: decoder.string()?,
+        acl: decoder.vector(RequestedAcl::decode)?,
+        version: decoder.int()?,
+    })
 }
 
 fn check(decoder: &mut Decoder<'_>) -> Result<Check, JuteError> {

@@ -1,10 +1,13 @@
 //! ZooKeeper's client protocol.
 //!
-//! Every packet is a frame: a 32-bit big-endian length, and that many bytes of jute ([`crate::jute`]). The
+//! Every packet is a frame: a 32-bit big-endian length, and that many bytes of jute ([`crate::wire::jute`]). The
 //! first packets are a [`ConnectRequest`] and a [`ConnectResponse`]. After them, clients send requests, each
 //! with a header of transaction id (`xid`, chosen by the client) and [operation](op). The server sends
 //! replies and notifications, each with a header of `xid`, `zxid` and error. Source: the ZooKeeper
 //! Programmer's Guide and `zookeeper.jute` of Apache ZooKeeper 3.9.
+
+pub mod jute;
+pub mod path;
 
 mod decode;
 mod error;
@@ -13,13 +16,17 @@ mod request;
 mod response;
 
 pub use error::ErrorCode;
-pub use records::{Acl, RequestedAcl, ConnectRequest, ConnectResponse, EventKind, Id, Stat, permission};
+pub use records::{Acl, ConnectRequest, ConnectResponse, EventKind, Id, RequestedAcl, Stat, permission};
 pub use request::{
     Check, Create, CreateKind, Delete, MultiOp, ReadOp, Reconfig, Request, RequestError, RequestHeader,
     SetAcl, SetData, SetWatches, WatchKind, WatchMode, Write,
 };
 pub(crate) use response::framed;
 pub use response::{NameList, OpResult, Reply, encode_reply, notification};
+
+// Released names.
+#[doc(hidden)]
+pub use self::RequestedAcl as AskedAcl;
 
 /// The maximum packet length in bytes, without the length prefix: ZooKeeper's `jute.maxbuffer`.
 pub const MAX_PACKET: u32 = 0x000f_ffff;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::jute::{Decoder, Encoder, JuteError};
+use crate::wire::jute::{Decoder, Encoder, JuteError};
 
 /// An identity in one scheme.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]

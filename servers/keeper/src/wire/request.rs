@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use super::ErrorCode;
 use super::records::RequestedAcl;
-use crate::jute::JuteError;
+use crate::wire::jute::JuteError;
 
 /// The header of every request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::records::{Acl, EventKind, Id, Stat};
 use super::{ErrorCode, op, xid};
-use crate::jute::Encoder;
+use crate::wire::jute::Encoder;
 
 /// The result of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -68,7 +68,10 @@ impl Ensemble {
             if answer.contains(text) {
                 return;
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "server {number} does not report {text:?}: {answer}");
+            assert!(
+                begun.elapsed() < Duration::from_secs(60),
+                "server {number} does not report {text:?}: {answer}"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

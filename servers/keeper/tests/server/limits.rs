@@ -33,8 +33,10 @@ async fn connections_are_limited_per_address_and_in_total() {
     let first = try_connect(&server, one).await;
     let _second = try_connect(&server, one).await;
     assert!(first.is_some() && try_connect(&server, one).await.is_none(), "a third from one address");
-    let _others =
-        (try_connect(&server, other).await.expect("taken"), try_connect(&server, other).await.expect("taken"));
+    let _others = (
+        try_connect(&server, other).await.expect("taken"),
+        try_connect(&server, other).await.expect("taken"),
+    );
     let last = try_connect(&server, third).await;
     assert!(last.is_some() && try_connect(&server, third).await.is_none(), "more than five altogether");
     // A freed slot can be reused as soon as the server has noticed.

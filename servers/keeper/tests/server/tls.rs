@@ -7,7 +7,7 @@ use std::sync::Arc;
 use clap::CommandFactory;
 use quorumkv_keeper::config::flags::Flags;
 use quorumkv_keeper::jute::{Decoder, Encoder};
-use quorumkv_keeper::server::{Config, TlsConfig, Server};
+use quorumkv_keeper::server::{Config, Server, TlsConfig};
 use quorumkv_keeper::wire::op;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::AsyncWriteExt;

@@ -9,9 +9,9 @@ use fastrand::Rng;
 use quorumkv_broker::core::Input;
 use quorumkv_broker::core::log::Change;
 use quorumkv_broker::wire::{Request, Response};
-use quorumkv_keeper::ensemble::Wanted;
 use quorumkv_protocol::membership::{Change as MemberChange, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId};
+use quorumkv_replica::TargetMembers;
 use quorumkv_replica::{self as replica, PersistId};
 
 use super::Summary;
@@ -260,9 +260,10 @@ impl World {
         };
         let members = &process.core.state().members;
         let servers = registered.iter().map(|&(number, _)| (number, address(number))).collect();
-        let wanted = Wanted { servers, is_exact: false };
+        let wanted = TargetMembers { servers, is_exact: false };
         let mut changes = wanted.steps(members, id);
-        changes.extend(registered.iter().filter_map(|&(number, node)| wanted.found(members, number, node)));
+        changes
+            .extend(registered.iter().filter_map(|&(number, node)| wanted.change_for(members, number, node)));
         for change in changes {
             self.change(id, change);
         }

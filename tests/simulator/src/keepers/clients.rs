@@ -216,7 +216,9 @@ impl World {
         let timeout = i32::try_from(client.timeout_us / 1_000).expect("it is short");
         let hello = packet(|encoder| {
             encoder.int(0).long(client.seen).int(timeout).long(client.session);
-            encoder.buffer(Some(&client.password)).boolean(client.role == Role::Writer { accepts_stale: true });
+            encoder
+                .buffer(Some(&client.password))
+                .boolean(client.role == Role::Writer { accepts_stale: true });
         });
         (client.connection, client.received_at, client.sent_at) = (Some(connection), now, now);
         self.note(|| format!("client {name} comes to {server}"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumkv_keeper::txn::{Change, LoggedTxn};
+use quorumkv_keeper::core::txn::{Change, LoggedTxn};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{NodeId, Version};

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use fastrand::Rng;
-use quorumkv_keeper::txn::LoggedTxn;
+use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica as replica;
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_keeper::ensemble::{Introduction, Servers, Step, introduce};
-use quorumkv_keeper::state::State;
-use quorumkv_keeper::storage::{Ensemble, InitialMember, Identity};
+use quorumkv_keeper::core::ensemble::{Introduction, Servers, Step, introduce};
+use quorumkv_keeper::core::state::State;
+use quorumkv_keeper::storage::{Ensemble, Identity, InitialMember};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration};
 use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestId};
 use quorumkv_replica::{self as replica, Token};
@@ -200,8 +200,8 @@ impl World {
             process.keeper.report_list(number(found), list);
         }
         let target = process.keeper.target_members();
-        let change =
-            target.and_then(|target| target.change_for(&process.keeper.state().members, number(found), found));
+        let change = target
+            .and_then(|target| target.change_for(&process.keeper.state().members, number(found), found));
         if let Some(change) = change {
             self.change(id, change);
         }

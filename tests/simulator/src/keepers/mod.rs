@@ -8,9 +8,9 @@
 //! two clients ever believe that they hold the same lock. Each run ends with one of the `scenarios`.
 
 mod clients;
-mod history;
-mod forwarding;
 mod connections;
+mod forwarding;
+mod history;
 mod links;
 mod members;
 mod operator;

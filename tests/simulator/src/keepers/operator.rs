@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorumkv_keeper::ensemble::Servers;
+use quorumkv_keeper::core::ensemble::Servers;
 use quorumkv_keeper::wire::{ErrorCode, op, xid};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Configuration;

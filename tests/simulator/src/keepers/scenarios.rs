@@ -116,7 +116,9 @@ impl World {
         let follower = followers[self.rng.usize(0..followers.len())];
         self.isolate(follower);
         self.run_until(self.now + 5 * SECOND / 2);
-        let is_there = |connection| self.connections.get(&connection).is_some_and(|connection| connection.server == follower);
+        let is_there = |connection| {
+            self.connections.get(&connection).is_some_and(|connection| connection.server == follower)
+        };
         let has_clients = self.clients.iter().any(|it| it.may_write() && it.connection.is_some_and(is_there));
         assert!(
             !has_clients && !self.keeper(follower).is_some_and(Keeper::has_leader),
@@ -261,7 +263,8 @@ impl World {
             let server = &self.servers[&id];
             let process = server.process.as_ref();
             server.bootstrap.is_none()
-                && process.is_none_or(|it| it.keeper.has_leader() && it.replica.status().leader == self.leader())
+                && process
+                    .is_none_or(|it| it.keeper.has_leader() && it.replica.status().leader == self.leader())
         };
         self.leader().is_some() && self.ids().iter().all(follows)
     }

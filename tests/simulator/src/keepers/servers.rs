@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorumkv_keeper::acl::digest;
+use quorumkv_keeper::core::acl::digest;
+use quorumkv_keeper::core::ensemble::{Bootstrap, Servers};
+use quorumkv_keeper::core::state::State;
+use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_keeper::core::{ConnectionId, Effects, Input, Keeper, Notice, Now, Settings};
-use quorumkv_keeper::ensemble::{Bootstrap, Servers};
-use quorumkv_keeper::state::State;
 use quorumkv_keeper::storage::Identity;
-use quorumkv_keeper::txn::LoggedTxn;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId, Version};

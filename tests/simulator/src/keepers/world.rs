@@ -7,17 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fastrand::Rng;
 use quorumkv_keeper::core::ConnectionId;
-use quorumkv_keeper::state::State;
-use quorumkv_keeper::txn::LoggedTxn;
+use quorumkv_keeper::core::state::State;
+use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_protocol::membership::Replacement;
 use quorumkv_protocol::{EntryId, NodeId};
 use quorumkv_replica::{self as replica, PersistId};
 
 use super::Summary;
 use super::clients::{Client, Role};
-use super::history::History;
-use super::forwarding::{ForwardingLink, LinkMessage};
 use super::connections::ClientConnection;
+use super::forwarding::{ForwardingLink, LinkMessage};
+use super::history::History;
 use super::members::{Machines, list, number};
 use super::operator::Operator;
 use super::servers::Server;
@@ -377,7 +377,8 @@ impl World {
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let is_leader = |server: &Server| server.process.as_ref().is_some_and(|process| process.keeper.is_leader());
+        let is_leader =
+            |server: &Server| server.process.as_ref().is_some_and(|process| process.keeper.is_leader());
         self.servers.iter().find(|(_, server)| is_leader(server)).map(|(&id, _)| id)
     }
 
@@ -411,7 +412,11 @@ impl World {
     }
 
     /// Records entries that a server has learned to be committed.
-    pub(super) fn committed(&mut self, id: NodeId, entries: &[Arc<quorumkv_protocol::entry::Entry<LoggedTxn>>]) {
+    pub(super) fn committed(
+        &mut self,
+        id: NodeId,
+        entries: &[Arc<quorumkv_protocol::entry::Entry<LoggedTxn>>],
+    ) {
         let before = self.history.members.clone();
         for entry in entries {
             self.history.committed(id, entry);

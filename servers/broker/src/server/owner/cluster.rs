@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use quorumkv_keeper::ensemble::Wanted;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Change;
+use quorumkv_replica::TargetMembers;
 use quorumkv_replica::{self as replica, Task};
 
 use super::{LEADER_SILENCE, Owner, now};
@@ -27,9 +27,9 @@ impl Owner {
             .filter(|(_, _, node)| !self.core.was_removed(*node))
             .collect();
         let servers = found.iter().map(|(id, peers, _)| (*id, peers.clone())).collect();
-        let wanted = Wanted { servers, is_exact: false };
+        let wanted = TargetMembers { servers, is_exact: false };
         let mut changes = wanted.steps(members, me);
-        changes.extend(found.iter().filter_map(|(id, _, node)| wanted.found(members, *id, *node)));
+        changes.extend(found.iter().filter_map(|(id, _, node)| wanted.change_for(members, *id, *node)));
         changes.extend(self.core.removals().map(Change::Remove));
         changes.into_iter().for_each(|change| self.member.change(change));
     }

@@ -2,7 +2,7 @@
 
 use super::{Settings, system};
 use crate::core::Keeper;
-use crate::ensemble::Address;
+use crate::core::ensemble::Address;
 
 pub(super) fn configuration(settings: &Settings, keeper: &Keeper) -> String {
     let secure_port = settings.secure.map_or(-1, |address| i32::from(address.port()));

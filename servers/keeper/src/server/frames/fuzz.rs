@@ -44,7 +44,11 @@ fn packets_in_pieces() {
         let (chunks, stream) = rest.split_at(usize::from(*count % 8).min(rest.len()));
         let ((frames, end), taken) = peak_of(|| decode_stream(stream, chunks));
         assert!(taken <= 32 * stream.len() + 1024, "{} bytes allocated {taken}", stream.len());
-        assert_eq!((&frames, &end), (&decode_stream(stream, &[]).0, &decode_stream(stream, &[]).1), "the chunking changed the result");
+        assert_eq!(
+            (&frames, &end),
+            (&decode_stream(stream, &[]).0, &decode_stream(stream, &[]).1),
+            "the chunking changed the result"
+        );
         let again: Vec<u8> = frames.iter().flat_map(|frame| packet(frame)).collect();
         assert!(stream.starts_with(&again), "the packets differ from the input");
         match end {

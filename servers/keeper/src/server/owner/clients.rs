@@ -2,9 +2,9 @@
 
 use bytes::Buf;
 
-use super::super::outbox;
 use super::{Connection, Owner};
 use crate::core::{ConnectionId, Effects, Input, Notice};
+use crate::server::outbox;
 
 impl Owner {
     /// Hands a connection's packets to the keeper while it accepts them, and resumes reading when none are

@@ -9,16 +9,16 @@ use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::PeerMessage;
 use quorumkv_replica::{self as replica, Reply, Task};
 
-use super::super::PeerEvent;
-use super::super::bootstrap;
-use super::super::forwarding::ForwardingLink;
-use super::super::discovery::JoiningServer;
-use super::super::tasks::{self, TaskResult};
 use super::Owner;
+use crate::core::ensemble::{Roster, is_wildcard};
+use crate::core::txn::LoggedTxn;
 use crate::core::{Input, LeaderReply};
-use crate::ensemble::{Roster, is_wildcard};
+use crate::server::PeerEvent;
+use crate::server::bootstrap;
+use crate::server::discovery::JoiningServer;
+use crate::server::forwarding::ForwardingLink;
+use crate::server::tasks::{self, TaskResult};
 use crate::storage::Identity;
-use crate::txn::LoggedTxn;
 
 impl Owner {
     /// As the leader, advances the membership towards its target.
@@ -49,7 +49,8 @@ impl Owner {
         if let Some(node) = node {
             self.keeper.report_list(server, list);
             let members = &self.keeper.state().members;
-            if let Some(change) = self.keeper.target_members().and_then(|target| target.change_for(members, server, node))
+            if let Some(change) =
+                self.keeper.target_members().and_then(|target| target.change_for(members, server, node))
             {
                 self.member.change(change);
             }
@@ -58,7 +59,8 @@ impl Owner {
         let id = self.id_of(server);
         // Only one of the two data sets may survive, and the operator has to choose. A client's `reconfig` is
         // no such choice.
-        if self.keeper.is_standalone() && self.keeper.target_members().is_some_and(|target| !target.is_exact) {
+        if self.keeper.is_standalone() && self.keeper.target_members().is_some_and(|target| !target.is_exact)
+        {
             self.storage.fail(&bootstrap::foreign(id));
         } else if self.foreign.next(Instant::now()).is_some() {
             tracing::warn!(
@@ -86,7 +88,8 @@ impl Owner {
     pub(super) fn refresh_status(&mut self) {
         self.status.reachable = self.member.replica.status().reachable;
         let (members, peers) = (&self.keeper.state().members, self.member.replica.progress());
-        self.status.observers = peers.iter().filter(|peer| peer.live && members.is_learner(peer.node)).count();
+        self.status.observers =
+            peers.iter().filter(|peer| peer.live && members.is_learner(peer.node)).count();
         let is_own = |member: &Member| member.node == self.member.peers.me;
         self.status.is_standalone =
             self.keeper.is_standalone() && self.member.replica.configuration().members().all(is_own);
@@ -214,9 +217,7 @@ impl Owner {
                         self.disks.stepped_down();
                     }
                     replica::Degraded::LogStalled(_) => {
-                        tracing::warn!(
-                            "stepping down: the disk is unresponsive"
-                        );
+                        tracing::warn!("stepping down: the disk is unresponsive");
                     }
                 }
                 self.member.handle(replica::Input::StandDown);
@@ -293,7 +294,8 @@ impl Owner {
         if let Some(leader) = leader {
             self.link_number += 1;
             let (peers, cluster) = (&self.member.peers, self.member.cluster);
-            self.link = Some(ForwardingLink::open(peers, cluster, leader, self.link_number, self.events.clone()));
+            self.link =
+                Some(ForwardingLink::open(peers, cluster, leader, self.link_number, self.events.clone()));
         }
     }
 

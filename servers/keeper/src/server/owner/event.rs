@@ -6,14 +6,14 @@ use std::sync::Arc;
 use quorumkv_protocol::{Epoch, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::admin::MetricsSnapshot;
-use super::super::connection::{ConnectionHandle, Peer};
-use super::super::four_letter::Word;
-use super::super::frames::Batch;
-use super::super::forwarding::LinkEvent;
-use super::super::locator::ProbeResponse;
-use super::super::discovery::JoiningServer;
-use crate::core::{Forward, ConnectionId, LeaderReply};
+use crate::core::{ConnectionId, Forward, LeaderReply};
+use crate::server::admin::MetricsSnapshot;
+use crate::server::connection::{ConnectionHandle, Peer};
+use crate::server::discovery::JoiningServer;
+use crate::server::forwarding::LinkEvent;
+use crate::server::four_letter::Word;
+use crate::server::frames::Batch;
+use crate::server::locator::ProbeResponse;
 
 /// An event for the owner.
 #[derive(Debug)]
