@@ -171,7 +171,7 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
         server.spawn()?;
     }
     // At least one of them exits, so that no client can write to both.
-    let refusal = "both have data that began without the other";
+    let refusal = "have unrelated data";
     let started = Instant::now();
     while !servers.iter().any(|server| server.log().contains(refusal)) {
         ensure!(started.elapsed() < WAIT_TIMEOUT, "both keep running: {}", servers[0].log());
@@ -201,7 +201,7 @@ async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -
     // The operator has omitted a server.
     servers[1].set_list(2, &list[..2]);
     servers[1].spawn()?;
-    wait_for_log(&servers[1], "another server has another list").await?;
+    wait_for_log(&servers[1], "server list mismatch").await?;
     servers[1].kill()?;
     // The operator has swapped two ids.
     let swapped = [list[1].replace("server.2", "server.1"), list[0].replace("server.1", "server.2")];

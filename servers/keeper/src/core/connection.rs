@@ -91,7 +91,7 @@ pub(super) enum Decision {
 impl Decision {
     /// Transactions after `last` will never be committed, so a refusal that depends on one is void.
     pub(super) fn void_refusal_after(&mut self, last: i64) {
-        if let Self::Refusal(refused) = self
+        if let Self::Refused(refused) = self
             && refused.after > last
         {
             // The request is pending again, and will be resubmitted.
