@@ -69,7 +69,7 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn meta(&self) -> &[SnapshotMeta] {
+    pub(super) fn retained(&self) -> &[SnapshotMeta] {
         &self.retained
     }
 
