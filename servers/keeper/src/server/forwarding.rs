@@ -169,7 +169,7 @@ pub(super) async fn accept(
         .map_err(|_| ConnectionError::Closed)?;
     let Some((epoch, link)) = opened.await.map_err(closed)? else { return Ok(()) };
     frames::send(&mut writer, &FromLeader::Welcome(epoch, link)).await?;
-    reader.open_up(PEER_FRAME_LIMIT, None);
+    reader.set_limit(PEER_FRAME_LIMIT, None);
     let read = async {
         loop {
             let forward: Forward = frames::receive(&mut reader).await?;

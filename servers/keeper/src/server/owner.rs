@@ -175,7 +175,7 @@ impl Owner {
             // New requests are accepted only when the log has capacity, and all committed transactions are
             // delivered.
             let has_backlog = self.keeper.has_backlog();
-            let keeps_up = self.storage.keeps_up() && self.member.replica.has_room() && !has_backlog;
+            let keeps_up = self.storage.keeps_up() && self.member.replica.has_capacity() && !has_backlog;
             if keeps_up && !kept_up {
                 // Events that arrived while none were accepted count as well.
                 until_tick = until_tick.map(|_| sources.events.len());

@@ -147,7 +147,7 @@ impl World {
         let recovered = server.disk.recover(state.applied);
         let members = Arc::new(Mutex::new(state.members.clone()));
         let settings = replica::Settings {
-            election: Election::Own,
+            election: Election::BuiltIn,
             compare: std::time::Duration::from_secs(1_000_000),
             ..replica::Settings::default()
         };
@@ -350,14 +350,14 @@ impl World {
                     self.summary.leaders += 1;
                     has_input = true;
                 }
-                replica::Notice::StoodDown { .. } => {
+                replica::Notice::SteppedDown { .. } => {
                     let links = std::mem::take(&mut process.links);
                     process.keeper.handle(now, Input::SteppedDown);
                     has_input = true;
                     links.into_values().for_each(|link| self.break_link(link));
                 }
                 replica::Notice::Degraded(_) => {
-                    process.replica.handle(at, replica::Input::StandDown);
+                    process.replica.handle(at, replica::Input::StepDown);
                     has_input = true;
                 }
                 replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {

@@ -191,7 +191,7 @@ impl Owner {
                 self.keeper.handle(now, Input::Elected(*epoch));
                 true
             }
-            replica::Notice::StoodDown { epoch, reason } => {
+            replica::Notice::SteppedDown { epoch, reason } => {
                 tracing::info!(%epoch, ?reason, "stepped down as leader");
                 self.links.clear();
                 self.keeper.handle(now, Input::SteppedDown);
@@ -220,7 +220,7 @@ impl Owner {
                         tracing::warn!("stepping down: the disk is unresponsive");
                     }
                 }
-                self.member.handle(replica::Input::StandDown);
+                self.member.handle(replica::Input::StepDown);
                 true
             }
             replica::Notice::Removed { .. } => {
