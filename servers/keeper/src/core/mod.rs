@@ -197,7 +197,7 @@ impl Keeper {
             Input::Forwarded(link, forward) => self.on_forward(link, forward),
             Input::Synced(number, is_fresh) => self.synced(number, is_fresh),
             Input::MembershipChanging(is_membership_changing) => {
-                self.set_membership_changing(is_membership_changing)
+                self.set_membership_changing(is_membership_changing);
             }
             Input::DiskFull(full) => self.disk_full = full,
             Input::Tick => self.tick(),

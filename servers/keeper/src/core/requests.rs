@@ -77,11 +77,12 @@ impl Keeper {
         }
         if !has_leader {
             // Another server may have a leader.
-            return if self.is_read_only() {
-                self.connect_read_only(id, request)
+            if self.is_read_only() {
+                self.connect_read_only(id, request);
             } else {
-                self.close_connection(id)
-            };
+                self.close_connection(id);
+            }
+            return;
         }
         if session == 0 {
             return self.begin_session(id);
