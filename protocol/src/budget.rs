@@ -13,6 +13,10 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use smallvec::{Array, SmallVec};
 
+/// The bound on sequences while they are decoded. It is well above each [`Limit`](crate::Limit) on their length,
+/// so that a request beyond a limit gets a rejection that names it.
+pub const MAX_DECODED_ELEMENTS: usize = 1 << 16;
+
 /// The bytes that the elements of a frame's sequences may take beyond a multiple of the frame's size.
 const BASE: usize = 8 << 20;
 

@@ -14,17 +14,13 @@ use crate::budget::bounded;
 use crate::encoded::{Encoded, Parts};
 use crate::ids::{EntryId, RequestId, Version};
 use crate::membership::Configuration;
+use crate::outcome::Completion;
 use crate::slices;
+
+pub use crate::rejection::{MAX_ENTRY_BYTES, MAX_KEY_LENGTH};
 
 /// Maximum number of effects in one entry; the same bound as etcd's for operations in a transaction.
 pub const MAX_EFFECTS: usize = 128;
-
-/// The maximum key length in bytes; the minimum is 1. The state stores the length in 16 bits.
-pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
-
-/// Maximum number of bytes of keys and values in one entry: what a client's frame can carry, and what fits
-/// any log.
-pub const MAX_ENTRY_BYTES: usize = 10 << 20;
 
 /// Whether a key can be stored.
 #[must_use]
@@ -35,7 +31,8 @@ pub const fn is_key(key: &[u8]) -> bool {
 /// The content of entries, for the state that a cluster replicates. The leader has decided everything about
 /// it, so that applying it cannot fail.
 ///
-/// For kvd it is [`EvaluatedWrite`], which is the default for types that hold entries.
+/// For kvd it is [`Mutation`](crate::mutation::Mutation). The default for types that hold entries is
+/// [`EvaluatedWrite`]: the subset of mutations that every protocol version has.
 pub trait Payload:
     Clone + Eq + fmt::Debug + Serialize + DeserializeOwned + Parts + Send + Sync + 'static
 {
@@ -45,6 +42,11 @@ pub trait Payload:
     /// The client's request that this executes, with its result, if a retry has to get the same response.
     fn answered(&self) -> Option<Answered> {
         None
+    }
+
+    /// As [`answered`](Self::answered), with the outcomes of all protocol versions.
+    fn completion(&self) -> Option<Completion> {
+        self.answered().map(Completion::from)
     }
 }
 
@@ -81,6 +83,15 @@ impl<P: Payload> Entry<P> {
                 floor,
                 outcome: Outcome::Applied,
             }),
+        }
+    }
+
+    /// As [`answered`](Self::answered), with the outcomes of all protocol versions.
+    #[must_use]
+    pub fn completion(&self) -> Option<Completion> {
+        match &*self.body {
+            Body::Write(payload) => payload.completion(),
+            Body::Open | Body::Configure(_) => self.answered().map(Completion::from),
         }
     }
 

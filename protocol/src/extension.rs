@@ -15,9 +15,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::budget::bounded;
 use crate::client::{Consistency, MAX_SCAN_ITEMS, Request, Response};
-use crate::hello::LISTS_KEYS;
+use crate::command::{CommandRequest, CommandResult};
+use crate::export::{ExportPage, ExportRequest};
+use crate::hello::{LISTS_KEYS, TRANSACTIONS};
+use crate::history::{HistoryPage, HistoryRequest, HistoryStatus};
 use crate::ids::Version;
+use crate::lease::{LeaseAnswer, LeaseKeysRequest, LeaseQuery};
+use crate::range::{RangePage, RangeRequest, ReadPoint};
+use crate::rejection::Rejection;
 use crate::request::Needs;
+use crate::transaction::{Transaction, TransactionResult};
 
 /// The variant index that introduces an extension, in requests and in responses.
 pub const EXTENSION_INDEX: u32 = 127;
@@ -84,6 +91,33 @@ pub enum ExtensionRequest {
         /// The consistency level of a new snapshot.
         consistency: Consistency,
     },
+    /// Execute a command; answered with [`ExtensionResponse::Executed`]. Served by the leader; other nodes
+    /// forward it. This and all later variants exist since version [`TRANSACTIONS`].
+    Command(CommandRequest),
+    /// Execute a transaction that only reads; answered with [`ExtensionResponse::Queried`]. Nothing is logged.
+    Query {
+        /// The transaction.
+        transaction: Transaction,
+        /// The state to read.
+        at: ReadPoint,
+    },
+    /// Read one page of a range; answered with [`ExtensionResponse::Range`].
+    Range(RangeRequest),
+    /// Renew or list leases; answered with [`ExtensionResponse::Lease`]. Served by the leader; other nodes
+    /// forward it.
+    Lease(LeaseQuery),
+    /// List the keys of a lease, linearizably; answered with [`ExtensionResponse::Keys`].
+    LeaseKeys(LeaseKeysRequest),
+    /// Read the changes of one key, linearizably; answered with [`ExtensionResponse::History`].
+    History(HistoryRequest),
+    /// Read the settings and the size of the history, linearizably; answered with
+    /// [`ExtensionResponse::HistoryStatus`].
+    HistoryStatus,
+    /// Read one page of a backup; answered with [`ExtensionResponse::Exported`].
+    Export(ExportRequest),
+    /// Turn this connection into a [watch stream](crate::watch); answered with
+    /// [`ExtensionResponse::WatchStreamOpened`]. It must be the connection's first request.
+    OpenWatchStream,
 }
 
 /// A response that a version after 2 adds. Variants are stable: their order is the wire format.
@@ -94,6 +128,29 @@ pub enum ExtensionResponse {
     Keys(KeyPage),
     /// One step of a count.
     Counted(CountStep),
+    /// The request was rejected, and changed nothing. A retry gets the same answer.
+    Rejected {
+        /// The machine-readable reason.
+        reason: Rejection,
+        /// The human-readable reason, with advice.
+        message: String,
+    },
+    /// The command is committed.
+    Executed(CommandResult),
+    /// The result of a transaction that only reads.
+    Queried(TransactionResult),
+    /// One page of a range.
+    Range(RangePage),
+    /// The answer to a query about leases.
+    Lease(LeaseAnswer),
+    /// One page of a key's changes.
+    History(HistoryPage),
+    /// The settings and the size of the history.
+    HistoryStatus(HistoryStatus),
+    /// One page of a backup.
+    Exported(ExportPage),
+    /// All further frames are those of a [watch stream](crate::watch).
+    WatchStreamOpened,
 }
 
 /// One page of a scan without values.
@@ -161,19 +218,38 @@ impl From<ExtensionResponse> for AnyResponse {
     }
 }
 
+impl From<Rejection> for ExtensionResponse {
+    fn from(reason: Rejection) -> Self {
+        Self::Rejected { reason, message: reason.to_string() }
+    }
+}
+
 impl AnyRequest {
     /// As [`Request::needs`].
     #[must_use]
     pub const fn needs(&self) -> Needs {
-        match self {
-            Self::Base(request) => request.needs(),
-            Self::Extension(ExtensionRequest::Count { cursor: Some(_), .. }) => Needs::Nobody,
-            Self::Extension(
-                ExtensionRequest::ScanKeys { consistency, .. } | ExtensionRequest::Count { consistency, .. },
-            ) => match consistency {
-                Consistency::Quorum => Needs::Majority,
-                Consistency::Local => Needs::Nobody,
-            },
+        let request = match self {
+            Self::Base(request) => return request.needs(),
+            Self::Extension(request) => request,
+        };
+        match request {
+            ExtensionRequest::Count { cursor: Some(_), .. }
+            | ExtensionRequest::Export(ExportRequest { cursor: Some(_), .. }) => Needs::Nobody,
+            ExtensionRequest::ScanKeys { consistency, .. } | ExtensionRequest::Count { consistency, .. } => {
+                match consistency {
+                    Consistency::Quorum => Needs::Majority,
+                    Consistency::Local => Needs::Nobody,
+                }
+            }
+            ExtensionRequest::Query { at, .. } | ExtensionRequest::Range(RangeRequest { at, .. }) => {
+                at.needs()
+            }
+            ExtensionRequest::Command(_) | ExtensionRequest::Lease(_) => Needs::Leader,
+            ExtensionRequest::LeaseKeys(_)
+            | ExtensionRequest::History(_)
+            | ExtensionRequest::HistoryStatus
+            | ExtensionRequest::Export(_)
+            | ExtensionRequest::OpenWatchStream => Needs::Majority,
         }
     }
 
@@ -183,30 +259,56 @@ impl AnyRequest {
         match self {
             Self::Base(request) => request.since(),
             Self::Extension(ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. }) => LISTS_KEYS,
+            Self::Extension(_) => TRANSACTIONS,
         }
     }
 
     /// As [`Request::operation`].
     #[must_use]
     pub const fn operation(&self) -> &'static str {
-        match self {
-            Self::Base(request) => request.operation(),
-            Self::Extension(ExtensionRequest::ScanKeys { .. }) => "scan_keys",
-            Self::Extension(ExtensionRequest::Count { .. }) => "count",
+        let request = match self {
+            Self::Base(request) => return request.operation(),
+            Self::Extension(request) => request,
+        };
+        match request {
+            ExtensionRequest::ScanKeys { .. } => "scan_keys",
+            ExtensionRequest::Count { .. } => "count",
+            ExtensionRequest::Command(request) => request.command.operation(),
+            ExtensionRequest::Query { .. } => "query",
+            ExtensionRequest::Range(_) => "range",
+            ExtensionRequest::Lease(LeaseQuery::Renew { .. }) => "lease_renew",
+            ExtensionRequest::Lease(LeaseQuery::List { .. }) => "lease_list",
+            ExtensionRequest::LeaseKeys(_) => "lease_keys",
+            ExtensionRequest::History(_) => "history",
+            ExtensionRequest::HistoryStatus => "history_status",
+            ExtensionRequest::Export(_) => "export",
+            ExtensionRequest::OpenWatchStream => "watch",
         }
     }
 
-    /// As [`Request::lengths`].
+    /// As [`Request::lengths`]. A transaction reports its longest key and its longest value.
     #[must_use]
     pub fn lengths(&self) -> (usize, usize) {
-        let (prefix, after) = match self {
+        let request = match self {
             Self::Base(request) => return request.lengths(),
-            Self::Extension(ExtensionRequest::ScanKeys { prefix, after, .. }) => (prefix, after.as_ref()),
-            Self::Extension(ExtensionRequest::Count { prefix, cursor, .. }) => {
-                (prefix, cursor.as_ref().map(|cursor| &cursor.after))
-            }
+            Self::Extension(request) => request,
         };
-        (prefix.len().max(after.map_or(0, Bytes::len)), 0)
+        let longest = |key: &Bytes, after: Option<&Bytes>| (key.len().max(after.map_or(0, Bytes::len)), 0);
+        match request {
+            ExtensionRequest::ScanKeys { prefix, after, .. } => longest(prefix, after.as_ref()),
+            ExtensionRequest::Count { prefix, cursor, .. } => {
+                longest(prefix, cursor.as_ref().map(|cursor| &cursor.after))
+            }
+            ExtensionRequest::Command(request) => request.command.lengths(),
+            ExtensionRequest::Query { transaction, .. } => transaction.lengths(),
+            ExtensionRequest::Range(request) => (request.span.key_length(), 0),
+            ExtensionRequest::History(request) => longest(&request.key, None),
+            ExtensionRequest::Export(request) => longest(&request.prefix, None),
+            ExtensionRequest::Lease(_)
+            | ExtensionRequest::LeaseKeys(_)
+            | ExtensionRequest::HistoryStatus
+            | ExtensionRequest::OpenWatchStream => (0, 0),
+        }
     }
 }
 

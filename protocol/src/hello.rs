@@ -18,10 +18,11 @@ pub const MAGIC: [u8; 4] = *b"QKV\x01";
 /// | 1 | 0.1.0 | the first |
 /// | 2 | later builds of 0.1.0 | an [empty frame](crate::frame::AT_WORK) as a keepalive for clients; [snapshots](crate::client::Request::ScanSnapshot) that a node keeps for a client |
 /// | 3 | 0.2.0 | [extensions](crate::extension): scans and counts without values |
+/// | 4 | 0.2.0 | [transactions](crate::transaction), [ranges](crate::range), [history](crate::history), [watches](crate::watch) and [leases](crate::lease), and the [log entries](crate::mutation) for them |
 ///
-/// Versions 2 and 3 add messages for clients only. The servers of kvd, keeperd and brokerd connect to each
-/// other with [`Hello::new`], in version 1.
-pub const VERSIONS: VersionRange = VersionRange { lowest: 1, highest: 3 };
+/// Versions 2 and 3 add messages for clients only. A leader of kvd logs an entry of version 4 only after every
+/// member has offered that version (docs/design/upgrades.md).
+pub const VERSIONS: VersionRange = VersionRange { lowest: 1, highest: 4 };
 
 /// The first version in which a node sends keepalives to clients.
 pub const SAYS_AT_WORK: u16 = 2;
@@ -31,6 +32,9 @@ pub const KEEPS_SNAPSHOTS: u16 = 2;
 
 /// The first version in which a node lists and counts keys without reading their values.
 pub const LISTS_KEYS: u16 = 3;
+
+/// The first version with transactions, ranges, history, watches and leases.
+pub const TRANSACTIONS: u16 = 4;
 
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

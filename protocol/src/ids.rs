@@ -66,6 +66,10 @@ identity! {
     /// client.
     ClientId
 }
+identity! {
+    /// Identity of a [lease](crate::lease). The client that requests the lease chooses it, usually at random.
+    LeaseId
+}
 
 /// The maximum accepted jump above the highest known epoch. Epochs grow by one per election; a larger jump
 /// can only come from a broken or hostile sender, and would exhaust the number space.

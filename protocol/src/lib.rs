@@ -9,20 +9,32 @@
 
 mod budget;
 pub mod client;
+pub mod command;
 mod encoded;
 pub mod entry;
 mod error;
+pub mod export;
 pub mod extension;
 pub mod frame;
 pub mod hello;
+pub mod history;
 mod ids;
+pub mod lease;
 pub mod membership;
+pub mod mutation;
+mod outcome;
 pub mod peer;
+pub mod range;
+mod rejection;
 pub mod request;
 mod slices;
+pub mod transaction;
+pub mod watch;
 mod write;
 
+pub use budget::MAX_DECODED_ELEMENTS;
 pub use encoded::{Encoded, Parts};
 pub use error::{Certainty, ErrorCode};
-pub use ids::{ClientId, ClusterId, EntryId, Epoch, NodeId, RequestId, Version};
+pub use ids::{ClientId, ClusterId, EntryId, Epoch, LeaseId, NodeId, RequestId, Version};
+pub use rejection::{Limit, Rejection};
 pub use slices::part;

@@ -1,0 +1,250 @@
+//! The content of kvd's log entries.
+//!
+//! A [`Mutation`] is what a leader has made of a request. It holds effects, not commands, so applying it decides
+//! nothing and cannot fail.
+//!
+//! Its encoding extends that of [`EvaluatedWrite`](crate::entry::EvaluatedWrite), whose types are closed because
+//! programs match them exhaustively. A plain write has the same bytes in both, so nodes of older releases read
+//! everything that is logged until a client uses a feature of protocol version 4.
+
+mod encoding;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::encoded::Parts;
+use crate::entry::{self, Answered, MAX_ENTRY_BYTES, Payload, is_key};
+use crate::history::ClusterSettings;
+use crate::ids::{LeaseId, RequestId, Version};
+use crate::lease::Lease;
+use crate::range::KeyValue;
+use crate::rejection::Limit;
+use crate::watch::Event;
+
+pub use crate::outcome::{Completion, Outcome};
+
+/// An entry of kvd's log.
+pub type Entry = entry::Entry<Mutation>;
+
+/// The body of an entry of kvd's log.
+pub type Body = entry::Body<Mutation>;
+
+/// The maximum number of effects, and of controls, in one mutation.
+#[expect(clippy::cast_possible_truncation, reason = "the limit is a small constant")]
+pub const MAX_EFFECTS: usize = Limit::ChangedKeys.value() as usize;
+
+/// An atomic change of kvd's state.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Mutation {
+    /// The request that it completes; `None` if the leader acts on its own, as for an expiry.
+    pub completion: Option<Completion>,
+    /// The changes of keys, in the order of the transaction's steps. Each key occurs at most once.
+    pub effects: Effects,
+    /// The changes of everything else. They take effect after `effects`.
+    pub controls: Vec<Control>,
+}
+
+/// The effects of one mutation. A single effect, the common case, is stored inline.
+pub type Effects = SmallVec<[Effect; 1]>;
+
+/// A change to one key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// The key now holds this value, at the version of the entry.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// Its new value.
+        value: Bytes,
+        /// Its new metadata.
+        meta: KeyMeta,
+    },
+    /// The key is absent from now on.
+    Delete {
+        /// The key.
+        key: Bytes,
+    },
+}
+
+/// The metadata of a key besides its version. The default is that of a key that the put created, without a lease;
+/// it takes no space in the log or in the state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct KeyMeta {
+    /// The version of the entry that created the key; zero if it is the key's own version.
+    pub created: Version,
+    /// The number of puts after the one that created the key.
+    pub updates: u64,
+    /// The key's lease.
+    pub lease: Option<LeaseId>,
+}
+
+/// A change to something other than a key. Each carries the whole new value, so it is idempotent. Variants are
+/// stable: their order is the wire and disk format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Control {
+    /// These are the settings from now on.
+    Settings(ClusterSettings),
+    /// The lease exists, and is as given.
+    PutLease(Lease),
+    /// The lease no longer exists. No key has it after this entry.
+    RemoveLease(LeaseId),
+}
+
+impl Entry {
+    /// The changes of keys that this entry makes.
+    #[must_use]
+    pub fn key_effects(&self) -> &[Effect] {
+        self.mutation().map_or(&[], |mutation| &mutation.effects)
+    }
+
+    /// The changes of settings and leases that this entry makes.
+    #[must_use]
+    pub fn controls(&self) -> &[Control] {
+        self.mutation().map_or(&[], |mutation| &mutation.controls)
+    }
+
+    fn mutation(&self) -> Option<&Mutation> {
+        match &*self.body {
+            Body::Write(mutation) => Some(mutation),
+            Body::Open | Body::Configure(_) => None,
+        }
+    }
+}
+
+impl Mutation {
+    /// The mutation for a client's request that changes only keys.
+    #[must_use]
+    pub const fn of_request(request: RequestId, floor: u64, effects: Effects, outcome: Outcome) -> Self {
+        Self { completion: Some(Completion { request, floor, outcome }), effects, controls: Vec::new() }
+    }
+}
+
+impl Payload for Mutation {
+    fn is_sound(&self) -> bool {
+        let size = |effect: &Effect| effect.key().len() + effect.value().map_or(0, Bytes::len);
+        let is_storable = |effect: &Effect| match effect {
+            Effect::Put { key, meta, .. } if *meta != KeyMeta::default() => {
+                is_key(key) && Limit::TrackedKeyBytes.check(key.len()).is_ok()
+            }
+            _ => is_key(effect.key()),
+        };
+        self.effects.iter().all(is_storable)
+            && self.effects.iter().map(size).sum::<usize>() <= MAX_ENTRY_BYTES
+    }
+
+    fn answered(&self) -> Option<Answered> {
+        let Completion { request, floor, outcome } = self.completion?;
+        Some(Answered { request, floor, outcome: outcome.plain()? })
+    }
+
+    fn completion(&self) -> Option<Completion> {
+        self.completion
+    }
+}
+
+impl Parts for Mutation {
+    fn each_part(&mut self, mut with: impl FnMut(&mut Bytes)) {
+        for effect in &mut self.effects {
+            match effect {
+                Effect::Put { key, value, .. } => {
+                    with(key);
+                    with(value);
+                }
+                Effect::Delete { key } => with(key),
+            }
+        }
+    }
+}
+
+impl Outcome {
+    /// The same outcome in the terms of protocol version 1, if that has it.
+    #[must_use]
+    pub const fn plain(self) -> Option<entry::Outcome> {
+        match self {
+            Self::Applied => Some(entry::Outcome::Applied),
+            Self::NotFound => Some(entry::Outcome::NotFound),
+            Self::Mismatch { actual } => Some(entry::Outcome::Mismatch { actual }),
+            Self::Executed { .. } | Self::Rejected(_) => None,
+        }
+    }
+}
+
+impl From<entry::Outcome> for Outcome {
+    fn from(outcome: entry::Outcome) -> Self {
+        match outcome {
+            entry::Outcome::Applied => Self::Applied,
+            entry::Outcome::NotFound => Self::NotFound,
+            entry::Outcome::Mismatch { actual } => Self::Mismatch { actual },
+        }
+    }
+}
+
+impl From<Answered> for Completion {
+    fn from(Answered { request, floor, outcome }: Answered) -> Self {
+        Self { request, floor, outcome: outcome.into() }
+    }
+}
+
+impl Effect {
+    /// A put with the default metadata.
+    #[must_use]
+    pub fn put(key: Bytes, value: Bytes) -> Self {
+        Self::Put { key, value, meta: KeyMeta::default() }
+    }
+
+    /// The key that this changes.
+    #[must_use]
+    pub const fn key(&self) -> &Bytes {
+        match self {
+            Self::Put { key, .. } | Self::Delete { key } => key,
+        }
+    }
+
+    /// The value of the key afterwards; `None` if it is absent.
+    #[must_use]
+    pub const fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { value, .. } => Some(value),
+            Self::Delete { .. } => None,
+        }
+    }
+
+    /// The key after this effect in the entry at `version`; `None` if it is absent.
+    #[must_use]
+    pub fn item(&self, version: Version) -> Option<KeyValue> {
+        match self {
+            Self::Put { key, value, meta } => Some(meta.item(key.clone(), value.clone(), version)),
+            Self::Delete { .. } => None,
+        }
+    }
+
+    /// The event for this effect in the entry at `version`, without the previous value.
+    #[must_use]
+    pub fn event(&self, version: Version) -> Event {
+        self.item(version).map_or_else(|| Event::delete(self.key().clone(), version), Event::put)
+    }
+}
+
+impl KeyMeta {
+    /// The metadata after a put that replaces `previous` while history is on.
+    #[must_use]
+    pub fn after(previous: Option<&KeyValue>, lease: Option<LeaseId>) -> Self {
+        let (created, updates) = previous.map_or((Version::ZERO, 0), |item| (item.created, item.count));
+        Self { created, updates, lease }
+    }
+
+    /// The metadata of a key, in the form in which it is stored.
+    #[must_use]
+    pub fn of(item: &KeyValue) -> Self {
+        let created = if item.created == item.version { Version::ZERO } else { item.created };
+        Self { created, updates: item.count.saturating_sub(1), lease: item.lease }
+    }
+
+    /// The key with this metadata that was written at `version`.
+    #[must_use]
+    pub fn item(self, key: Bytes, value: Bytes, version: Version) -> KeyValue {
+        let created = if self.created == Version::ZERO { version } else { self.created };
+        KeyValue { key, value, version, created, count: self.updates.saturating_add(1), lease: self.lease }
+    }
+}

@@ -1,0 +1,116 @@
+//! The encoding of a [`Mutation`]: that of an [`EvaluatedWrite`](crate::entry::EvaluatedWrite), with one more
+//! variant of the effect and one more of the outcome.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Completion, Control, Effect, Effects, KeyMeta, MAX_EFFECTS, Mutation, Outcome};
+use crate::budget::bounded;
+use crate::ids::{ClientId, RequestId, Version};
+use crate::slices;
+
+/// Fills the place of the request in a mutation that has none.
+const NO_REQUEST: RequestId = RequestId { client: ClientId::new(0), sequence: 0 };
+
+/// The last field of a mutation.
+#[derive(Serialize, Deserialize)]
+enum Trailer<'a> {
+    Applied,
+    NotFound,
+    Mismatch {
+        actual: Version,
+    },
+    Extended {
+        outcome: Option<Outcome>,
+        #[serde(deserialize_with = "controls")]
+        controls: Cow<'a, [Control]>,
+    },
+}
+
+fn controls<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [Control]>, D::Error> {
+    bounded::<_, Vec<Control>, MAX_EFFECTS>(deserializer).map(Cow::Owned)
+}
+
+#[derive(Deserialize)]
+struct DecodedMutation<'a> {
+    request: RequestId,
+    floor: u64,
+    #[serde(deserialize_with = "bounded::<_, _, MAX_EFFECTS>")]
+    effects: Effects,
+    trailer: Trailer<'a>,
+}
+
+impl Serialize for Mutation {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (request, floor) = self.completion.map_or((NO_REQUEST, 0), |done| (done.request, done.floor));
+        let trailer = match (self.completion.map(|done| done.outcome), self.controls.as_slice()) {
+            (Some(Outcome::Applied), []) => Trailer::Applied,
+            (Some(Outcome::NotFound), []) => Trailer::NotFound,
+            (Some(Outcome::Mismatch { actual }), []) => Trailer::Mismatch { actual },
+            (outcome, controls) => Trailer::Extended { outcome, controls: Cow::Borrowed(controls) },
+        };
+        (request, floor, &self.effects, trailer).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Mutation {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let DecodedMutation { request, floor, effects, trailer } =
+            DecodedMutation::deserialize(deserializer)?;
+        let (outcome, controls) = match trailer {
+            Trailer::Applied => (Some(Outcome::Applied), Vec::new()),
+            Trailer::NotFound => (Some(Outcome::NotFound), Vec::new()),
+            Trailer::Mismatch { actual } => (Some(Outcome::Mismatch { actual }), Vec::new()),
+            Trailer::Extended { outcome: None, .. } if (request, floor) != (NO_REQUEST, 0) => {
+                return Err(serde::de::Error::custom("a request without an outcome"));
+            }
+            Trailer::Extended { outcome, controls } => (outcome, controls.into_owned()),
+        };
+        Ok(Self {
+            completion: outcome.map(|outcome| Completion { request, floor, outcome }),
+            effects,
+            controls,
+        })
+    }
+}
+
+#[derive(Serialize)]
+enum EncodedEffect<'a> {
+    Put(&'a Bytes, &'a Bytes),
+    Delete(&'a Bytes),
+    PutWithMeta(&'a Bytes, &'a Bytes, KeyMeta),
+}
+
+#[derive(Deserialize)]
+enum DecodedEffect {
+    Put(Part, Part),
+    Delete(Part),
+    PutWithMeta(Part, Part, KeyMeta),
+}
+
+/// A byte string that shares the memory of its frame.
+#[derive(Deserialize)]
+struct Part(#[serde(deserialize_with = "slices::part")] Bytes);
+
+impl Serialize for Effect {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Put { key, value, meta } if *meta == KeyMeta::default() => EncodedEffect::Put(key, value),
+            Self::Put { key, value, meta } => EncodedEffect::PutWithMeta(key, value, *meta),
+            Self::Delete { key } => EncodedEffect::Delete(key),
+        }
+        .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Effect {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match DecodedEffect::deserialize(deserializer)? {
+            DecodedEffect::Put(Part(key), Part(value)) => Self::put(key, value),
+            DecodedEffect::Delete(Part(key)) => Self::Delete { key },
+            DecodedEffect::PutWithMeta(Part(key), Part(value), meta) => Self::Put { key, value, meta },
+        })
+    }
+}

@@ -1,0 +1,54 @@
+//! The results of requests, as log entries and the table of results hold them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{RequestId, Version};
+use crate::rejection::Rejection;
+
+/// A client's request that an entry executes, with its result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Completion {
+    /// Its identity; a retry with the same id gets `outcome` again.
+    pub request: RequestId,
+    /// All requests of this client below this sequence number are finished, so their results may be discarded.
+    pub floor: u64,
+    /// Its result.
+    pub outcome: Outcome,
+}
+
+/// The result of a request, decided by the leader that evaluated it. Variants are stable: their order is the wire
+/// and disk format, and the first three are those of [`entry::Outcome`](crate::entry::Outcome).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The key was written or deleted; its version is that of the entry.
+    Applied,
+    /// The key to delete was absent; nothing changed.
+    NotFound,
+    /// The key was not at the expected version; nothing changed.
+    Mismatch {
+        /// The version that it had; zero if it was absent.
+        actual: Version,
+    },
+    /// A command other than a plain write was executed.
+    Executed {
+        /// The branches that a transaction took.
+        path: Path,
+        /// The number of keys that were deleted.
+        deleted: u32,
+    },
+    /// The state did not permit the command; nothing changed.
+    Rejected(Rejection),
+}
+
+/// The branches that a transaction took: bit *n* is set if the *n*-th condition that it reached held.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Path(pub u64);
+
+impl Path {
+    /// Whether the condition with this index among those reached held.
+    #[must_use]
+    pub const fn held(self, condition: u32) -> bool {
+        condition < u64::BITS && self.0 >> condition & 1 == 1
+    }
+}
