@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use kvd::state::{Options, State};
-use quorumkv_protocol::entry::{Body, Effect, Entry, EvaluatedWrite, Outcome};
+use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
 
 /// The entries that are applied together.
@@ -17,14 +17,10 @@ fn key(number: u64) -> Bytes {
 }
 
 fn entry(version: u64) -> Entry {
-    let write = EvaluatedWrite {
-        request: RequestId { client: ClientId::new(1), sequence: version },
-        floor: version.saturating_sub(256),
-        // The step has no divisor in common with the number of keys, so that all keys are written, in no
-        // order.
-        effects: vec![Effect::Put { key: key(version * 7919), value: vec![b'v'; 256].into() }].into(),
-        outcome: Outcome::Applied,
-    };
+    let request = RequestId { client: ClientId::new(1), sequence: version };
+    // The step has no divisor in common with the number of keys, so that all keys are written, in no order.
+    let effects = vec![Effect::put(key(version * 7919), vec![b'v'; 256].into())].into();
+    let write = Mutation::of_request(request, version.saturating_sub(256), effects, Outcome::Applied);
     let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version));
     Entry { id, body: Body::Write(write).into() }
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::entry::{Body, Entry, Reconfiguration};
+use quorumkv_protocol::entry::Reconfiguration;
 use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::mutation::{Body, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
 use quorumkv_wal as wal;
 

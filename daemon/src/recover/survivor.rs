@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
 use quorumkv_wal as wal;
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::PeerEvent;
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::Digest;
 use quorumkv_protocol::request::LeaderRequest;
 use quorumkv_protocol::{EntryId, Epoch, Version};

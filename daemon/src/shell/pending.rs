@@ -101,10 +101,13 @@ impl Pending {
     fn response(&self, reply: Reply) -> Response {
         match reply {
             Reply::Written { outcome, version } => {
+                let outcome = outcome.plain().expect("only plain writes are routed");
                 Response::Written(Written { outcome, version, leader: None })
             }
             Reply::Read { value, evidence } => Response::Got(Got { value, age_ms: None, evidence }),
-            Reply::Ready => unreachable!("only scans wait for a snapshot"),
+            Reply::Ready | Reply::Lease(_) | Reply::NotUpgraded { .. } => {
+                unreachable!("only scans wait for a snapshot")
+            }
             Reply::NotLeader { leader } => Response::Failed(Failure {
                 code: ErrorCode::NotLeader,
                 message: "this node no longer leads; nothing was written".to_owned(),

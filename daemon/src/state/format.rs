@@ -13,12 +13,13 @@
 //! | meta | `h` | the horizon of the request table: u64 |
 //! | meta | `r`, client u64, sequence u64 | floor u64, version u64, outcome u8, actual version u64 (or zero) |
 //!
-//! Outcomes: 0 applied, 1 not found, 2 mismatch.
+//! Outcomes: 0 applied, 1 not found, 2 mismatch. Later outcomes are encoded as in an entry (postcard), in the
+//! place of the last two fields.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use fjall::Slice;
-use quorumkv_protocol::entry::Outcome;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version, frame};
 use quorumkv_replica::requests::Row;
 
@@ -103,17 +104,18 @@ impl MetaRow {
 
 fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
     let (tag, mut key) = key.split_first()?;
-    if *tag != REQUEST || key.len() != 2 * NUMBER || value.len() != ROW_LENGTH {
+    if *tag != REQUEST || key.len() != 2 * NUMBER {
         return None;
     }
     let request = RequestId { client: ClientId::new(take(&mut key)?), sequence: take(&mut key)? };
     let mut value = value;
     let (floor, version) = (take(&mut value)?, Version::new(take(&mut value)?));
-    let (tag, mut value) = value.split_first()?;
-    let outcome = match (*tag, take(&mut value)?) {
-        (0, 0) => Outcome::Applied,
-        (1, 0) => Outcome::NotFound,
-        (2, actual) => Outcome::Mismatch { actual: Version::new(actual) },
+    let (tag, actual) = value.split_first()?;
+    let outcome = match (*tag, actual.try_into().map(u64::from_be_bytes)) {
+        (0, Ok(0)) => Outcome::Applied,
+        (1, Ok(0)) => Outcome::NotFound,
+        (2, Ok(actual)) => Outcome::Mismatch { actual: Version::new(actual) },
+        (3.., _) => frame::decode(value).ok().filter(|outcome: &Outcome| outcome.plain().is_none())?,
         _ => return None,
     };
     Some(Row { request, floor, version, outcome })
@@ -128,17 +130,21 @@ pub(super) fn request_key(request: RequestId) -> Slice {
 }
 
 pub(super) fn row_value(row: &Row) -> Slice {
-    let (tag, actual) = match row.outcome {
-        Outcome::Applied => (0, Version::ZERO),
-        Outcome::NotFound => (1, Version::ZERO),
-        Outcome::Mismatch { actual } => (2, actual),
+    let mut value = BytesMut::with_capacity(ROW_LENGTH);
+    value.put_u64(row.floor);
+    value.put_u64(row.version.get());
+    let mut put_plain = |tag, actual: Version| {
+        value.put_u8(tag);
+        value.put_u64(actual.get());
     };
-    let mut value = Vec::with_capacity(ROW_LENGTH);
-    value.extend(row.floor.to_be_bytes());
-    value.extend(row.version.get().to_be_bytes());
-    value.push(tag);
-    value.extend(actual.get().to_be_bytes());
-    value.into()
+    match row.outcome {
+        Outcome::Applied => put_plain(0, Version::ZERO),
+        Outcome::NotFound => put_plain(1, Version::ZERO),
+        Outcome::Mismatch { actual } => put_plain(2, actual),
+        // The encoding begins with the index of the variant, which continues the tags above.
+        Outcome::Executed { .. } | Outcome::Rejected(_) => frame::encode_body(&row.outcome, &mut value),
+    }
+    Slice::new(&value)
 }
 
 pub(super) fn horizon_value(horizon: Version) -> Slice {

@@ -57,8 +57,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Instant;
 
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use ahash::RandomState;
 use bytes::Bytes;
-use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::{Body, Entry};
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::footprint;
 use quorumkv_replica::requests::{Changes, Requests, Row};

@@ -227,7 +227,7 @@ impl SearchRun<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorumkv_protocol::entry::{Body, Effect, Entry, EvaluatedWrite, Outcome};
+    use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
     use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId};
 
     use super::*;
@@ -241,7 +241,7 @@ mod tests {
             let version = state.applied().version.next();
             let request = RequestId { client: ClientId::new(1), sequence: version.get() };
             let (effects, outcome) = (vec![effect].into(), Outcome::Applied);
-            let body = Body::Write(EvaluatedWrite { request, floor: 1, effects, outcome }).into();
+            let body = Body::Write(Mutation::of_request(request, 1, effects, outcome)).into();
             let id = EntryId::new(Epoch::new(1, NodeId::new(9)), version);
             state.apply(&[Entry { id, body }]).expect("apply");
             state.move_to_database().expect("move");
@@ -251,7 +251,7 @@ mod tests {
         let hints = || store.tombstone_ranges().hints();
         hints().written = Some(Keys::default());
         for key in [&short, &long] {
-            commit(Effect::Put { key: key.clone(), value: Bytes::new() });
+            commit(Effect::put(key.clone(), Bytes::new()));
             commit(Effect::Delete { key: key.clone() });
         }
         assert_eq!(hints().deleted.keys, std::slice::from_ref(&short));
@@ -259,7 +259,7 @@ mod tests {
 
         hints().written = Some(Keys { keys: Vec::new(), bytes: MAX_RECORDED_BYTES });
         hints().deleted.bytes = MAX_RECORDED_BYTES;
-        commit(Effect::Put { key: short.clone(), value: Bytes::new() });
+        commit(Effect::put(short.clone(), Bytes::new()));
         assert!(hints().written.is_none());
         commit(Effect::Delete { key: short });
         assert!(hints().deleted.keys.is_empty() && hints().deleted.bytes == 0);

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::entry::Entry;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};

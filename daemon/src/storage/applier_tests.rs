@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorumkv_protocol::entry::Body;
+use quorumkv_protocol::mutation::Body;
 use quorumkv_protocol::peer::Compare;
 use quorumkv_protocol::{Epoch, NodeId};
 use tempfile::TempDir;

@@ -15,12 +15,17 @@ pub(crate) use quorumkv_node::log::{
 };
 pub(crate) use snapshots::SnapshotServer;
 
+use std::ops::ControlFlow;
 use std::path::Path;
 
+use bytes::Bytes;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{RequestId, Version};
+use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::{LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
-use quorumkv_replica::{Record, StateView, Unreadable};
+use quorumkv_replica::{KeyView, Record, StateView, Unreadable, Visitor};
 use quorumkv_wal as wal;
 
 use crate::fatal::die;
@@ -71,5 +76,36 @@ impl StateView for StateHandle {
 
     fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.0.lookup(request, since)
+    }
+
+    fn settings(&self) -> ClusterSettings {
+        ClusterSettings::default()
+    }
+
+    fn lease(&self, _: LeaseId) -> Option<Lease> {
+        None
+    }
+
+    fn leases(&self) -> Vec<Lease> {
+        Vec::new()
+    }
+
+    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    fn history_start_within(&self, _: u64) -> Version {
+        Version::ZERO
+    }
+}
+
+impl KeyView for StateHandle {
+    type Error = Unreadable;
+
+    fn scan(&self, span: &Span, _: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
+        // Plain writes name single keys.
+        let key = span.start();
+        let _ = self.get(key)?.map(|record| visit(record.into_item(key.clone())));
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
 use std::fs;
 
 use bytes::Bytes;
-use quorumkv_protocol::entry::{Body, EvaluatedWrite};
+use quorumkv_protocol::mutation::Body;
 use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId};
 use tempfile::TempDir;
 
@@ -13,7 +13,7 @@ fn log(dir: &Path, base: u64, last: u64) {
     let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
     let (log, _) = wal::Log::open(dir, options, 0).expect("a new log");
     let mut writer = log.spawn(|_: wal::DurableGroup<()>| (), |error| panic!("{error}")).expect("threads");
-    let payload = Encoded::from(Body::<EvaluatedWrite>::Open).bytes().clone();
+    let payload = Encoded::from(Body::Open).bytes().clone();
     let entries =
         (base + 1..=last).map(|version| wal::Record::Entry { mark: mark(version), payload: payload.clone() });
     let base = (base > 0).then(|| wal::Record::Base { mark: mark(base) });

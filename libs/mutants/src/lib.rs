@@ -205,6 +205,36 @@ mutants! {
     EvaluatesAppliedOnly,
     /// A compare-and-set does not compare.
     SetsWithoutComparing,
+    /// A condition is decided by its first test alone.
+    OnlyFirstTestCounts,
+    /// The tests and deletes of a range miss the entries that are not applied yet.
+    RangeMissesUnapplied,
+    /// An entry of a new protocol version is logged as soon as a majority can read it.
+    UpgradeOfMajority,
+    /// A node of an older release is sent entries that it cannot read.
+    SendsToOutdated,
+    /// A put is attached to a lease whose end is logged but not applied.
+    LeaseCheckedInAppliedOnly,
+    /// A new leader takes over only the leases of its applied state.
+    LeasesFromAppliedOnly,
+    /// A new leader counts only a part of each lease's time to live.
+    TakeoverShortensLeases,
+    /// A renewal is answered before a quorum has confirmed that its leader still leads.
+    RenewalNotConfirmed,
+    /// A renewal is answered before the entries that its answer depends on are committed.
+    LeaseAnswerNotCommitted,
+    /// A renewal leaves the lease's checkpoint in the log, so the next leader counts too little.
+    RenewalKeepsCheckpoint,
+    /// Leases run on the leader's own clock, even while it has no quorum.
+    LeasesOnLocalClock,
+    /// A pause of the leader counts in full against leases.
+    PauseExpiresLeases,
+    /// An expiry deletes a key that an unapplied put has detached.
+    ExpiryIgnoresDetach,
+    /// An expiry misses the keys that unapplied puts have attached.
+    ExpiryMissesUnapplied,
+    /// A lease with more keys than one entry deletes is removed with the first.
+    EndingLeaseForgotten,
     /// Logged writes are called superseded when the leader steps down.
     SupersededAtStandDown,
     /// Writes that a snapshot covers are called superseded.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorumkv_protocol::entry::{EvaluatedWrite, Payload};
+use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_server::Tasks;
@@ -28,9 +29,16 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The events of a connection to another node, for the owner of a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum PeerEvent<P = EvaluatedWrite> {
+pub enum PeerEvent<P = Mutation> {
     /// The link to it is open.
     Up(NodeId),
+    /// The handshake of the link has agreed on a protocol version. It precedes [`Up`](Self::Up).
+    Protocol {
+        /// The node.
+        node: NodeId,
+        /// The version.
+        protocol: u16,
+    },
     /// The link to it broke.
     Down(NodeId),
     /// Its host refused a connection.
@@ -49,7 +57,7 @@ pub enum PeerEvent<P = EvaluatedWrite> {
 /// The context of all connections with other nodes: this node's identity, the others' addresses, and the
 /// receiver of their messages.
 #[derive(Debug)]
-pub struct Peers<E, P = EvaluatedWrite> {
+pub struct Peers<E, P = Mutation> {
     /// This node.
     pub me: NodeId,
     /// The routes for this node's messages.
@@ -81,7 +89,7 @@ impl<P, E: From<PeerEvent<P>> + Send + 'static> OwnerEvent<P> for E {}
 
 /// The links to the other members, one for each.
 #[derive(Debug)]
-pub struct Links<E, P = EvaluatedWrite> {
+pub struct Links<E, P = Mutation> {
     peers: Peers<E, P>,
     /// Ends all links when it is cancelled.
     closing: CancellationToken,
@@ -119,19 +127,22 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
 
 /// Keeps the link to `member` open forever. Notifies the owner when it opens and when it breaks.
 async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterId, member: Member) {
-    let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me });
+    let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me }).in_all_versions();
     let events = &peers.events;
     let mut pause = MIN_BACKOFF;
     let mut reported = false;
     loop {
         match peers.address_book.reach(&member, |member| open(&hello, member)).await {
-            Ok(((mut reader, writer), member)) => {
+            Ok(((mut reader, writer, protocol), member)) => {
                 reader.notify(report_liveness(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
                 (pause, reported) = (MIN_BACKOFF, false);
                 let (connection, messages) = peers.routes.connect(member.node);
-                if events.send(PeerEvent::Up(member.node).into()).await.is_err() {
-                    return;
+                for event in [PeerEvent::Protocol { node: member.node, protocol }, PeerEvent::Up(member.node)]
+                {
+                    if events.send(event.into()).await.is_err() {
+                        return;
+                    }
                 }
                 let ended = tokio::select! {
                     ended = read(reader, member.node, events) => ended,
@@ -164,13 +175,13 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
     }
 }
 
-async fn open(hello: &Hello, member: Member) -> Result<(Reader, OwnedWriteHalf), ConnectionError> {
+async fn open(hello: &Hello, member: Member) -> Result<(Reader, OwnedWriteHalf, u16), ConnectionError> {
     let (reader, writer, welcome) = frames::connect(&member.address, hello, PEER_FRAME_LIMIT).await?;
     if welcome.node != member.node {
         let message = format!("{} is node {}, not {}", member.address, welcome.node, member.node);
         return Err(ConnectionError::Refused(message));
     }
-    Ok((reader, writer))
+    Ok((reader, writer, welcome.version))
 }
 
 /// Tells the owner that a member is alive.

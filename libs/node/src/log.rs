@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite, Payload};
+use quorumkv_protocol::entry::{Entry, Payload};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId, Version, frame};
 use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered};
 use quorumkv_wal as wal;
@@ -56,7 +57,7 @@ struct Ticket<P> {
 }
 
 /// Writes the log.
-pub struct LogWriter<P = EvaluatedWrite> {
+pub struct LogWriter<P = Mutation> {
     writer: wal::Writer<Ticket<P>>,
     /// Batches that found the log's queue full, in order.
     waiting: VecDeque<wal::Batch<Ticket<P>>>,

@@ -1,4 +1,4 @@
-use quorumkv_protocol::entry::Body;
+use quorumkv_protocol::mutation::Body;
 use quorumkv_protocol::peer::{Heartbeat, PeerEnvelope, PeerMessage};
 use std::sync::mpsc::{Receiver, channel};
 use tempfile::TempDir;

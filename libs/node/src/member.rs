@@ -43,7 +43,13 @@ impl<P: Payload> Machine for Decided<P> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn evaluate(&self, request: Infallible, _: &Log<P>) -> Result<P, Unreadable> {
+    fn evaluate(
+        &mut self,
+        request: Infallible,
+        _: &Log<P>,
+        _: Timestamp,
+        _: &Settings,
+    ) -> Result<P, Unreadable> {
         match request {}
     }
 }
@@ -121,6 +127,7 @@ impl<P: Payload> Member<P> {
             // The event may come from a link that was closed since.
             PeerEvent::Up(node) if !self.links.contains(node) => return,
             PeerEvent::Up(node) => Input::PeerUp(node),
+            PeerEvent::Protocol { node, protocol } => Input::PeerProtocol { node, protocol },
             PeerEvent::Down(node) => Input::PeerDown(node),
             PeerEvent::Refused(node) => Input::PeerRefused(node),
             PeerEvent::Heard(node) => Input::PeerHeard(node),

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::{Bytes, BytesMut};
-use quorumkv_protocol::entry::{EvaluatedWrite, Payload};
+use quorumkv_protocol::entry::Payload;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::{NodeId, frame};
 use quorumkv_replica::Outgoing;
@@ -26,7 +27,7 @@ const CORRELATION_BITS: u32 = 48;
 
 /// A message that waits for its connection.
 #[derive(Debug)]
-pub enum OutgoingFrame<P = EvaluatedWrite> {
+pub enum OutgoingFrame<P = Mutation> {
     /// A message for one member.
     Single(PeerEnvelope<P>),
     /// A message for several members.
@@ -40,7 +41,7 @@ pub enum OutgoingFrame<P = EvaluatedWrite> {
 
 /// The body of a message for several members. The first connection that sends it encodes it for all.
 #[derive(Debug)]
-pub struct SharedBody<P = EvaluatedWrite> {
+pub struct SharedBody<P = Mutation> {
     message: PeerMessage<P>,
     encoded: OnceLock<Bytes>,
 }
@@ -92,7 +93,7 @@ impl From<OutgoingFrame> for PeerEnvelope {
 /// process claims to be that member. Its replies must not be misrouted, because another request may have the
 /// same correlation there.
 #[derive(Debug)]
-pub struct Routes<P = EvaluatedWrite> {
+pub struct Routes<P = Mutation> {
     connections: RwLock<Connections<P>>,
 }
 
@@ -185,7 +186,7 @@ impl<P: Payload> Routes<P> {
 
 /// A connection to another node. Dropping this ends its use for requests, unless another one has replaced it.
 #[derive(Debug)]
-pub struct Outbound<P = EvaluatedWrite> {
+pub struct Outbound<P = Mutation> {
     routes: Arc<Routes<P>>,
     node: NodeId,
     sender: Sender<OutgoingFrame<P>>,
@@ -202,7 +203,7 @@ impl<P> Drop for Outbound<P> {
 
 /// A connection that another node has opened. Dropping this ends its use for replies.
 #[derive(Debug)]
-pub struct Inbound<P = EvaluatedWrite> {
+pub struct Inbound<P = Mutation> {
     routes: Arc<Routes<P>>,
     connection: u16,
 }
@@ -244,7 +245,7 @@ mod tests {
 
     use super::*;
 
-    fn reply(correlation: u64) -> PeerEnvelope {
+    fn reply(correlation: u64) -> PeerEnvelope<Mutation> {
         let (epoch, promise) = (Epoch::ZERO, Epoch::ZERO);
         let (durable, applied) = (EntryId::ZERO, Version::ZERO);
         let reply = HeartbeatReply {
@@ -294,7 +295,10 @@ mod tests {
         for (to, correlation, epoch) in sent {
             let (_, messages) = &mut connections[usize::try_from(to).expect("a small number")];
             let frame = messages.try_recv().expect("a message");
-            assert_eq!(PeerEnvelope::from(frame), PeerEnvelope { correlation, body: doubt(epoch) });
+            assert_eq!(
+                PeerEnvelope::<Mutation>::from(frame),
+                PeerEnvelope { correlation, body: doubt(epoch) }
+            );
         }
         assert!(connections.iter_mut().all(|(_, messages)| messages.try_recv().is_err()));
     }

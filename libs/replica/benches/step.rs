@@ -9,16 +9,21 @@
 )]
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use quorumkv_protocol::client::{Write, WriteRequest};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
+use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::{ClientId, EntryId, LeaseId, NodeId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{
-    Input, Keyed, Record, Recovered, Replica, Settings, StateView, Timestamp, Token, Unreadable,
+    Input, KeyView, Keyed, Record, Recovered, Replica, Settings, StateView, Timestamp, Token, Unreadable,
+    Visitor,
 };
 
 /// Requests that are handled together.
@@ -39,6 +44,37 @@ impl StateView for Still {
 
     fn lookup(&self, _: RequestId, _: Version) -> RequestStatus {
         RequestStatus::Fresh
+    }
+
+    fn settings(&self) -> ClusterSettings {
+        ClusterSettings::default()
+    }
+
+    fn lease(&self, _: LeaseId) -> Option<Lease> {
+        None
+    }
+
+    fn leases(&self) -> Vec<Lease> {
+        Vec::new()
+    }
+
+    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    fn history_start_within(&self, _: u64) -> Version {
+        Version::ZERO
+    }
+}
+
+impl KeyView for Still {
+    type Error = Unreadable;
+
+    fn scan(&self, span: &Span, _: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
+        // Plain writes name single keys.
+        let key = span.start();
+        let _ = self.get(key)?.map(|record| visit(record.into_item(key.clone())));
+        Ok(())
     }
 }
 
@@ -114,7 +150,7 @@ impl Cluster {
             let write = Write::Put { key, value: Bytes::from_static(&[b'v'; 256]) };
             let request = WriteRequest { request, floor: self.tokens, since: Version::ZERO, write };
             let (token, deadline) = (Token(self.tokens), self.deadline());
-            self.tell(NodeId::new(1), Input::Write { token, request, deadline });
+            self.tell(NodeId::new(1), Input::Write { token, request: request.into(), deadline });
         }
         self.settle();
     }

@@ -2,7 +2,7 @@
 //!
 //! A role borrows the core and can change nothing else in the replica. The core does not depend on any role.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +52,8 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) integrity: Integrity,
     /// The connected peers.
     pub(crate) links: BTreeSet<NodeId>,
+    /// The protocol version of each peer that was ever reached.
+    pub(crate) peer_protocols: BTreeMap<NodeId, u16>,
     /// Whether all voters were restored from older copies, and nothing was committed since.
     pub(crate) restored_from_copies: bool,
     /// Whether the disk of this node is nearly full.
@@ -111,6 +113,7 @@ impl<M: Machine> Core<M> {
             machine,
             integrity: Integrity::recover(recovered, is_sole_voter),
             links: BTreeSet::new(),
+            peer_protocols: BTreeMap::new(),
             restored_from_copies: false,
             disk_full: false,
             waiting: Waiting::default(),
@@ -249,7 +252,7 @@ impl<M: Machine> Core<M> {
 
     /// Fails a client's request.
     pub(crate) fn refuse(&mut self, token: Token, code: ErrorCode) {
-        self.out.answer(token, Reply::Failed { code, differing: None, evidence: None });
+        self.out.answer(token, Reply::failed(code));
     }
 
     /// Reports a message that no correct peer sends. The message is ignored.

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Evidence, Versioned};
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite, Outcome};
+use quorumkv_protocol::entry::Entry;
+use quorumkv_protocol::lease::LeaseAnswer;
 use quorumkv_protocol::membership::Refusal;
+use quorumkv_protocol::mutation::{KeyMeta, Mutation, Outcome};
 use quorumkv_protocol::peer::{Compare, PeerEnvelope, SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
 
 /// Identifies a client request between the shell and the replica. Each is answered exactly once.
@@ -21,7 +24,7 @@ pub struct PersistId(pub u64);
 /// The effects of a batch of inputs. The shell may execute the fields concurrently and in any order, with one
 /// exception: `when_durable` waits for `log`.
 #[derive(Debug)]
-pub struct Effects<P = EvaluatedWrite> {
+pub struct Effects<P = Mutation> {
     /// Append these to the log, in order, then report [`Input::Persisted`](crate::Input::Persisted) with
     /// `persist`.
     pub log: Vec<LogRecord<P>>,
@@ -65,7 +68,7 @@ impl<P> Default for Effects<P> {
 
 /// A message to a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Outgoing<P = EvaluatedWrite> {
+pub struct Outgoing<P = Mutation> {
     /// The recipient.
     pub to: NodeId,
     /// The message. A reply goes back over the connection that its request came on, or is dropped with it.
@@ -74,7 +77,7 @@ pub struct Outgoing<P = EvaluatedWrite> {
 
 /// A record to persist in the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LogRecord<P = EvaluatedWrite> {
+pub enum LogRecord<P = Mutation> {
     /// The highest epoch promised so far.
     Promise(Epoch),
     /// An accepted entry. It replaces every entry at its version and after.
@@ -111,6 +114,13 @@ pub enum Reply {
     Refused(Refusal),
     /// The dry run of a membership change succeeded; nothing was logged.
     Permitted,
+    /// The leases were renewed or listed.
+    Lease(LeaseAnswer),
+    /// Not every member is known to be able to read the request's entry; nothing was logged.
+    NotUpgraded {
+        /// The members that run an older release, or that this node has never reached.
+        members: Vec<NodeId>,
+    },
     /// The request failed.
     Failed {
         /// The cause, which also determines whether a write may have been applied.
@@ -120,6 +130,14 @@ pub enum Reply {
         /// For reads: the replies observed.
         evidence: Option<Evidence>,
     },
+}
+
+impl Reply {
+    /// A failure without details.
+    #[must_use]
+    pub const fn failed(code: ErrorCode) -> Self {
+        Self::Failed { code, differing: None, evidence: None }
+    }
 }
 
 /// A background task.
@@ -388,6 +406,8 @@ pub struct Record {
     pub id: EntryId,
     /// The value.
     pub value: Bytes,
+    /// Its creation, number of updates and lease.
+    pub meta: KeyMeta,
     checksum: u32,
 }
 
@@ -396,7 +416,19 @@ impl Record {
     #[must_use]
     pub fn new(id: EntryId, value: Bytes) -> Self {
         let checksum = crc32c::crc32c(&value);
-        Self { id, value, checksum }
+        Self { id, value, meta: KeyMeta::default(), checksum }
+    }
+
+    /// The same record with this metadata.
+    #[must_use]
+    pub fn with_meta(self, meta: KeyMeta) -> Self {
+        Self { meta, ..self }
+    }
+
+    /// The record with its key.
+    #[must_use]
+    pub fn into_item(self, key: Bytes) -> KeyValue {
+        self.meta.item(key, self.value, self.id.version)
     }
 
     /// CRC32C of the value when the record was created. Cached, because read samples carry it.

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_protocol::client::WriteRequest;
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite};
+use quorumkv_protocol::command::CommandRequest;
+use quorumkv_protocol::entry::Entry;
+use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::ChangeRequest;
+use quorumkv_protocol::mutation::{MAX_EFFECTS, Mutation};
 use quorumkv_protocol::peer::{Digest, PeerEnvelope};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
@@ -15,7 +17,7 @@ use crate::time::Timestamp;
 
 /// An event for the replica.
 #[derive(Clone, Debug)]
-pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
+pub enum Input<P = Mutation, R = CommandRequest> {
     /// A timer tick, sent every few milliseconds.
     Tick,
     /// A peer sent a message.
@@ -27,6 +29,13 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
     },
     /// The link to a peer is open: requests reach it.
     PeerUp(NodeId),
+    /// The handshake with a peer has agreed on a protocol version. It precedes [`PeerUp`](Self::PeerUp).
+    PeerProtocol {
+        /// The peer.
+        node: NodeId,
+        /// The version.
+        protocol: u16,
+    },
     /// The link to a peer broke, so messages that were sent over it may be lost.
     PeerDown(NodeId),
     /// A peer is alive but its messages are delayed: a keepalive or a part of a large message arrived from
@@ -59,6 +68,15 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
         /// The request.
         request: R,
         /// The client's deadline.
+        deadline: Timestamp,
+    },
+    /// A client renews or lists leases. Answered with [`Reply::Lease`](crate::Reply::Lease).
+    Lease {
+        /// Identifies the request.
+        token: Token,
+        /// The [valid](LeaseQuery::validate) query.
+        query: LeaseQuery,
+        /// When the client stops waiting.
         deadline: Timestamp,
     },
     /// A client wants to change the cluster's members. Answered with
@@ -134,7 +152,7 @@ pub enum Input<P = EvaluatedWrite, R = WriteRequest> {
 
 /// A node's log as recovered at startup. All of it is durable.
 #[derive(Clone, Debug)]
-pub struct Recovered<P = EvaluatedWrite> {
+pub struct Recovered<P = Mutation> {
     /// The highest epoch promised.
     pub promise: Epoch,
     /// The entry before the first that the log holds.
@@ -224,6 +242,13 @@ pub struct Settings {
     pub compare_bytes: u32,
     /// The maximum lag, in versions, at which a learner can be promoted.
     pub catch_up: u64,
+    /// How often the leader logs the remaining time of leases that are not being renewed. A takeover extends such
+    /// a lease by at most about this long.
+    pub lease_checkpoint: Duration,
+    /// The maximum number of a lease's keys that one entry deletes.
+    pub lease_keys_per_entry: usize,
+    /// How often the leader considers compacting the history.
+    pub compaction_check: Duration,
 }
 
 impl Default for Settings {
@@ -248,6 +273,9 @@ impl Default for Settings {
             compare: Duration::from_secs(2),
             compare_bytes: 4 << 20,
             catch_up: 1024,
+            lease_checkpoint: Duration::from_secs(60),
+            lease_keys_per_entry: MAX_EFFECTS,
+            compaction_check: Duration::from_secs(1),
         }
     }
 }

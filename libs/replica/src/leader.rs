@@ -31,7 +31,7 @@ pub(crate) struct Leader {
     /// All other members, and those that are being removed.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     heartbeat_due: Timestamp,
-    rounds: Rounds,
+    pub(crate) rounds: Rounds,
     warned: Timestamp,
     /// The end of the last pause that excuses a stall of the log.
     resumed: Timestamp,
@@ -93,8 +93,7 @@ impl<M: Machine> Core<M> {
     pub(crate) fn expire_queued(&mut self, is_established: bool) {
         let code = if is_established { ErrorCode::Overloaded } else { ErrorCode::NoQuorum };
         for (token, ..) in self.queued.extract_if(.., |&mut (_, _, deadline)| deadline <= self.now) {
-            let failed = Reply::Failed { code, differing: None, evidence: None };
-            self.out.answer(token, failed);
+            self.out.answer(token, Reply::failed(code));
         }
     }
 
@@ -207,9 +206,13 @@ impl Leader {
         if request.value_bytes().is_some() && self.is_disk_full(core) {
             return core.refuse(token, ErrorCode::DiskFull);
         }
+        let members = core.members_below(request.protocol());
+        if !members.is_empty() {
+            return core.out.answer(token, Reply::NotUpgraded { members });
+        }
         let (asked, bytes) = (request.id(), value_bytes(&request));
         let is_large = core.is_large(bytes);
-        let Ok(payload) = core.machine.evaluate(request, &core.log) else {
+        let Ok(payload) = core.machine.evaluate(request, &core.log, core.now, &core.settings) else {
             return core.cannot_evaluate(token);
         };
         let entry = core.next_entry(payload);
@@ -236,10 +239,15 @@ impl Leader {
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>) -> bool {
         self.advance_commit(core);
         self.admit(core);
+        self.drive_machine(core);
         let is_reconfigured = self.drive_replacements(core);
         self.comparison.finish_round(core, self.epoch, self.progress.keys().copied());
-        let peers: Vec<NodeId> =
-            self.progress.keys().copied().filter(|node| core.links.contains(node)).collect();
+        let peers: Vec<NodeId> = self
+            .progress
+            .keys()
+            .copied()
+            .filter(|&node| core.links.contains(&node) && !core.is_outdated(node))
+            .collect();
         for peer in peers {
             self.replicate(core, peer);
         }
@@ -362,7 +370,7 @@ impl Leader {
         self.check_own_health(core);
     }
 
-    fn send_heartbeats<M: Machine>(&mut self, core: &mut Core<M>) {
+    pub(crate) fn send_heartbeats<M: Machine>(&mut self, core: &mut Core<M>) {
         let heartbeat = Heartbeat {
             epoch: self.epoch,
             committed: core.committed,

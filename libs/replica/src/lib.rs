@@ -34,6 +34,7 @@ mod kv;
 mod leader;
 mod log;
 mod machine;
+mod machine_turn;
 mod membership;
 mod outbox;
 mod progress;
@@ -47,6 +48,7 @@ mod samples;
 mod sync_times;
 mod target_members;
 mod time;
+mod upgrade;
 mod waiting;
 #[cfg(feature = "mutants")]
 mod wrong;
@@ -56,9 +58,12 @@ pub use effects::{
     Record, Reply, StepDownReason, Task, Token,
 };
 pub use input::{Election, Input, Recovered, Settings};
-pub use kv::{Keyed, StateView};
+pub use kv::{
+    EvaluationError, KeyView, Keyed, ResponseBudget, StateView, Visitor, query, read_range, replay_gets,
+    scan_layered,
+};
 pub use log::{Log, footprint};
-pub use machine::{Machine, Request, Unreadable};
+pub use machine::{LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
 pub use replica::{Load, Membership, PeerProgress, Replica, Status};
 pub use target_members::TargetMembers;
 pub use time::Timestamp;

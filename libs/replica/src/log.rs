@@ -6,7 +6,8 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite, Payload};
+use quorumkv_protocol::entry::{Entry, Payload};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 
 use crate::effects::PersistId;
@@ -17,7 +18,7 @@ const ENTRY_OVERHEAD: usize = 200;
 
 /// The log, as a sequence of ids from `base` to `last`, with the newest entries themselves.
 #[derive(Debug)]
-pub struct Log<P = EvaluatedWrite> {
+pub struct Log<P = Mutation> {
     /// The entry before the first.
     base: EntryId,
     /// Each epoch after `base` with the first version that it wrote, in order.

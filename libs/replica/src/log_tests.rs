@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::entry::Body;
+use quorumkv_protocol::mutation::{Body, Entry};
 
 use super::*;
 

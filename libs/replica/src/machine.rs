@@ -4,12 +4,16 @@ use std::convert::Infallible;
 use std::fmt;
 
 use quorumkv_protocol::entry::{Entry, Payload};
+use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::KeyAnswer;
 use quorumkv_protocol::{RequestId, Version};
 
+use crate::effects::{Reply, Token};
+use crate::input::Settings;
 use crate::log::Log;
 use crate::requests::RequestStatus;
+use crate::time::Timestamp;
 
 /// The machine's state is damaged, so that it cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,12 +36,51 @@ pub trait Machine {
     /// node has not learned it.
     fn configuration(&self) -> Configuration;
 
-    /// Evaluates a request after everything in the log, committed or not.
+    /// Evaluates a request after everything in the log, committed or not. The result becomes the next entry.
     ///
     /// # Errors
     /// [`Unreadable`].
-    fn evaluate(&self, request: Self::Request, log: &Log<Self::Payload>)
-    -> Result<Self::Payload, Unreadable>;
+    fn evaluate(
+        &mut self,
+        request: Self::Request,
+        log: &Log<Self::Payload>,
+        now: Timestamp,
+        settings: &Settings,
+    ) -> Result<Self::Payload, Unreadable>;
+
+    /// The protocol version that a node needs to read the log and the state; zero for any.
+    fn protocol(&self) -> u16 {
+        0
+    }
+
+    /// Time has passed, in any role.
+    fn tick(&mut self, _now: Timestamp) {}
+
+    /// Queues a client's request about leases for [`lead`](Self::lead). This node leads an established epoch.
+    ///
+    /// # Errors
+    /// The request, if the machine has no leases.
+    fn on_lease_request(&mut self, request: LeaseRequest) -> Result<(), LeaseRequest> {
+        Err(request)
+    }
+
+    /// Does the work of a leader that no write causes. Returns the next entry, if one is due; it is then called
+    /// again. This node leads an established epoch.
+    ///
+    /// # Errors
+    /// [`Unreadable`].
+    fn lead(
+        &mut self,
+        _log: &Log<Self::Payload>,
+        _turn: &mut LeaderTurn,
+    ) -> Result<Option<Self::Payload>, Unreadable> {
+        Ok(None)
+    }
+
+    /// This node no longer leads. Returns the lease requests that stay unanswered.
+    fn stepped_down(&mut self) -> Vec<Token> {
+        Vec::new()
+    }
 
     /// The state holds everything up to `applied`, and the log nothing after it.
     fn reset(&mut self, _applied: Version) {}
@@ -75,6 +118,38 @@ pub trait Machine {
     }
 }
 
+/// What a leader knows when its machine [leads](Machine::lead), and what the machine asks of it.
+#[derive(Debug)]
+pub struct LeaderTurn<'a> {
+    /// The time.
+    pub now: Timestamp,
+    /// The latest time at which no later epoch can have been established.
+    pub confirmed: Timestamp,
+    /// The last committed version.
+    pub committed: Version,
+    /// Whether the log takes more entries that can wait, such as expiries.
+    pub has_capacity: bool,
+    /// Whether the disk of a voter is nearly full.
+    pub is_disk_full: bool,
+    /// The settings of the replica.
+    pub settings: &'a Settings,
+    /// Receives the answers to clients.
+    pub replies: &'a mut Vec<(Token, Reply)>,
+    /// Set by the machine: a time that should be confirmed without waiting for the next heartbeat.
+    pub unconfirmed: Option<Timestamp>,
+}
+
+/// A client's request to renew or list leases.
+#[derive(Clone, Debug)]
+pub struct LeaseRequest {
+    /// Identifies the request.
+    pub token: Token,
+    /// The [valid](LeaseQuery::validate) query.
+    pub query: LeaseQuery,
+    /// When the client stops waiting.
+    pub deadline: Timestamp,
+}
+
 /// A client's request for a change, before the leader has evaluated it.
 pub trait Request: Clone + fmt::Debug {
     /// Its identity: a retry carries the same.
@@ -82,6 +157,11 @@ pub trait Request: Clone + fmt::Debug {
 
     /// A version that the client knew to be committed before it sent this for the first time.
     fn since(&self) -> Version;
+
+    /// The protocol version that a node needs to read its entry; zero for any.
+    fn protocol(&self) -> u16 {
+        0
+    }
 
     /// The size of its value; `None` if it has none.
     fn value_bytes(&self) -> Option<usize>;

@@ -21,7 +21,7 @@ use crate::failure_detector::FailureDetector;
 use crate::follower::Follower;
 use crate::input::{Election, Input, Recovered, Settings};
 use crate::leader::Leader;
-use crate::machine::Machine;
+use crate::machine::{LeaseRequest, Machine};
 use crate::pull::Puller;
 use crate::reads::Reader;
 use crate::samples::Samples;
@@ -92,6 +92,7 @@ impl<M: Machine> Replica<M> {
                     candidate.on_peer_up(node);
                 }
             }
+            Input::PeerProtocol { node, protocol } => self.core.set_peer_protocol(node, protocol),
             Input::PeerDown(node) => self.peer_down(node),
             Input::PeerHeard(node) => self.peer_heard(node),
             Input::PeerRefused(node) => {
@@ -107,6 +108,9 @@ impl<M: Machine> Replica<M> {
             Input::OnlyCopies => self.core.restored_from_copies = true,
             Input::DiskFull(full) => self.core.disk_full = full,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
+            Input::Lease { token, query, deadline } => {
+                self.lease_request(LeaseRequest { token, query, deadline });
+            }
             Input::Change { token, request, dry_run, deadline } => {
                 self.change(token, &request, dry_run, deadline);
             }
@@ -265,6 +269,7 @@ impl<M: Machine> Replica<M> {
             Role::Candidate(candidate) => candidate.tick(&mut self.core),
             Role::Leader(leader) => leader.tick(&mut self.core),
         }
+        self.core.machine.tick(self.core.now);
         self.tick_membership();
         self.detector.tick(self.core.now);
         self.check_leader();
@@ -323,6 +328,22 @@ impl<M: Machine> Replica<M> {
                 leader.on_write(&mut self.core, token, request, deadline);
             }
             Role::Candidate(_) | Role::Leader(_) => self.core.queue(token, request, deadline),
+        }
+    }
+
+    /// Handles a client's request to renew or list leases.
+    fn lease_request(&mut self, request: LeaseRequest) {
+        let token = request.token;
+        match &self.role {
+            _ if self.core.removed.is_some() => self.core.refuse(token, ErrorCode::NotMember),
+            Role::Leader(leader) if leader.is_established() => {
+                if self.core.machine.on_lease_request(request).is_err() {
+                    self.core.refuse(token, ErrorCode::UnsupportedVersion);
+                }
+            }
+            Role::Follower | Role::Candidate(_) | Role::Leader(_) => {
+                self.core.out.answer(token, Reply::NotLeader { leader: self.follower.leader });
+            }
         }
     }
 

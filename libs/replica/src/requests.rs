@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::entry::{Answered, Entry, Outcome};
+use quorumkv_protocol::mutation::{Completion, Entry, Outcome};
 use quorumkv_protocol::{ClientId, RequestId, Version};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -168,7 +168,9 @@ impl Requests {
     /// never logs such an entry, nor one whose floor is above its own sequence number, nor one below its
     /// client's floor; the rules for them only keep the table sound.
     pub fn apply(&mut self, entry: &Entry) -> Changes {
-        let Some(Answered { request, floor, outcome }) = entry.answered() else { return Changes::default() };
+        let Some(Completion { request, floor, outcome }) = entry.completion() else {
+            return Changes::default();
+        };
         let RequestId { client: id, sequence } = request;
         let mut changes = Changes::default();
 

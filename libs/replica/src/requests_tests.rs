@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use quorumkv_protocol::entry::{Body, Effects, EvaluatedWrite};
+use quorumkv_protocol::mutation::{Body, Effects, Mutation};
 use quorumkv_protocol::{EntryId, Epoch, NodeId};
 
 use super::*;
@@ -12,7 +12,7 @@ fn request(client: u64, sequence: u64) -> RequestId {
 
 fn entry(version: u64, request: RequestId, floor: u64) -> Entry {
     let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version));
-    let write = EvaluatedWrite { request, floor, effects: Effects::new(), outcome: Outcome::Applied };
+    let write = Mutation::of_request(request, floor, Effects::new(), Outcome::Applied);
     Entry { id, body: Body::Write(write).into() }
 }
 

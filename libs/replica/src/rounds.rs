@@ -21,6 +21,11 @@ impl Rounds {
         self.0.push_back((first, now));
     }
 
+    /// When the last round was sent.
+    pub(crate) fn last_sent(&self) -> Timestamp {
+        self.0.back().map_or(Timestamp::ZERO, |&(_, sent)| sent)
+    }
+
     /// When the heartbeat with this correlation was sent.
     pub(crate) fn sent(&self, correlation: u64) -> Option<Timestamp> {
         let after = self.0.partition_point(|&(first, _)| first <= correlation);

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::entry::{Entry, Outcome, Payload};
+use quorumkv_protocol::entry::{Entry, Payload};
+use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{EntryId, ErrorCode, RequestId, Version};
 
 use crate::effects::{Reply, Token};
@@ -97,12 +98,11 @@ impl Waiting {
     }
 }
 
-pub(crate) const SUPERSEDED: Reply =
-    Reply::Failed { code: ErrorCode::Superseded, differing: None, evidence: None };
-const UNKNOWN: Reply = Reply::Failed { code: ErrorCode::OutcomeUnknown, differing: None, evidence: None };
+pub(crate) const SUPERSEDED: Reply = Reply::failed(ErrorCode::Superseded);
+const UNKNOWN: Reply = Reply::failed(ErrorCode::OutcomeUnknown);
 
 /// The answer to the client whose request became this entry.
 pub(crate) fn written<P: Payload>(entry: &Entry<P>) -> Reply {
-    let outcome = entry.answered().map_or(Outcome::Applied, |answered| answered.outcome);
+    let outcome = entry.completion().map_or(Outcome::Applied, |completion| completion.outcome);
     Reply::Written { outcome, version: entry.id.version }
 }

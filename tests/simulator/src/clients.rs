@@ -204,7 +204,7 @@ impl World {
         let (node, kind) = (sent.node, sent.kind.clone());
         let deadline = self.time_at(node) + Duration::from_micros(left);
         let input = match kind {
-            Request::Write(request) => Input::Write { token, request, deadline },
+            Request::Write(request) => Input::Write { token, request: request.into(), deadline },
             Request::Read(key) => Input::Read { token, key, evidence: token.0.is_multiple_of(2), deadline },
             Request::Scan => Input::Barrier { token, deadline },
         };
@@ -266,10 +266,15 @@ impl World {
                     write.request
                 );
                 self.summary.mismatches +=
-                    u64::from(matches!(outcome, quorumkv_protocol::entry::Outcome::Mismatch { .. }));
+                    u64::from(matches!(outcome, quorumkv_protocol::mutation::Outcome::Mismatch { .. }));
                 history.ends(token, Response::Written { request: write.request, outcome, version });
                 if let Some(at) = sent.operation {
-                    self.clients.operations.written(at, self.now, outcome, version.get());
+                    self.clients.operations.written(
+                        at,
+                        self.now,
+                        outcome.plain().expect("a plain write"),
+                        version.get(),
+                    );
                 }
                 version
             }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use quorumkv_protocol::entry::Entry;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::LogRecord;
 use quorumkv_wal as wal;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Input, Outgoing};
 
@@ -71,7 +72,13 @@ impl World {
         }
     }
 
-    pub(crate) fn arrive(&mut self, pair: Pair, id: ConnectionId, way: Way, mut envelope: PeerEnvelope) {
+    pub(crate) fn arrive(
+        &mut self,
+        pair: Pair,
+        id: ConnectionId,
+        way: Way,
+        mut envelope: PeerEnvelope<Mutation>,
+    ) {
         if !self.network.delivers(pair, id, way, self.now) {
             return;
         }

@@ -184,7 +184,11 @@ impl World {
             }
             Reply::Refused(_) => self.summary.refusals += 1,
             Reply::NotLeader { .. } | Reply::Failed { .. } => {}
-            Reply::Read { .. } | Reply::Ready | Reply::Permitted => {
+            Reply::Read { .. }
+            | Reply::Ready
+            | Reply::Permitted
+            | Reply::Lease(_)
+            | Reply::NotUpgraded { .. } => {
                 panic!("{token:?} was answered with something else: {reply:?}")
             }
         }

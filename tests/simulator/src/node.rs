@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{

@@ -7,6 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::ChangeRequest;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Election, Input, LogRead, PersistId, Timestamp, Token};
 
@@ -51,7 +52,7 @@ pub(crate) enum Event {
         pair: Pair,
         id: ConnectionId,
         way: Way,
-        envelope: PeerEnvelope,
+        envelope: PeerEnvelope<Mutation>,
     },
     /// The initiator of a connection notices that it is broken.
     Break(Pair, ConnectionId),

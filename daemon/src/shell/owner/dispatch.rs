@@ -25,6 +25,7 @@ impl Owner {
             // The event may come from a link that was closed since.
             Event::Peer(PeerEvent::Up(node)) if !self.links.contains(node) => return,
             Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
+            Event::Peer(PeerEvent::Protocol { node, protocol }) => Input::PeerProtocol { node, protocol },
             Event::Peer(PeerEvent::Heard(node)) => Input::PeerHeard(node),
             Event::KnownMembers(members) => {
                 self.known_members = members;
@@ -66,7 +67,7 @@ impl Owner {
         match request {
             LeaderRequest::Write(request) => {
                 let token = self.pending.add_write(reply, retried);
-                self.step_replica(Input::Write { token, request, deadline });
+                self.step_replica(Input::Write { token, request: request.into(), deadline });
             }
             LeaderRequest::Change { request, dry_run } => {
                 let token = self.pending.add_write(reply, retried);

@@ -16,8 +16,8 @@ use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
     Readable, Snapshot,
 };
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::{RequestStatus, Requests};
 

@@ -76,10 +76,10 @@ fn when_results_went_into_the_database_makes_no_difference() {
     let dir = tempdir().expect("a directory");
     let entry = |version, floor| {
         let request = RequestId { client: ClientId::new(1), sequence: version };
-        let (effects, outcome) = (quorumkv_protocol::entry::Effects::new(), Outcome::Applied);
+        let (effects, outcome) = (quorumkv_protocol::mutation::Effects::new(), Outcome::Applied);
         Entry {
             id: id_at(version),
-            body: Body::Write(EvaluatedWrite { request, floor, effects, outcome }).into(),
+            body: Body::Write(Mutation::of_request(request, floor, effects, outcome)).into(),
         }
     };
     // The second result stays, and meanwhile its client has finished with the first.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
-use quorumkv_protocol::entry::Outcome;
+use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::requests::Row;
 

@@ -19,8 +19,9 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorumkv_protocol::entry::{Asked, Body, Effect, Entry, EvaluatedWrite, Outcome, Reconfiguration};
+use quorumkv_protocol::entry::{Asked, Reconfiguration};
 use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
 use quorumkv_replica::requests::Requests;
 
@@ -71,12 +72,12 @@ fn write_entry(version: u64, effects: Vec<Effect>, outcome: Outcome) -> Entry {
     let floor = request.sequence.saturating_sub(version % 3);
     Entry {
         id: id_at(version),
-        body: Body::Write(EvaluatedWrite { request, floor, effects, outcome }).into(),
+        body: Body::Write(Mutation::of_request(request, floor, effects, outcome)).into(),
     }
 }
 
 fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Effect {
-    Effect::Put { key: key.into(), value: value.into() }
+    Effect::put(key.into(), value.into())
 }
 
 fn delete(key: impl Into<Bytes>) -> Effect {
@@ -144,7 +145,7 @@ impl Model {
             let Body::Write(write) = &*entry.body else { continue };
             for effect in write.effects.clone() {
                 match effect {
-                    Effect::Put { key, value } => {
+                    Effect::Put { key, value, .. } => {
                         model.records.insert(key, Record::new(entry.id, value));
                     }
                     Effect::Delete { key } => {

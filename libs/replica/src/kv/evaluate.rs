@@ -1,46 +1,236 @@
-//! Evaluates a client's write into effects, once, on the leader.
+//! Evaluates a command once, at the leader, into the effects that every replica applies.
+//!
+//! Whatever depends on the state is logged, including a failed test or an unknown lease. The evaluation has seen
+//! entries that may never commit, so its result is true only once it is committed itself.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::Version;
 use quorumkv_protocol::client::Write;
-use quorumkv_protocol::entry::{Effect, Effects, Outcome};
-use smallvec::smallvec;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::{Lease, LeasePhase};
+use quorumkv_protocol::mutation::{
+    Completion, Control, Effect, Effects, KeyMeta, MAX_EFFECTS, Mutation, Outcome,
+};
+use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::transaction::{Path, Step, Transaction};
+use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
 
-use super::{Keyed, StateView};
-use crate::log::Log;
-use crate::machine::Unreadable;
+use super::newest::NewestState;
+use super::state::StateView;
+use super::transaction::{EvaluationError, choose_path};
+use super::view::KeyView;
+use crate::machine::{Request, Unreadable};
 
-impl<S: StateView> Keyed<S> {
-    /// The effects and the outcome of the write, against the newest state including entries that are not
-    /// committed yet.
-    pub(super) fn outcome(&self, write: Write, log: &Log) -> Result<(Effects, Outcome), Unreadable> {
-        Ok(match write {
-            Write::Put { key, value } => (smallvec![Effect::Put { key, value }], Outcome::Applied),
-            Write::Delete { key } => {
-                if self.newest_version(&key, log)? == Version::ZERO {
-                    (Effects::new(), Outcome::NotFound)
-                } else {
-                    (smallvec![Effect::Delete { key }], Outcome::Applied)
+/// Overlapping deletes walk a key more than once. This bounds the keys that one transaction walks for them.
+const MAX_WALKED_KEYS: usize = 4 * MAX_EFFECTS;
+
+type Evaluated<T> = Result<T, EvaluationError<Unreadable>>;
+
+impl From<Unreadable> for EvaluationError<Unreadable> {
+    fn from(error: Unreadable) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
+/// The bounds on commands that depend on the leader rather than on the state.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseBounds {
+    /// The number of live leases.
+    pub(super) count: usize,
+    /// The maximum number of a lease's keys that one entry deletes.
+    pub(super) keys_per_entry: usize,
+}
+
+/// The entry for a [valid](Command::validate) command.
+pub(super) fn evaluate<S: StateView>(
+    request: CommandRequest,
+    state: &NewestState<S>,
+    leases: LeaseBounds,
+) -> Result<Mutation, Unreadable> {
+    let before = state.settings();
+    // The first entry that older releases cannot read says so in the state, for all later leaders.
+    let upgraded = ClusterSettings { protocol: before.protocol.max(request.protocol()), ..before };
+    let mut evaluation = Evaluation { state, settings: upgraded, mutation: Mutation::default() };
+    let CommandRequest { request, floor, command, .. } = request;
+    let (mut mutation, settings, outcome) = match evaluation.command(command, leases) {
+        Ok(outcome) => (evaluation.mutation, evaluation.settings, outcome),
+        Err(EvaluationError::Rejected(reason)) => (Mutation::default(), upgraded, Outcome::Rejected(reason)),
+        Err(EvaluationError::Unreadable(error)) => return Err(error),
+    };
+    if settings != before {
+        mutation.controls.push(Control::Settings(settings));
+    }
+    mutation.completion = Some(Completion { request, floor: floor.min(request.sequence), outcome });
+    Ok(mutation)
+}
+
+/// The entry that ends a lease and deletes its keys, in their order. If they do not fit, it deletes some and marks
+/// the lease as ending.
+pub(super) fn end_lease<S: StateView>(
+    lease: Lease,
+    state: &NewestState<S>,
+    keys_per_entry: usize,
+) -> Result<Mutation, Unreadable> {
+    let attached = state.attached(lease.id, keys_per_entry)?;
+    let control = if mutant!(EndingLeaseForgotten => true, else attached.is_complete) {
+        Control::RemoveLease(lease.id)
+    } else {
+        Control::PutLease(Lease { phase: LeasePhase::Ending, ..lease })
+    };
+    let effects = attached.keys.into_iter().map(|key| Effect::Delete { key }).collect();
+    Ok(Mutation { completion: None, effects, controls: vec![control] })
+}
+
+/// One command's changes so far. They are discarded if it is rejected.
+struct Evaluation<'a, S> {
+    state: &'a NewestState<'a, S>,
+    settings: ClusterSettings,
+    mutation: Mutation,
+}
+
+impl<S: StateView> Evaluation<'_, S> {
+    fn command(&mut self, command: Command, leases: LeaseBounds) -> Evaluated<Outcome> {
+        let mut path = Path::default();
+        match command {
+            Command::Write(write) => return self.write(write),
+            Command::Transaction(transaction) => path = self.transaction(&transaction)?,
+            Command::Grant { lease, .. } if self.state.lease(lease).is_some() => {
+                return Err(Rejection::LeaseExists(lease).into());
+            }
+            Command::Grant { lease: id, ttl_ms } => {
+                Limit::Leases.check(leases.count + 1)?;
+                self.mutation.controls.push(Control::PutLease(Lease {
+                    id,
+                    ttl_ms,
+                    phase: LeasePhase::Fresh,
+                }));
+            }
+            Command::Revoke { lease } => {
+                let lease = self.state.live_lease(lease).ok_or(Rejection::LeaseNotFound(lease))?;
+                self.mutation = end_lease(lease, self.state, leases.keys_per_entry)?;
+            }
+            Command::SetHistory(history) => {
+                if history.is_some() != self.has_history() {
+                    self.settings.compacted = self.state.next_version();
                 }
+                self.settings.history = history;
+            }
+            Command::Compact { version } => self.compact(version)?,
+            _ => return Err(Rejection::MalformedTransaction.into()),
+        }
+        let deleted = self.mutation.effects.iter().filter(|effect| effect.value().is_none()).count();
+        Ok(Outcome::Executed { path, deleted: u32::try_from(deleted).expect("effects are limited") })
+    }
+
+    fn write(&mut self, write: Write) -> Evaluated<Outcome> {
+        match write {
+            Write::Put { key, value } => self.put(key, value, None)?,
+            Write::Delete { key } => {
+                if self.version(&key)? == Version::ZERO {
+                    return Ok(Outcome::NotFound);
+                }
+                self.push(Effect::Delete { key })?;
             }
             Write::CompareAndSet { key, expected, value } => {
-                let actual = self.newest_version(&key, log)?;
-                if mutant!(SetsWithoutComparing => true, else actual == expected) {
-                    (smallvec![Effect::Put { key, value }], Outcome::Applied)
-                } else {
-                    (Effects::new(), Outcome::Mismatch { actual })
+                let actual = self.version(&key)?;
+                if mutant!(SetsWithoutComparing => false, else actual != expected) {
+                    return Ok(Outcome::Mismatch { actual });
                 }
+                self.put(key, value, None)?;
             }
-        })
+        }
+        Ok(Outcome::Applied)
     }
 
-    /// The version of the key in the newest state; zero if it is absent.
-    fn newest_version(&self, key: &[u8], log: &Log) -> Result<Version, Unreadable> {
-        let touched = mutant!(EvaluatesAppliedOnly => None, else self.overlay.touched(key, log.last(), log));
-        Ok(match touched {
-            Some((id, effect)) if effect.value().is_some() => id.version,
-            Some(_) => Version::ZERO,
-            None => self.state.get(key)?.map_or(Version::ZERO, |record| record.id.version),
-        })
+    fn transaction(&mut self, transaction: &Transaction) -> Evaluated<Path> {
+        // The gets are replayed from the history. Any branch counts, so that the mistake shows at once.
+        if transaction.has_gets() && !self.has_history() {
+            return Err(Rejection::HistoryOff.into());
+        }
+        let (path, steps) = choose_path(transaction, self.state, self.has_history())?;
+        let (mut deleted, mut walked) = (BTreeSet::new(), 0);
+        for step in steps {
+            match step {
+                Step::Put { key, value, lease } => self.put(key.clone(), value.clone(), *lease)?,
+                Step::Delete { span } => {
+                    for key in self.keys_in(span, &mut walked)? {
+                        if deleted.insert(key.clone()) {
+                            self.push(Effect::Delete { key })?;
+                        }
+                    }
+                    check_size(&self.mutation.effects)?;
+                }
+                _ => {}
+            }
+        }
+        check_size(&self.mutation.effects)?;
+        Ok(path)
     }
+
+    fn compact(&mut self, version: Version) -> Result<(), Rejection> {
+        let newest = self.state.log.last();
+        if !self.has_history() {
+            Err(Rejection::HistoryOff)
+        } else if version > newest {
+            Err(Rejection::FutureVersion { newest })
+        } else if version <= self.settings.compacted {
+            Err(Rejection::Compacted { oldest: self.settings.compacted })
+        } else {
+            self.settings.compacted = version;
+            Ok(())
+        }
+    }
+
+    /// While history is off, a put does not look at the key.
+    fn put(&mut self, key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Evaluated<()> {
+        if let Some(lease) = lease
+            && self.state.live_lease(lease).is_none()
+        {
+            return Err(Rejection::LeaseNotFound(lease).into());
+        }
+        let previous = if self.has_history() { self.state.item(&key, Projection::Keys)? } else { None };
+        Ok(self.push(Effect::Put { key, value, meta: KeyMeta::after(previous.as_ref(), lease) })?)
+    }
+
+    fn push(&mut self, effect: Effect) -> Result<(), Rejection> {
+        if self.has_history() {
+            Limit::TrackedKeyBytes.check(effect.key().len())?;
+        }
+        self.mutation.effects.push(effect);
+        Ok(())
+    }
+
+    /// The keys of a span that is to be deleted. The walk ends as soon as a limit is exceeded.
+    fn keys_in(&self, span: &Span, walked: &mut usize) -> Evaluated<Vec<Bytes>> {
+        let (mut keys, mut bytes, mut within_limits) = (Vec::new(), 0, Ok(()));
+        self.state.scan(span, Order::Ascending, Projection::Keys, &mut |item| {
+            *walked += 1;
+            bytes += item.key.len();
+            keys.push(item.key);
+            let count = if *walked > MAX_WALKED_KEYS { *walked } else { keys.len() };
+            within_limits = Limit::ChangedKeys.check(count).and(Limit::TransactionBytes.check(bytes));
+            if within_limits.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        within_limits?;
+        Ok(keys)
+    }
+
+    /// The version of the key; zero if it is absent.
+    fn version(&self, key: &Bytes) -> Result<Version, Unreadable> {
+        Ok(self.state.item(key, Projection::Keys)?.map_or(Version::ZERO, |item| item.version))
+    }
+
+    const fn has_history(&self) -> bool {
+        self.settings.history.is_some()
+    }
+}
+
+fn check_size(effects: &Effects) -> Result<(), Rejection> {
+    Limit::ChangedKeys.check(effects.len())?;
+    let bytes = |effect: &Effect| effect.key().len() + effect.value().map_or(0, Bytes::len);
+    Limit::TransactionBytes.check(effects.iter().map(bytes).sum())
 }

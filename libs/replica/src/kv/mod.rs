@@ -1,57 +1,162 @@
-//! The key-value state machine of kvd.
+//! The machine of kvd: keys and their values, transactions, leases, and the compaction of history.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `state`, `view` | what the shell's applied state has to offer |
+//! | `overlay`, `controls`, `newest` | the unapplied entries on top of that state |
+//! | `evaluate`, `transaction` | turn a command into a log entry; tests and gets |
+//! | `leases`, `timers` | a leader's renewals and expiries |
+//! | `retention` | when to compact the history |
 
+mod controls;
 mod evaluate;
+mod leases;
+mod newest;
 mod overlay;
+mod retention;
 mod state;
+mod timers;
+mod transaction;
+mod view;
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::WriteRequest;
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite};
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::{Control, Entry, Mutation};
 use quorumkv_protocol::peer::KeyAnswer;
+use quorumkv_protocol::transaction::Step;
 use quorumkv_protocol::{RequestId, Version};
 
 pub use state::StateView;
+pub use transaction::{EvaluationError, query, replay_gets};
+pub use view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
 
+use crate::effects::Token;
+use crate::input::Settings;
 use crate::log::Log;
-use crate::machine::{Machine, Request, Unreadable};
+use crate::machine::{LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
 use crate::requests::RequestStatus;
+use crate::time::Timestamp;
+use evaluate::LeaseBounds;
+use leases::Lessor;
+use newest::NewestState;
 use overlay::Overlay;
+use retention::Compactor;
 
 /// Keys and their values: the state that the shell keeps, and what the log has changed since.
 #[derive(Debug)]
 pub struct Keyed<S> {
     state: S,
     overlay: Overlay,
+    /// Set while this node leads an established epoch.
+    lessor: Option<Lessor>,
+    /// Lease requests since the last flush.
+    lease_requests: VecDeque<LeaseRequest>,
+    compactor: Compactor,
 }
 
 impl<S: StateView> Keyed<S> {
     /// The replica's view of this state.
     pub fn new(state: S) -> Self {
-        Self { state, overlay: Overlay::new(Version::ZERO) }
+        let (overlay, compactor) = (Overlay::new(Version::ZERO), Compactor::default());
+        Self { state, overlay, lessor: None, lease_requests: VecDeque::new(), compactor }
+    }
+
+    /// The settings after the last entry of the log.
+    fn settings(&self) -> ClusterSettings {
+        self.overlay.controls().settings().unwrap_or_else(|| self.state.settings())
+    }
+
+    fn next_compaction(&mut self, turn: &LeaderTurn) -> Option<Mutation> {
+        let settings = self.settings();
+        let history = (settings.history?, settings.compacted);
+        let compacted = self.compactor.next_mark(&self.state, self.overlay.applied(), history, turn)?;
+        let controls = vec![Control::Settings(ClusterSettings { compacted, ..settings })];
+        Some(Mutation { controls, ..Mutation::default() })
     }
 }
 
 impl<S: StateView> Machine for Keyed<S> {
-    type Payload = EvaluatedWrite;
-    type Request = WriteRequest;
+    type Payload = Mutation;
+    type Request = CommandRequest;
 
     fn configuration(&self) -> Configuration {
         self.state.configuration()
     }
 
-    fn evaluate(&self, request: WriteRequest, log: &Log) -> Result<EvaluatedWrite, Unreadable> {
-        let WriteRequest { request, floor, write, .. } = request;
-        let (effects, outcome) = self.outcome(write, log)?;
-        Ok(EvaluatedWrite { request, floor: floor.min(request.sequence), effects, outcome })
+    fn evaluate(
+        &mut self,
+        request: CommandRequest,
+        log: &Log,
+        now: Timestamp,
+        settings: &Settings,
+    ) -> Result<Mutation, Unreadable> {
+        let state = NewestState { state: &self.state, overlay: &self.overlay, log };
+        let count = self.lessor.as_ref().map_or(0, Lessor::count);
+        let leases = LeaseBounds { count, keys_per_entry: settings.lease_keys_per_entry };
+        let mutation = evaluate::evaluate(request, &state, leases)?;
+        if let Some(lessor) = &mut self.lessor {
+            lessor.logged(&mutation, state.next_version(), now);
+        }
+        Ok(mutation)
+    }
+
+    fn protocol(&self) -> u16 {
+        self.settings().protocol
+    }
+
+    fn tick(&mut self, now: Timestamp) {
+        if let ClusterSettings { history: Some(retention), compacted, .. } = self.settings() {
+            self.compactor.sample(now, self.overlay.applied(), retention, compacted);
+        }
+    }
+
+    fn on_lease_request(&mut self, request: LeaseRequest) -> Result<(), LeaseRequest> {
+        self.lease_requests.push_back(request);
+        Ok(())
+    }
+
+    fn lead(&mut self, log: &Log, turn: &mut LeaderTurn) -> Result<Option<Mutation>, Unreadable> {
+        let state = NewestState { state: &self.state, overlay: &self.overlay, log };
+        let lessor = self.lessor.get_or_insert_with(|| Lessor::new(&state, turn));
+        // Renewals come first: a lease that is due is still live until its expiry is logged.
+        let mut mutation = None;
+        while mutation.is_none()
+            && let Some(request) = self.lease_requests.pop_front()
+        {
+            mutation = lessor.on_request(request, state.next_version(), turn);
+        }
+        lessor.advance(turn);
+        turn.unconfirmed = lessor.unconfirmed(turn.confirmed);
+        if mutation.is_none() && turn.has_capacity {
+            mutation = lessor.next_entry(&state, turn)?;
+        }
+        if let Some(mutation) = &mutation {
+            lessor.logged(mutation, state.next_version(), turn.now);
+        }
+        Ok(mutation.or_else(|| self.next_compaction(turn)))
+    }
+
+    fn stepped_down(&mut self) -> Vec<Token> {
+        let unanswered = self.lessor.take().into_iter().flat_map(Lessor::into_unanswered);
+        unanswered.chain(self.lease_requests.drain(..).map(|request| request.token)).collect()
     }
 
     fn reset(&mut self, applied: Version) {
         self.overlay = Overlay::new(applied);
+        self.compactor.changed(applied);
     }
 
     fn appended(&mut self, entry: &Entry) {
         self.overlay.add(entry);
+        if !entry.key_effects().is_empty() {
+            self.compactor.changed(entry.id.version);
+        }
     }
 
     fn dropped(&mut self, entry: &Entry) {
@@ -59,7 +164,7 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 
     fn applied(&mut self, upto: Version) {
-        self.overlay.applied(upto);
+        self.overlay.mark_applied(upto);
     }
 
     fn unapplied_version(&self, request: RequestId) -> Option<Version> {
@@ -84,8 +189,7 @@ impl<S: StateView> Machine for Keyed<S> {
             Some(value) => KeyAnswer::Present {
                 id,
                 checksum: crc32c::crc32c(value),
-                // Copied, because only its length is accounted for, and the entry's value pins a larger
-                // buffer.
+                // The value is accounted by its length, and the entry's is a slice of a larger buffer.
                 value: Some(Bytes::copy_from_slice(value)),
             },
             None => KeyAnswer::Absent { deleted: Some(id) },
@@ -93,7 +197,7 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 }
 
-impl Request for WriteRequest {
+impl Request for CommandRequest {
     fn id(&self) -> RequestId {
         self.request
     }
@@ -102,11 +206,25 @@ impl Request for WriteRequest {
         self.since
     }
 
+    fn protocol(&self) -> u16 {
+        if matches!(self.command, Command::Write(_)) { 0 } else { TRANSACTIONS }
+    }
+
     fn value_bytes(&self) -> Option<usize> {
-        self.write.value().map(Bytes::len)
+        match &self.command {
+            Command::Write(write) => write.value().map(Bytes::len),
+            Command::Transaction(transaction) => {
+                let has_puts = transaction.steps.iter().any(|step| matches!(step, Step::Put { .. }));
+                has_puts.then(|| transaction.bytes())
+            }
+            Command::Grant { .. } => Some(0),
+            _ => None,
+        }
     }
 
     fn detached(self) -> Self {
-        Self::detached(self)
+        // Only a plain write shares the memory of its frame.
+        let Self { request, floor, since, command: Command::Write(write) } = self else { return self };
+        WriteRequest { request, floor, since, write }.detached().into()
     }
 }

@@ -1,13 +1,17 @@
 //! The newest state of keys and requests: what accepted entries that are not applied yet have changed.
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 
 use ahash::RandomState;
-use quorumkv_protocol::entry::{Effect, Entry};
+use bytes::Bytes;
+use quorumkv_protocol::mutation::{Effect, Entry};
+use quorumkv_protocol::range::Span;
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use smallvec::SmallVec;
 
+use super::controls::UnappliedControls;
 use crate::log::Log;
 
 /// No sweep runs below this many keys and requests.
@@ -25,20 +29,51 @@ pub(crate) struct Overlay {
     /// resist collision attacks by clients. The replica stays deterministic, because collisions are not
     /// observable.
     keys: HashMap<u64, Versions, RandomState>,
+    /// A superset of the touched keys, in order. The first range after a sweep builds it, so plain writes do not
+    /// pay for it.
+    ordered: OnceCell<BTreeSet<Bytes>>,
     requests: HashMap<RequestId, Version, RandomState>,
+    controls: UnappliedControls,
     /// Entries up to here are in the state.
     applied: Version,
     /// The number of keys or requests that triggers the next sweep.
     sweep_at: usize,
 }
 
-/// In ascending order. Few keys have more than one.
-type Versions = SmallVec<[Version; 2]>;
+/// In ascending order, each with the position of the effect in its entry. Few keys have more than one.
+type Versions = SmallVec<[(Version, usize); 2]>;
 
 impl Overlay {
     /// Nothing was accepted after `applied`.
     pub(crate) fn new(applied: Version) -> Self {
-        Self { keys: HashMap::default(), requests: HashMap::default(), applied, sweep_at: MIN_SWEEP_SIZE }
+        Self {
+            keys: HashMap::default(),
+            ordered: OnceCell::new(),
+            requests: HashMap::default(),
+            controls: UnappliedControls::default(),
+            applied,
+            sweep_at: MIN_SWEEP_SIZE,
+        }
+    }
+
+    /// The last entry that the state is known to hold.
+    pub(super) const fn applied(&self) -> Version {
+        self.applied
+    }
+
+    pub(super) const fn controls(&self) -> &UnappliedControls {
+        &self.controls
+    }
+
+    /// The keys in a span that is not empty which unapplied entries may have [touched](Self::touched), in order.
+    pub(super) fn keys_in(&self, span: &Span, log: &Log) -> impl DoubleEndedIterator<Item = &Bytes> {
+        let ordered = self.ordered.get_or_init(|| {
+            let versions = (self.applied.get() + 1..=log.last().get()).map(Version::new);
+            let entries =
+                versions.map(|version| log.entry(version).expect("unapplied entries are in memory"));
+            entries.flat_map(|entry| entry.key_effects()).map(owned_key).collect()
+        });
+        ordered.range::<[u8], _>(span.bounds())
     }
 
     /// The newest entry of `log` at or before `limit` that touched the key, and what it did to it.
@@ -49,11 +84,11 @@ impl Overlay {
         log: &'log Log,
     ) -> Option<(EntryId, &'log Effect)> {
         let versions = self.keys.get(&self.hash(key))?.iter().rev().copied();
-        let unapplied = versions.take_while(|&version| version > self.applied);
-        unapplied.skip_while(|&version| version > limit).find_map(|version| {
+        let unapplied = versions.take_while(|&(version, _)| version > self.applied);
+        unapplied.skip_while(|&(version, _)| version > limit).find_map(|(version, position)| {
             let entry = log.entry(version).expect("entries that are not applied are in memory");
-            let effect = entry.effects().iter().rev().find(|effect| effect.key() == key)?;
-            Some((entry.id, effect))
+            let effect = &entry.key_effects()[position];
+            (effect.key() == key).then_some((entry.id, effect))
         })
     }
 
@@ -65,14 +100,18 @@ impl Overlay {
     /// The entry was appended to the log.
     pub(crate) fn add(&mut self, entry: &Entry) {
         let (version, applied) = (entry.id.version, self.applied);
-        for effect in entry.effects() {
+        for (position, effect) in entry.key_effects().iter().enumerate() {
             let versions = self.keys.entry(self.hash(effect.key())).or_default();
-            if versions.first().is_some_and(|&first| first <= applied) {
-                versions.drain(..versions.partition_point(|&version| version <= applied));
+            if versions.first().is_some_and(|&(first, _)| first <= applied) {
+                versions.drain(..versions.partition_point(|&(version, _)| version <= applied));
             }
-            versions.push(version);
+            versions.push((version, position));
         }
-        if let Some(answered) = entry.answered() {
+        if let Some(ordered) = self.ordered.get_mut() {
+            ordered.extend(entry.key_effects().iter().map(owned_key));
+        }
+        self.controls.add(entry);
+        if let Some(answered) = entry.completion() {
             self.requests.insert(answered.request, version);
         }
         if self.keys.len().max(self.requests.len()) >= self.sweep_at {
@@ -83,7 +122,10 @@ impl Overlay {
     /// Forgets the entries that are applied.
     fn sweep(&mut self) {
         let applied = self.applied;
-        retain_sparse(&mut self.keys, |versions| versions.last().is_some_and(|&version| version > applied));
+        retain_sparse(&mut self.keys, |versions| {
+            versions.last().is_some_and(|&(version, _)| version > applied)
+        });
+        self.ordered.take();
         retain_sparse(&mut self.requests, |&version| version > applied);
         self.sweep_at = MIN_SWEEP_SIZE.max(2 * self.keys.len().max(self.requests.len()));
         self.keys.shrink_to(self.sweep_at);
@@ -91,20 +133,22 @@ impl Overlay {
     }
 
     /// The state holds all entries up to this one.
-    pub(crate) fn applied(&mut self, upto: Version) {
+    pub(crate) fn mark_applied(&mut self, upto: Version) {
         self.applied = upto;
+        self.controls.applied(upto);
     }
 
     /// The entry was dropped from the log, and all after it before.
     pub(crate) fn remove(&mut self, entry: &Entry) {
-        for effect in entry.effects() {
+        self.controls.remove(entry);
+        for effect in entry.key_effects() {
             if let Some(versions) = self.keys.get_mut(&self.hash(effect.key())) {
-                while versions.last().is_some_and(|&last| last >= entry.id.version) {
+                while versions.last().is_some_and(|&(last, _)| last >= entry.id.version) {
                     versions.pop();
                 }
             }
         }
-        if let Some(answered) = entry.answered()
+        if let Some(answered) = entry.completion()
             && self.requests.get(&answered.request) == Some(&entry.id.version)
         {
             self.requests.remove(&answered.request);
@@ -114,6 +158,11 @@ impl Overlay {
     fn hash(&self, key: &[u8]) -> u64 {
         self.keys.hasher().hash_one(key) & HASH_MASK
     }
+}
+
+/// A copy of the key, which does not retain the buffer of its entry.
+fn owned_key(effect: &Effect) -> Bytes {
+    Bytes::copy_from_slice(effect.key())
 }
 
 /// Like `retain`, for a map of which little stays. Emptying it is quicker than removing most items one by
@@ -128,9 +177,8 @@ fn retain_sparse<K: Eq + Hash, V>(map: &mut HashMap<K, V, RandomState>, stays: i
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use proptest::prelude::*;
-    use quorumkv_protocol::entry::{Body, EvaluatedWrite, Outcome};
+    use quorumkv_protocol::mutation::{Body, Mutation, Outcome};
     use quorumkv_protocol::{ClientId, Epoch, NodeId};
     use smallvec::smallvec;
 
@@ -146,8 +194,7 @@ mod tests {
     /// An entry that touches one key, on behalf of a request with the number `sequence`.
     fn entry(version: Version, key: usize, sequence: u64) -> Entry {
         let effects = smallvec![Effect::Delete { key: Bytes::from_static(KEYS[key]) }];
-        let write =
-            EvaluatedWrite { request: request(sequence), floor: 0, effects, outcome: Outcome::Applied };
+        let write = Mutation::of_request(request(sequence), 0, effects, Outcome::Applied);
         Entry { id: EntryId::new(Epoch::new(1, NodeId::new(1)), version), body: Body::Write(write).into() }
     }
 
@@ -189,7 +236,7 @@ mod tests {
                     }
                     Step::Apply(count) => {
                         applied = (applied + count).min(last);
-                        overlay.applied(Version::new(applied));
+                        overlay.mark_applied(Version::new(applied));
                     }
                     Step::Truncate(count) => {
                         let to = last.saturating_sub(count).max(applied);
@@ -200,13 +247,13 @@ mod tests {
                 let unapplied: Vec<&Arc<Entry>> = versions.filter_map(|version| log.entry(version)).collect();
                 for (key, limit) in KEYS.iter().flat_map(|key| (0..=last + 1).map(move |limit| (key, limit))) {
                     let limit = Version::new(limit);
-                    let has_touched = |entry: &&&Arc<Entry>| entry.effects()[0].key() == *key;
+                    let has_touched = |entry: &&&Arc<Entry>| entry.key_effects()[0].key() == *key;
                     let newest = unapplied.iter().filter(has_touched).rfind(|entry| entry.id.version <= limit);
                     let found = overlay.touched(key, limit, &log);
                     prop_assert_eq!(found.map(|(id, _)| id), newest.map(|entry| entry.id));
                 }
                 for request in (1..=sequence).map(request) {
-                    let is_its = |entry: &&&Arc<Entry>| entry.answered().is_some_and(|its| its.request == request);
+                    let is_its = |entry: &&&Arc<Entry>| entry.completion().is_some_and(|its| its.request == request);
                     let version = unapplied.iter().find(is_its).map(|entry| entry.id.version);
                     prop_assert_eq!(overlay.request(request), version);
                 }

@@ -1,27 +1,57 @@
-//! The replica's view of the keys, which the shell stores.
+//! The replica's view of the applied state, which the shell stores.
 
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{RequestId, Version};
+use quorumkv_protocol::{LeaseId, RequestId, Version};
 
+use super::view::KeyView;
 use crate::effects::Record;
 use crate::machine::Unreadable;
 use crate::requests::RequestStatus;
 
 /// The applied state: every committed entry up to some version, and nothing else.
 ///
-/// It may be ahead of the last [`Input::Applied`](crate::Input::Applied) report, never behind it.
-pub trait StateView {
+/// It may be ahead of the last [`Input::Applied`](crate::Input::Applied), never behind it. It may also advance
+/// during a [scan](KeyView::scan): the replica takes from it only the keys that no later entry has touched.
+///
+/// An implementation whose storage fails for a reason other than damage terminates the process.
+pub trait StateView: KeyView<Error = Unreadable> {
     /// The record of the key.
     ///
     /// # Errors
-    /// [`Unreadable`]. An implementation whose storage fails otherwise exits the process.
+    /// [`Unreadable`].
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable>;
 
-    /// The applied configuration: the newest one applied or installed with a snapshot. Before that, the
-    /// cluster's initial configuration, which is the same on all nodes, or [`Configuration::UNKNOWN`] if this
-    /// node has not learned it.
+    /// The configuration after the last applied entry; see [`Machine::configuration`](crate::Machine).
     fn configuration(&self) -> Configuration;
 
     /// The status of a request that was first sent when `since` was committed.
     fn lookup(&self, request: RequestId, since: Version) -> RequestStatus;
+
+    /// The settings. They are read for every write.
+    fn settings(&self) -> ClusterSettings;
+
+    /// The lease, if it exists.
+    fn lease(&self, id: LeaseId) -> Option<Lease>;
+
+    /// All leases, in any order. A node reads them once when it becomes leader.
+    fn leases(&self) -> Vec<Lease>;
+
+    /// Visits the keys that have this lease, in any order.
+    ///
+    /// # Errors
+    /// [`Unreadable`].
+    fn attached(
+        &self,
+        lease: LeaseId,
+        visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Unreadable>;
+
+    /// The lowest compaction mark with which the history would take at most about this many bytes. Any version
+    /// up to the present mark means that it already does.
+    fn history_start_within(&self, bytes: u64) -> Version;
 }

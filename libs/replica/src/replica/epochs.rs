@@ -105,7 +105,8 @@ impl<M: Machine> Replica<M> {
         self.puller.cancel();
         self.follower.leader = None;
         mutant!(SupersededAtStandDown => self.core.waiting.give_up(&mut self.core.out));
-        for (token, ..) in self.core.queued.drain(..) {
+        let queued = self.core.queued.drain(..).map(|(token, ..)| token);
+        for token in queued.chain(self.core.machine.stepped_down()) {
             self.core.out.answer(token, Reply::NotLeader { leader: None });
         }
         self.core.out.notice(Notice::SteppedDown { epoch, reason });

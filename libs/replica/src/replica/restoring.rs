@@ -133,7 +133,7 @@ impl<M: Machine> Replica<M> {
         if epoch < self.core.promise {
             let refused = PropagateReply::Refused { epoch, promise: self.core.promise };
             self.core.out.reply(from, correlation, refused.into());
-        } else if epoch > self.core.promise || self.puller.is_installing() {
+        } else if epoch > self.core.promise || self.puller.is_installing() || self.core.is_outdated(from) {
             // A candidate fetches only from replicas that have promised its epoch.
             self.core.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
         } else {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Write, WriteRequest};
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
+use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
 use quorumkv_replica::{
@@ -61,7 +61,7 @@ struct Node {
 /// All nodes, and the messages between them.
 pub(crate) struct Cluster {
     nodes: BTreeMap<NodeId, Node>,
-    messages: BTreeMap<(NodeId, NodeId), VecDeque<PeerEnvelope>>,
+    messages: BTreeMap<(NodeId, NodeId), VecDeque<PeerEnvelope<Mutation>>>,
     now: Timestamp,
     asked: Vec<Option<Asked>>,
     first: Configuration,
@@ -271,7 +271,7 @@ impl Cluster {
         self.input(
             id,
             match request {
-                Asked::Write(request) => Input::Write { token, request, deadline },
+                Asked::Write(request) => Input::Write { token, request: request.into(), deadline },
                 Asked::Change(request) => Input::Change { token, request, dry_run: false, deadline },
             },
         );

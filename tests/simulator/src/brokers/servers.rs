@@ -44,7 +44,13 @@ impl Machine for BrokerMachine {
         self.0.lock().expect("nobody panics").clone()
     }
 
-    fn evaluate(&self, request: Infallible, _: &Log<Change>) -> Result<Change, Unreadable> {
+    fn evaluate(
+        &mut self,
+        request: Infallible,
+        _: &Log<Change>,
+        _: Timestamp,
+        _: &quorumkv_replica::Settings,
+    ) -> Result<Change, Unreadable> {
         match request {}
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{
     AppendReply, PeerEnvelope, PeerMessage, Propagate, PropagateReply, Vote, VoteReply,
 };
@@ -13,7 +14,7 @@ pub(crate) struct Accepts(BTreeSet<(NodeId, u64)>);
 
 impl Accepts {
     /// A node with this promise is about to receive a message.
-    pub(super) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
+    pub(super) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope<Mutation>) {
         let append = match &envelope.body {
             PeerMessage::Vote(Vote::Write(append)) | PeerMessage::Propagate(Propagate::Entries(append)) => {
                 append
@@ -25,7 +26,7 @@ impl Accepts {
         }
     }
 
-    pub(super) fn sent(&mut self, id: NodeId, envelope: &PeerEnvelope) {
+    pub(super) fn sent(&mut self, id: NodeId, envelope: &PeerEnvelope<Mutation>) {
         let is_accepted = matches!(
             envelope.body,
             PeerMessage::VoteReply(VoteReply::Write(AppendReply::Accepted { .. }))

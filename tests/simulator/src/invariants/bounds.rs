@@ -1,7 +1,7 @@
 //! A replica's memory is bounded under all faults (docs/design/limits.md).
 
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::entry::Body;
+use quorumkv_protocol::mutation::Body;
 use quorumkv_replica::Settings;
 
 use crate::model::disk::Image;

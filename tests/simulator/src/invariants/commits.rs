@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumkv_protocol::entry::{Answered, Entry};
 use quorumkv_protocol::membership::{Configuration, Replacement};
+use quorumkv_protocol::mutation::{Completion, Entry};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, RequestId, Version};
 
 use crate::model::store::Store;
@@ -71,7 +71,7 @@ impl Commits {
         assert_eq!(index, self.entries.len(), "{id} commits {} and leaves a gap", entry.id);
         let last = self.entries.last().map_or(EntryId::ZERO, |last| last.id);
         assert!(entry.id.epoch >= last.epoch, "{id} commits {} after {last}", entry.id);
-        if let Some(Answered { request, .. }) = entry.answered() {
+        if let Some(Completion { request, .. }) = entry.completion() {
             let before = self.requests.insert(request, entry.id.version);
             assert_eq!(before, None, "request {request} is committed again as {}", entry.id);
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumkv_protocol::entry::Entry;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::LogRecord;
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Versioned, Write};
-use quorumkv_protocol::entry::{Body, Entry, Outcome};
+use quorumkv_protocol::mutation::{Body, Entry, Mutation, Outcome};
 use quorumkv_protocol::{RequestId, Version};
 use quorumkv_replica::Token;
 
@@ -105,7 +105,9 @@ impl History {
                         }
                         Response::Read { key, value: None } => {
                             let exists = |version: Version| match &*entry_at(log, version).body {
-                                Body::Write(write) => asked.contains_key(&write.request),
+                                Body::Write(write) => {
+                                    write.completion.is_none_or(|done| asked.contains_key(&done.request))
+                                }
                                 Body::Open | Body::Configure(_) => true,
                             };
                             absence(&timeline, key, begun[token])
@@ -134,7 +136,9 @@ impl History {
     fn check_log<'a>(&self, log: &'a [Arc<Entry>]) -> Timeline<'a> {
         let mut timeline: Timeline<'a> = BTreeMap::new();
         for entry in log {
-            let Body::Write(write) = &*entry.body else { continue };
+            let Body::Write(Mutation { completion: Some(write), effects, .. }) = &*entry.body else {
+                continue;
+            };
             let asked = &self.requests[&write.request];
             assert!(
                 asked.not_applied < asked.sends,
@@ -152,8 +156,8 @@ impl History {
                 Write::CompareAndSet { .. } => Outcome::Applied,
             };
             assert_eq!(write.outcome, outcome, "request {} came to something else", write.request);
-            assert_eq!(write.effects.len(), usize::from(outcome == Outcome::Applied), "{}", write.request);
-            for effect in &write.effects {
+            assert_eq!(effects.len(), usize::from(outcome == Outcome::Applied), "{}", write.request);
+            for effect in effects {
                 assert_eq!((effect.key(), effect.value()), (asked.write.key(), asked.write.value()));
                 timeline.entry(effect.key()).or_default().push((entry.id.version, effect.value()));
             }
@@ -165,7 +169,7 @@ impl History {
     fn check_written(&self, request: RequestId, outcome: Outcome, version: Version, log: &[Arc<Entry>]) {
         assert!(version.get() <= log.len() as u64, "{request} was acknowledged at {version}, and is lost");
         let entry = entry_at(log, version);
-        let Body::Write(write) = &*entry.body else {
+        let Body::Write(Mutation { completion: Some(write), .. }) = &*entry.body else {
             panic!("{request}, acknowledged as {entry:?}, is lost")
         };
         assert_eq!((write.request, write.outcome), (request, outcome), "what was acknowledged at {version}");

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorumkv_protocol::client::{Evidence, Versioned};
-use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::{ChangeRequest, Configuration};
+use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{LogRecord, Outgoing, Settings};
@@ -77,7 +77,7 @@ impl Invariants {
     }
 
     /// A node is about to receive a message.
-    pub(crate) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope) {
+    pub(crate) fn receiving(&mut self, id: NodeId, promise: Epoch, envelope: &PeerEnvelope<Mutation>) {
         self.accepts.receiving(id, promise, envelope);
     }
 

@@ -44,7 +44,13 @@ impl Machine for KeeperMachine {
         self.0.lock().expect("nobody panics").clone()
     }
 
-    fn evaluate(&self, request: Infallible, _: &Log<LoggedTxn>) -> Result<LoggedTxn, Unreadable> {
+    fn evaluate(
+        &mut self,
+        request: Infallible,
+        _: &Log<LoggedTxn>,
+        _: Timestamp,
+        _: &quorumkv_replica::Settings,
+    ) -> Result<LoggedTxn, Unreadable> {
         match request {}
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite, Payload};
+use quorumkv_protocol::entry::{Entry, Payload};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered};
 
 /// The result of reading a log's records from the beginning.
 #[derive(Clone, Debug)]
-pub(crate) struct Image<P = EvaluatedWrite> {
+pub(crate) struct Image<P = Mutation> {
     pub(crate) promise: Epoch,
     /// The entry before the first.
     pub(crate) base: EntryId,
@@ -26,7 +27,7 @@ struct Batch<P> {
 
 /// The log of one node.
 #[derive(Debug)]
-pub(crate) struct Disk<P = EvaluatedWrite> {
+pub(crate) struct Disk<P = Mutation> {
     /// The log that survives a crash.
     pub(crate) synced: Image<P>,
     /// The log that a reader sees.

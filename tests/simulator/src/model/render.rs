@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Evidence, Rule, Write};
-use quorumkv_protocol::entry::{Body, Effect, Entry, Outcome};
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::{Change, Configuration, MAX_MEMBERS, Member, Refusal, Replacement};
+use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, KeyAnswer, PeerMessage, Propagate, PropagateReply, SnapshotPosition,
     Standing, Vote, VoteReply,
@@ -43,6 +44,8 @@ fn outcome(outcome: Outcome) -> String {
         Outcome::Applied => "applied".to_owned(),
         Outcome::NotFound => "not found".to_owned(),
         Outcome::Mismatch { actual } => format!("mismatch, it is at {actual}"),
+        Outcome::Executed { path, deleted } => format!("executed, path {:b}, deleted {deleted}", path.0),
+        Outcome::Rejected(reason) => format!("rejected: {reason:?}"),
     }
 }
 
@@ -77,19 +80,22 @@ pub(crate) fn entry(entry: &Entry) -> String {
         Body::Write(write) => {
             for effect in &write.effects {
                 match effect {
-                    Effect::Put { key, value } => line += &format!(" {}={}", text(key), text(value)),
+                    Effect::Put { key, value, .. } => line += &format!(" {}={}", text(key), text(value)),
                     Effect::Delete { key } => line += &format!(" {}=gone", text(key)),
                 }
             }
-            if write.outcome != Outcome::Applied {
-                line += &format!(" ({})", outcome(write.outcome));
+            for control in &write.controls {
+                line += &format!(" {control:?}");
+            }
+            if let Some(completion) = write.completion.filter(|done| done.outcome != Outcome::Applied) {
+                line += &format!(" ({})", outcome(completion.outcome));
             }
         }
     }
     line
 }
 
-fn append(append: &Append) -> String {
+fn append(append: &Append<Mutation>) -> String {
     let entries: Vec<String> = append.entries.iter().map(|one| entry(one)).collect();
     let after = id(append.previous);
     format!(
@@ -133,7 +139,7 @@ fn position(position: &SnapshotPosition) -> String {
 }
 
 /// A message between nodes.
-pub(crate) fn message(message: &PeerMessage) -> String {
+pub(crate) fn message(message: &PeerMessage<Mutation>) -> String {
     match message {
         PeerMessage::Vote(Vote::Prepare { epoch: of, configuration }) => {
             format!("Lead {}{}", epoch(*of), by(*configuration))
@@ -198,7 +204,7 @@ fn by(configuration: EntryId) -> String {
     if configuration == EntryId::ZERO { String::new() } else { format!(", members of {}", id(configuration)) }
 }
 
-fn propagate(message: &Propagate) -> String {
+fn propagate(message: &Propagate<Mutation>) -> String {
     match message {
         Propagate::Committed { epoch: of, committed } => format!("Committed {}: to {committed}", epoch(*of)),
         Propagate::Entries(entries) => format!("Entries {}", append(entries)),
@@ -212,7 +218,7 @@ fn propagate(message: &Propagate) -> String {
     }
 }
 
-fn propagate_reply(reply: &PropagateReply) -> String {
+fn propagate_reply(reply: &PropagateReply<Mutation>) -> String {
     match reply {
         PropagateReply::Entries(reply) => format!("Written {}", append_reply(reply)),
         PropagateReply::Fetched { epoch: of, previous, entries } => {
@@ -245,6 +251,8 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::NotLeader { leader: Some(leader) } => format!("not the leader: that is {}", node(*leader)),
         Reply::NotLeader { leader: None } => "not the leader".to_owned(),
         Reply::Refused(reason) => format!("refused: {}", refusal(reason)),
+        Reply::Lease(answer) => format!("{answer:?}"),
+        Reply::NotUpgraded { members } => format!("not upgraded: {members:?}"),
         Reply::Permitted => "permitted".to_owned(),
         Reply::Failed { code, differing: None, evidence } => format!("failed: {code:?}{}", shown(evidence)),
         Reply::Failed { code, differing: Some((one, other)), .. } => {
@@ -389,6 +397,8 @@ pub(crate) fn input(input: &Input) -> String {
         Input::Tick => "tick".to_owned(),
         Input::Message { from, envelope } => format!("{} says: {}", node(*from), message(&envelope.body)),
         Input::PeerUp(peer) => format!("reaches {}", node(*peer)),
+        Input::PeerProtocol { node: peer, protocol } => format!("{} speaks protocol {protocol}", node(*peer)),
+        Input::Lease { token, query, .. } => format!("t{}: {query:?}", token.0),
         Input::PeerDown(peer) => format!("lost {}", node(*peer)),
         Input::PeerHeard(peer) => format!("a part of a long message comes from {}", node(*peer)),
         Input::PeerRefused(peer) => format!("is refused by {}", node(*peer)),
@@ -401,7 +411,11 @@ pub(crate) fn input(input: &Input) -> String {
         Input::DiskFull(true) => "the disk is nearly full".to_owned(),
         Input::DiskFull(false) => "the disk has room".to_owned(),
         Input::Write { token, request: write, .. } => {
-            format!("t{}: {} {}", token.0, request(write.request), wanted(&write.write))
+            let command = match &write.command {
+                Command::Write(write) => wanted(write),
+                command => format!("{command:?}"),
+            };
+            format!("t{}: {} {command}", token.0, request(write.request))
         }
         Input::Change { token, request: asked, .. } => {
             format!("t{}: {} {}", token.0, request(asked.request), change(&asked.change))

@@ -2,15 +2,19 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use quorumkv_protocol::entry::{Effect, Entry};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::{Effect, Entry};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, RequestId, Version, frame};
+use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
 use quorumkv_replica::requests::{RequestStatus, Requests, Row};
-use quorumkv_replica::{DigestTask, Input, Record, StateView, Unreadable};
+use quorumkv_replica::{DigestTask, Input, KeyView, Record, StateView, Unreadable, Visitor};
 use serde::{Deserialize, Serialize};
 
 /// The applied state.
@@ -93,11 +97,11 @@ impl Store {
     pub(crate) fn apply(&mut self, entry: &Entry) {
         assert_eq!(entry.id.version, self.applied.version.next(), "entries are applied without gaps");
         self.applied = entry.id;
-        for effect in entry.effects() {
+        for effect in entry.key_effects() {
             self.unreadable.remove(effect.key());
             match effect {
-                Effect::Put { key, value } => {
-                    self.put(key, Record::new(entry.id, value.clone()));
+                Effect::Put { key, value, meta } => {
+                    self.put(key, Record::new(entry.id, value.clone()).with_meta(*meta));
                 }
                 Effect::Delete { key } => {
                     let gone = self.keys.remove(key);
@@ -248,5 +252,36 @@ impl StateView for Shared {
 
     fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         self.0.borrow().requests.lookup(request, since)
+    }
+
+    fn settings(&self) -> ClusterSettings {
+        ClusterSettings::default()
+    }
+
+    fn lease(&self, _: LeaseId) -> Option<Lease> {
+        None
+    }
+
+    fn leases(&self) -> Vec<Lease> {
+        Vec::new()
+    }
+
+    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    fn history_start_within(&self, _: u64) -> Version {
+        Version::ZERO
+    }
+}
+
+impl KeyView for Shared {
+    type Error = Unreadable;
+
+    fn scan(&self, span: &Span, _: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
+        // Plain writes name single keys.
+        let key = span.start();
+        let _ = self.get(key)?.map(|record| visit(record.into_item(key.clone())));
+        Ok(())
     }
 }

@@ -1,0 +1,88 @@
+//! What unapplied entries change besides keys: settings, leases, and which keys have a lease.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
+use quorumkv_protocol::mutation::{Control, Effect, Entry};
+use quorumkv_protocol::{LeaseId, Version};
+
+use crate::log::Log;
+
+const LAST: Version = Version::new(u64::MAX);
+
+/// The controls of the entries that are not applied yet.
+#[derive(Debug, Default)]
+pub(super) struct UnappliedControls {
+    settings: BTreeMap<Version, ClusterSettings>,
+    /// `None` if the entry removes the lease.
+    leases: BTreeMap<(LeaseId, Version), Option<Lease>>,
+    /// The puts with a lease, each with its position in its entry.
+    attachments: BTreeSet<(LeaseId, Version, usize)>,
+}
+
+impl UnappliedControls {
+    /// The newest settings, if an entry changes them.
+    pub(super) fn settings(&self) -> Option<ClusterSettings> {
+        self.settings.last_key_value().map(|(_, settings)| *settings)
+    }
+
+    /// The newest state of a lease, if an entry changes it.
+    pub(super) fn lease(&self, id: LeaseId) -> Option<Option<Lease>> {
+        self.leases.range((id, Version::ZERO)..=(id, LAST)).next_back().map(|(_, lease)| *lease)
+    }
+
+    /// All changes of leases. Those of one lease are in the order of the log.
+    pub(super) fn leases(&self) -> impl Iterator<Item = (LeaseId, Option<Lease>)> {
+        self.leases.iter().map(|(&(id, _), &lease)| (id, lease))
+    }
+
+    /// The keys that entries put with this lease. A later entry may have detached them.
+    pub(super) fn attached<'a>(&'a self, id: LeaseId, log: &'a Log) -> impl Iterator<Item = &'a Bytes> {
+        self.attachments.range((id, Version::ZERO, 0)..(id, LAST, 0)).map(|&(_, version, position)| {
+            log.entry(version).expect("unapplied entries are in memory").key_effects()[position].key()
+        })
+    }
+
+    /// The entry was appended to the log.
+    pub(super) fn add(&mut self, entry: &Entry) {
+        let version = entry.id.version;
+        attachments(entry).for_each(|attachment| _ = self.attachments.insert(attachment));
+        for control in entry.controls() {
+            match *control {
+                Control::Settings(settings) => _ = self.settings.insert(version, settings),
+                Control::PutLease(lease) => _ = self.leases.insert((lease.id, version), Some(lease)),
+                Control::RemoveLease(id) => _ = self.leases.insert((id, version), None),
+            }
+        }
+    }
+
+    /// The entry was dropped from the log.
+    pub(super) fn remove(&mut self, entry: &Entry) {
+        let version = entry.id.version;
+        attachments(entry).for_each(|attachment| _ = self.attachments.remove(&attachment));
+        for control in entry.controls() {
+            match *control {
+                Control::Settings(_) => _ = self.settings.remove(&version),
+                Control::PutLease(Lease { id, .. }) | Control::RemoveLease(id) => {
+                    self.leases.remove(&(id, version));
+                }
+            }
+        }
+    }
+
+    /// The state holds all entries up to this one.
+    pub(super) fn applied(&mut self, upto: Version) {
+        self.settings.retain(|&version, _| version > upto);
+        self.leases.retain(|&(_, version), _| version > upto);
+        self.attachments.retain(|&(_, version, _)| version > upto);
+    }
+}
+
+fn attachments(entry: &Entry) -> impl Iterator<Item = (LeaseId, Version, usize)> {
+    entry.key_effects().iter().enumerate().filter_map(|(position, effect)| match effect {
+        Effect::Put { meta, .. } => Some((meta.lease?, entry.id.version, position)),
+        Effect::Delete { .. } => None,
+    })
+}

@@ -1,0 +1,125 @@
+//! The state after the last entry of the log, committed or not, against which a leader evaluates requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::{Lease, LeasePhase};
+use quorumkv_protocol::mutation::{Effect, MAX_EFFECTS};
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
+
+use super::overlay::Overlay;
+use super::state::StateView;
+use super::view::{KeyView, Visitor, scan_layered};
+use crate::log::Log;
+use crate::machine::Unreadable;
+
+/// The applied state with the unapplied entries on top.
+pub(super) struct NewestState<'a, S> {
+    pub(super) state: &'a S,
+    pub(super) overlay: &'a Overlay,
+    pub(super) log: &'a Log,
+}
+
+/// The keys of a lease, as many as one entry can delete.
+pub(super) struct AttachedKeys {
+    pub(super) keys: BTreeSet<Bytes>,
+    /// Whether these are all of them.
+    pub(super) is_complete: bool,
+}
+
+impl<S: StateView> NewestState<'_, S> {
+    /// The version of the entry that is being evaluated.
+    pub(super) fn next_version(&self) -> Version {
+        self.log.last().next()
+    }
+
+    pub(super) fn settings(&self) -> ClusterSettings {
+        self.overlay.controls().settings().unwrap_or_else(|| self.state.settings())
+    }
+
+    pub(super) fn lease(&self, id: LeaseId) -> Option<Lease> {
+        let unapplied = mutant!(LeaseCheckedInAppliedOnly => None, else self.overlay.controls().lease(id));
+        unapplied.unwrap_or_else(|| self.state.lease(id))
+    }
+
+    /// The lease, unless it has ended.
+    pub(super) fn live_lease(&self, id: LeaseId) -> Option<Lease> {
+        self.lease(id).filter(|lease| lease.phase != LeasePhase::Ending)
+    }
+
+    pub(super) fn leases(&self) -> impl Iterator<Item = Lease> + use<S> {
+        let applied = self.state.leases().into_iter().map(|lease| (lease.id, Some(lease)));
+        let mut leases: BTreeMap<LeaseId, Option<Lease>> = applied.collect();
+        mutant!(LeasesFromAppliedOnly => (), else leases.extend(self.overlay.controls().leases()));
+        leases.into_values().flatten()
+    }
+
+    pub(super) fn attached(&self, lease: LeaseId, limit: usize) -> Result<AttachedKeys, Unreadable> {
+        let mut found = AttachedKeys { keys: BTreeSet::new(), is_complete: true };
+        let mut bytes = 0;
+        let mut add = |key: Bytes| {
+            let is_attached = match mutant!(ExpiryIgnoresDetach => None, else self.touched(&key)) {
+                Some((_, Effect::Put { meta, .. })) => meta.lease == Some(lease),
+                Some((_, Effect::Delete { .. })) => false,
+                None => true,
+            };
+            if is_attached && !found.keys.contains(&key) {
+                bytes += key.len();
+                if found.keys.len() == limit.min(MAX_EFFECTS) || Limit::TransactionBytes.check(bytes).is_err()
+                {
+                    found.is_complete = false;
+                    return ControlFlow::Break(());
+                }
+                found.keys.insert(key);
+            }
+            ControlFlow::Continue(())
+        };
+        self.state.attached(lease, &mut add)?;
+        let mut unapplied = self.overlay.controls().attached(lease, self.log).cloned();
+        mutant!(ExpiryMissesUnapplied => (), else { let _ = unapplied.try_for_each(add); });
+        Ok(found)
+    }
+
+    fn touched(&self, key: &[u8]) -> Option<(EntryId, &Effect)> {
+        mutant!(EvaluatesAppliedOnly => None, else self.overlay.touched(key, self.log.last(), self.log))
+    }
+}
+
+impl<S: StateView> KeyView for NewestState<'_, S> {
+    type Error = Unreadable;
+
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), Unreadable> {
+        if let Span::Key(key) = span {
+            let _ = self.item(key, projection)?.map(visit);
+            return Ok(());
+        }
+        if mutant!(RangeMissesUnapplied => true, else span.is_empty()) {
+            return self.state.scan(span, order, projection, visit);
+        }
+        let change =
+            |key: &Bytes| self.touched(key).map(|(id, effect)| (key.clone(), effect.item(id.version)));
+        let changes = self.overlay.keys_in(span, self.log).filter_map(change);
+        let below = |visit: Visitor| self.state.scan(span, order, projection, visit);
+        match order {
+            Order::Ascending => scan_layered(order, changes, below, visit),
+            Order::Descending => scan_layered(order, changes.rev(), below, visit),
+        }
+    }
+
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, Unreadable> {
+        match self.touched(key) {
+            Some((id, effect)) => Ok(effect.item(id.version)),
+            None => self.state.item(key, projection),
+        }
+    }
+}

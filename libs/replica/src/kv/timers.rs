@@ -1,0 +1,165 @@
+//! The timers of leases, which only a leader has (docs/design/leases.md).
+//!
+//! They run on *confirmed* time: the last moment at which a quorum had promised no later epoch. A timer that
+//! starts at confirmed time *t* can be trusted, because every later leader starts its own timers after *t*. And a
+//! leader that was paused or had no quorum expires nothing for the time in which no client could renew.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::LeaseId;
+use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
+
+use crate::time::Timestamp;
+
+/// A longer step of confirmed time is an outage, and counts as this much.
+const MAX_STEP: Duration = Duration::from_millis(500);
+
+/// The timers of all live leases.
+#[derive(Debug)]
+pub(super) struct Timers {
+    /// The time that has counted in this epoch.
+    clock: Timestamp,
+    /// The confirmed time at which `clock` was advanced.
+    confirmed: Timestamp,
+    timers: BTreeMap<LeaseId, Timer>,
+    /// The running timers by their deadlines on `clock`.
+    deadlines: BTreeSet<(Timestamp, LeaseId)>,
+    /// The stopped timers, each with the moment of its grant or renewal, oldest first.
+    restarts: VecDeque<(Timestamp, LeaseId)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Timer {
+    ttl_ms: u64,
+    state: TimerState,
+    /// Whether the log has less than the whole TTL for the next leader.
+    is_checkpointed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum TimerState {
+    /// It starts with the whole TTL when this moment is confirmed. Until then the lease is not due.
+    Stopped { since: Timestamp },
+    /// The lease is due when the clock reaches the deadline.
+    Running { deadline: Timestamp },
+}
+
+impl Timers {
+    /// The timers of a new leader. The previous one may have renewed each lease until `now`.
+    pub(super) fn new(now: Timestamp, leases: impl Iterator<Item = Lease>) -> Self {
+        let (mut timers, mut deadlines) = (BTreeMap::new(), BTreeSet::new());
+        for Lease { id, ttl_ms, phase } in leases {
+            let remaining_ms = match phase {
+                LeasePhase::Fresh => mutant!(TakeoverShortensLeases => ttl_ms / 4, else ttl_ms),
+                LeasePhase::Checkpointed { remaining_ms } => remaining_ms,
+                LeasePhase::Ending => continue,
+            };
+            let deadline = Timestamp::ZERO + Duration::from_millis(remaining_ms);
+            let is_checkpointed = phase != LeasePhase::Fresh;
+            timers.insert(id, Timer { ttl_ms, state: TimerState::Running { deadline }, is_checkpointed });
+            deadlines.insert((deadline, id));
+        }
+        Self { clock: Timestamp::ZERO, confirmed: now, timers, deadlines, restarts: VecDeque::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.timers.len()
+    }
+
+    /// The time that has counted in this epoch.
+    pub(super) const fn clock(&self) -> Timestamp {
+        self.clock
+    }
+
+    /// Advances to a confirmed time. It may go back when the voters change, which counts as no step.
+    pub(super) fn advance(&mut self, confirmed: Timestamp) {
+        let step = confirmed.since(self.confirmed);
+        self.clock = self.clock + mutant!(PauseExpiresLeases => step, else step.min(MAX_STEP));
+        self.confirmed = self.confirmed.max(confirmed);
+        while let Some((since, id)) = self.restarts.pop_front_if(|&mut (since, _)| since <= confirmed) {
+            if let Some(timer) = self.timers.get_mut(&id)
+                && timer.state == (TimerState::Stopped { since })
+            {
+                let deadline = self.clock + Duration::from_millis(timer.ttl_ms);
+                timer.state = TimerState::Running { deadline };
+                self.deadlines.insert((deadline, id));
+            }
+        }
+    }
+
+    /// Adds the timer of a lease that is granted `now`.
+    pub(super) fn grant(&mut self, id: LeaseId, ttl_ms: u64, now: Timestamp) {
+        self.timers
+            .insert(id, Timer { ttl_ms, state: TimerState::Stopped { since: now }, is_checkpointed: false });
+        self.restarts.push_back((now, id));
+    }
+
+    /// Renews a lease, if it is live. Returns the lease as it has to be logged, if the next leader would otherwise
+    /// count less than its TTL.
+    pub(super) fn renew(&mut self, id: LeaseId, now: Timestamp) -> Option<Lease> {
+        let timer = self.remove_timer(id)?;
+        self.grant(id, timer.ttl_ms, now);
+        let must_log = mutant!(RenewalKeepsCheckpoint => false, else timer.is_checkpointed);
+        must_log.then_some(Lease { id, ttl_ms: timer.ttl_ms, phase: LeasePhase::Fresh })
+    }
+
+    pub(super) fn remove(&mut self, id: LeaseId) {
+        self.remove_timer(id);
+    }
+
+    fn remove_timer(&mut self, id: LeaseId) -> Option<Timer> {
+        let timer = self.timers.remove(&id)?;
+        if let TimerState::Running { deadline } = timer.state {
+            self.deadlines.remove(&(deadline, id));
+        }
+        Some(timer)
+    }
+
+    /// A lease whose time is up.
+    pub(super) fn due(&self) -> Option<LeaseId> {
+        self.deadlines.first().filter(|(deadline, _)| *deadline <= self.clock).map(|&(_, id)| id)
+    }
+
+    pub(super) fn status(&self, id: LeaseId) -> Option<LeaseStatus> {
+        self.timers.get(&id).map(|timer| timer.status(id, self.clock))
+    }
+
+    /// The live leases from this id on.
+    pub(super) fn statuses(&self, from: LeaseId) -> impl Iterator<Item = LeaseStatus> {
+        self.timers.range(from..).map(|(&id, timer)| timer.status(id, self.clock))
+    }
+
+    /// Examines up to `limit` leases from this id on. Returns checkpoints of those that have not been renewed for
+    /// `idle`, and the id to continue with.
+    pub(super) fn checkpoint(
+        &mut self,
+        from: LeaseId,
+        limit: usize,
+        idle: Duration,
+    ) -> (Vec<Lease>, Option<LeaseId>) {
+        let mut timers = self.timers.range_mut(from..);
+        let checkpoint = |(&id, timer): (&LeaseId, &mut Timer)| {
+            let LeaseStatus { ttl_ms, remaining_ms, .. } = timer.status(id, self.clock);
+            let is_idle = Duration::from_millis(ttl_ms.saturating_sub(remaining_ms)) >= idle;
+            timer.is_checkpointed |= is_idle;
+            is_idle.then_some(Lease { id, ttl_ms, phase: LeasePhase::Checkpointed { remaining_ms } })
+        };
+        let leases = timers.by_ref().take(limit).filter_map(checkpoint).collect();
+        (leases, timers.next().map(|(&id, _)| id))
+    }
+}
+
+impl Timer {
+    fn status(&self, id: LeaseId, clock: Timestamp) -> LeaseStatus {
+        let remaining_ms = match self.state {
+            TimerState::Stopped { .. } => self.ttl_ms,
+            // Rounded up: a checkpoint must never shorten a lease.
+            TimerState::Running { deadline } => {
+                deadline.as_micros().saturating_sub(clock.as_micros()).div_ceil(1000)
+            }
+        };
+        LeaseStatus { id, ttl_ms: self.ttl_ms, remaining_ms }
+    }
+}

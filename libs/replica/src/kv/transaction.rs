@@ -1,0 +1,199 @@
+//! The tests and gets of transactions (docs/design/transactions.md).
+//!
+//! The leader decides the path of a transaction that writes, and logs its effects. It reads nothing for the gets:
+//! the node that answers [replays](replay_gets) them on the state before the entry. So no value passes through the
+//! log or the leader, and a retry gets the same answer at any node.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeResult, Span};
+use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction, TransactionResult};
+use quorumkv_protocol::{Limit, Rejection, Version};
+
+use super::view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
+
+/// Why a transaction has no result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EvaluationError<E> {
+    /// The state does not permit it.
+    Rejected(Rejection),
+    /// The state cannot be read.
+    Unreadable(E),
+}
+
+impl<E> From<Rejection> for EvaluationError<E> {
+    fn from(reason: Rejection) -> Self {
+        Self::Rejected(reason)
+    }
+}
+
+/// Executes a [valid](Transaction::validate) transaction that only reads, on the state at version `at`.
+///
+/// # Errors
+/// See [`EvaluationError`].
+pub fn query<V: KeyView>(
+    transaction: &Transaction,
+    view: &V,
+    at: Version,
+    has_history: bool,
+) -> Result<TransactionResult, EvaluationError<V::Error>> {
+    if !transaction.is_read_only() {
+        return Err(Rejection::MalformedTransaction.into());
+    }
+    let (path, steps) = choose_path(transaction, view, has_history)?;
+    let reads = execute_gets(&steps, view, at).map_err(EvaluationError::Unreadable)?;
+    Ok(TransactionResult { at, path, reads })
+}
+
+/// The results of the gets of a transaction that was committed at `version` with this path. `before` is the state
+/// at the previous version.
+///
+/// # Errors
+/// The state cannot be read.
+pub fn replay_gets<V: KeyView>(
+    transaction: &Transaction,
+    path: Path,
+    version: Version,
+    before: &V,
+) -> Result<Vec<RangeResult>, V::Error> {
+    execute_gets(&transaction.steps_on(path), before, version)
+}
+
+/// Decides the conditions. Returns the path, and its puts, deletes and gets.
+pub(super) fn choose_path<'t, V: KeyView>(
+    transaction: &'t Transaction,
+    view: &V,
+    has_history: bool,
+) -> Result<(Path, Vec<&'t Step>), EvaluationError<V::Error>> {
+    // Without history, these fields only tell whether a key exists.
+    let needs_history = |test: &Test| match test.operand {
+        Operand::Created(version) => version != Version::ZERO,
+        Operand::Count(count) => count != 0,
+        Operand::Version(_) | Operand::Lease(_) | Operand::Value(_) => false,
+    };
+    if !has_history && transaction.tests().any(needs_history) {
+        return Err(Rejection::HistoryOff.into());
+    }
+    let mut examined = Examined::default();
+    transaction.resolve(|tests| {
+        for test in tests {
+            if !holds(test, view, &mut examined)? {
+                return Ok(false);
+            }
+            mutant!(OnlyFirstTestCounts => break);
+        }
+        Ok(true)
+    })
+}
+
+/// What the tests of one transaction have read.
+#[derive(Default)]
+struct Examined {
+    keys: usize,
+    bytes: usize,
+}
+
+impl Examined {
+    fn check(&self) -> Result<(), Rejection> {
+        Limit::TestedKeys.check(self.keys).and(Limit::TestedBytes.check(self.bytes))
+    }
+}
+
+fn holds<V: KeyView>(
+    test: &Test,
+    view: &V,
+    examined: &mut Examined,
+) -> Result<bool, EvaluationError<V::Error>> {
+    let needs_value = matches!(test.operand, Operand::Value(_));
+    let projection = if needs_value { Projection::Values } else { Projection::Keys };
+    let mut verdict = None;
+    let scanned = view.scan(&test.span, Order::Ascending, projection, &mut |item| {
+        examined.keys += 1;
+        examined.bytes += if needs_value { item.value.len() } else { 0 };
+        let holds = *verdict.insert(holds_for(test, Some(&item)));
+        if holds && examined.check().is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    scanned.map_err(EvaluationError::Unreadable)?;
+    examined.check()?;
+    Ok(verdict.unwrap_or_else(|| holds_for(test, None)))
+}
+
+fn holds_for(test: &Test, item: Option<&KeyValue>) -> bool {
+    let ordering = match (&test.operand, item) {
+        (Operand::Version(version), _) => item.map_or(Version::ZERO, |item| item.version).cmp(version),
+        (Operand::Created(version), _) => item.map_or(Version::ZERO, |item| item.created).cmp(version),
+        (Operand::Count(count), _) => item.map_or(0, |item| item.count).cmp(count),
+        (Operand::Lease(lease), _) => item.and_then(|item| item.lease).cmp(lease),
+        (Operand::Value(value), Some(item)) => item.value.cmp(value),
+        (Operand::Value(_), None) => return false,
+    };
+    match test.comparison {
+        Comparison::Equal => ordering == Ordering::Equal,
+        Comparison::NotEqual => ordering != Ordering::Equal,
+        Comparison::Less => ordering == Ordering::Less,
+        Comparison::Greater => ordering == Ordering::Greater,
+    }
+}
+
+/// Executes the gets among `steps`, each on `before` with the earlier steps on top, which write at `version`.
+fn execute_gets<V: KeyView>(
+    steps: &[&Step],
+    before: &V,
+    version: Version,
+) -> Result<Vec<RangeResult>, V::Error> {
+    let end = steps.iter().rposition(|step| matches!(step, Step::Get { .. })).map_or(0, |last| last + 1);
+    let mut view = PartialTransaction { before, puts: BTreeMap::new(), deleted: Vec::new() };
+    let (mut reads, mut budget) = (Vec::new(), ResponseBudget::TRANSACTION);
+    for step in &steps[..end] {
+        match step {
+            Step::Put { key, value, lease } => {
+                let meta = KeyMeta::after(before.item(key, Projection::Keys)?.as_ref(), *lease);
+                view.puts.insert(key.clone(), meta.item(key.clone(), value.clone(), version));
+            }
+            Step::Delete { span } => view.deleted.push(span),
+            Step::Get { span, options } => reads.push(read_range(&view, span, *options, &mut budget)?),
+            _ => {}
+        }
+    }
+    Ok(reads)
+}
+
+/// The state in the middle of a transaction. No key is both put and deleted.
+struct PartialTransaction<'a, V> {
+    before: &'a V,
+    puts: BTreeMap<Bytes, KeyValue>,
+    deleted: Vec<&'a Span>,
+}
+
+impl<V: KeyView> KeyView for PartialTransaction<'_, V> {
+    type Error = V::Error;
+
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), V::Error> {
+        if span.is_empty() {
+            return Ok(());
+        }
+        let puts =
+            self.puts.range::<[u8], _>(span.bounds()).map(|(key, item)| (key.clone(), Some(item.clone())));
+        let below = |visit: Visitor| {
+            self.before.scan(span, order, projection, &mut |item| {
+                let is_deleted = self.deleted.iter().any(|span| span.contains(&item.key));
+                if is_deleted { ControlFlow::Continue(()) } else { visit(item) }
+            })
+        };
+        match order {
+            Order::Ascending => scan_layered(order, puts, below, visit),
+            Order::Descending => scan_layered(order, puts.rev(), below, visit),
+        }
+    }
+}

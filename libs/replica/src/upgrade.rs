@@ -1,0 +1,40 @@
+//! Clusters of mixed releases: nothing is logged before every member can read it (docs/design/upgrades.md).
+//!
+//! A majority is not enough, because the others could never catch up. A node that has once offered a protocol
+//! version always will: older releases refuse its data directory, and an empty directory has a new identity.
+
+use std::collections::BTreeSet;
+
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::NodeId;
+
+use crate::core::Core;
+use crate::machine::Machine;
+
+impl<M: Machine> Core<M> {
+    /// Records the protocol version of the link to a peer.
+    pub(crate) fn set_peer_protocol(&mut self, node: NodeId, protocol: u16) {
+        self.peer_protocols.insert(node, protocol);
+    }
+
+    /// The members that keep a leader from logging its first entry of this protocol version: they are older, or
+    /// were never reached. Learners count, and so do members whose removal is not committed.
+    pub(crate) fn members_below(&self, protocol: u16) -> Vec<NodeId> {
+        if protocol == 0 || protocol <= self.machine.protocol() {
+            return Vec::new();
+        }
+        let members = self.configurations.committed().members().chain(self.configuration().members());
+        let is_below = |node: &NodeId| self.peer_protocols.get(node).is_none_or(|&spoken| spoken < protocol);
+        let below: BTreeSet<NodeId> =
+            members.map(|member| member.node).filter(|&node| node != self.me).filter(is_below).collect();
+        mutant!(UpgradeOfMajority => if below.len() < self.configuration().quorum() { return Vec::new() });
+        below.into_iter().collect()
+    }
+
+    /// Whether a peer is known to be unable to read the log. It gets neither entries nor snapshots.
+    pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
+        let is_outdated =
+            self.peer_protocols.get(&node).is_some_and(|&spoken| spoken < self.machine.protocol());
+        mutant!(SendsToOutdated => false, else is_outdated)
+    }
+}
