@@ -158,6 +158,13 @@ impl Cluster {
         format!("http://127.0.0.1:{}", self.brokers[at].page.port())
     }
 
+    /// The resident memory of a broker, in bytes.
+    pub fn memory(&self, at: usize) -> Result<usize> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.brokers[at].process.pid()?))?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
+        Ok(kib.context("its memory")?.parse::<usize>()? * 1024)
+    }
+
     /// The data directory of a broker.
     pub fn data(&self, at: usize) -> PathBuf {
         self.data.as_deref().unwrap_or(self.directory.path()).join(at.to_string())
