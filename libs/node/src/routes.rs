@@ -76,7 +76,7 @@ impl<P: Payload> OutgoingFrame<P> {
 }
 
 #[cfg(test)]
-impl From<OutgoingFrame> for PeerEnvelope {
+impl From<OutgoingFrame> for PeerEnvelope<Mutation> {
     /// The message as the member decodes it.
     fn from(frame: OutgoingFrame) -> Self {
         let mut encoded = BytesMut::new();
