@@ -1,8 +1,13 @@
 //! The client and its operations.
 
 pub(crate) mod builder;
+mod history;
 pub(crate) mod keys;
+pub(crate) mod leases;
+pub(crate) mod range;
+pub(crate) mod request;
 pub(crate) mod snapshot;
+pub(crate) mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +33,7 @@ use crate::write::{LeaderResponse, Operation, Proposal};
 /// Every operation may be cancelled by dropping its future. A write that is cancelled may have been applied.
 #[derive(Clone, Debug)]
 pub struct Client {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     endpoints: Arc<[Endpoint]>,
     timeout: Duration,
 }
@@ -130,8 +135,8 @@ impl Client {
     pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
         match Operation::new(&self.shared, Proposal::Write(write), self.timeout).run().await? {
             LeaderResponse::Written(written) => Ok(written),
-            LeaderResponse::Refused(_) | LeaderResponse::Permitted => {
-                unreachable!("only membership changes get this response")
+            LeaderResponse::Command(_) | LeaderResponse::Refused(_) | LeaderResponse::Permitted => {
+                unreachable!("a write does not get this response")
             }
         }
     }
@@ -146,6 +151,7 @@ impl Client {
             LeaderResponse::Written(written) => Ok(written),
             LeaderResponse::Refused(refusal) => Err(ChangeError::Refused(refusal)),
             LeaderResponse::Permitted => unreachable!("this is not a dry run"),
+            LeaderResponse::Command(_) => unreachable!("this is not a command"),
         }
     }
 
@@ -158,6 +164,7 @@ impl Client {
             // `Written` would be the result of an earlier change under the same request id, and this id is
             // new.
             LeaderResponse::Written(_) | LeaderResponse::Permitted => Ok(()),
+            LeaderResponse::Command(_) => unreachable!("this is not a command"),
             LeaderResponse::Refused(refusal) => Err(ChangeError::Refused(refusal)),
         }
     }

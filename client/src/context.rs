@@ -95,9 +95,7 @@ impl Context {
     pub(crate) fn observe_response(&self, response: &AnyResponse) {
         let response = match response {
             AnyResponse::Base(response) => response,
-            AnyResponse::Extension(ExtensionResponse::Keys(page)) => return self.observe(page.at),
-            AnyResponse::Extension(ExtensionResponse::Counted(step)) => return self.observe(step.at),
-            AnyResponse::Extension(_) => return,
+            AnyResponse::Extension(response) => return self.observe(version_shown(response)),
         };
         match response {
             Response::Written(written) => self.observe(written.version),
@@ -113,5 +111,20 @@ impl Context {
             | Response::Draining
             | Response::SnapshotGone => {}
         }
+    }
+}
+
+/// The committed version that a response shows; zero if it shows none.
+const fn version_shown(response: &ExtensionResponse) -> Version {
+    match response {
+        ExtensionResponse::Keys(page) => page.at,
+        ExtensionResponse::Counted(step) => step.at,
+        ExtensionResponse::Executed(result) => result.version,
+        ExtensionResponse::Queried(result) => result.at,
+        ExtensionResponse::Range(page) => page.at,
+        ExtensionResponse::History(page) => page.at,
+        ExtensionResponse::HistoryStatus(status) => status.at,
+        ExtensionResponse::Exported(page) => page.at,
+        _ => Version::ZERO,
     }
 }

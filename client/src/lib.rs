@@ -58,12 +58,18 @@ mod progress;
 mod read;
 mod route;
 mod sequences;
+mod session;
 mod shared;
+mod txn;
 mod write;
 
 pub use client::builder::ClientBuilder;
 pub use client::keys::Count;
+pub use client::leases::Revoked;
+pub use client::range::{RangePages, RangeQuery, RangeResponse};
+pub use client::request::RequestError;
 pub use client::snapshot::{Snapshot, SnapshotError};
+pub use client::transactions::{TxnResponse, Values};
 pub use client::{Client, GetOptions, Pages, ScanOptions};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{
@@ -76,5 +82,13 @@ pub use quorumkv_protocol::client::{
 };
 pub use quorumkv_protocol::entry::Outcome;
 pub use quorumkv_protocol::extension::{KeyItem, KeyPage};
+pub use quorumkv_protocol::history::{ClusterSettings, HistoryPage, HistoryStatus, Retention};
+pub use quorumkv_protocol::lease::LeaseStatus;
 pub use quorumkv_protocol::membership::{Change, Member, Refusal as ChangeRefusal};
-pub use quorumkv_protocol::{Certainty, ClusterId, Epoch, ErrorCode, NodeId, Version};
+pub use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, ReadPoint, Span};
+pub use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction};
+pub use quorumkv_protocol::{
+    Certainty, ClusterId, Epoch, ErrorCode, LeaseId, Limit, NodeId, Rejection, Version,
+};
+pub use session::{LeaseLost, Session};
+pub use txn::{Compare, Field, IntoSpan, Op, Txn};

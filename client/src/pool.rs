@@ -231,6 +231,6 @@ fn new_node(endpoint: Endpoint, connections: usize, given: bool, context: &Arc<C
 }
 
 /// Nothing panics while these locks are held, so a poisoned one is still sound.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

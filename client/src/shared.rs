@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::context::Context;
 use crate::pool::Pool;
 use crate::sequences::Sequences;
+use crate::session::renewer::Renewer;
 
 /// The parts that all clones of a client share.
 #[derive(Debug)]
@@ -12,4 +13,5 @@ pub(crate) struct Shared {
     pub(crate) context: Arc<Context>,
     pub(crate) pool: Pool,
     pub(crate) sequences: Arc<Sequences>,
+    pub(crate) renewer: Renewer,
 }

@@ -1,13 +1,14 @@
-//! A request that only the leader can execute (a write, or a membership change), from its first attempt to
-//! its result.
+//! A request that only the leader can execute (a write, a command or a membership change), from its first
+//! attempt to its result.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use quorumkv_protocol::client::{Failure, Request, Response, Write, WriteRequest, Written};
-use quorumkv_protocol::extension::AnyResponse;
+use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
+use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::membership::{self, Change, ChangeRequest};
-use quorumkv_protocol::{ErrorCode, Version};
+use quorumkv_protocol::{ErrorCode, Rejection, Version};
 
 use crate::attempts::Attempts;
 use crate::connection::{ExchangeError, WaitLimits, WaitPolicy};
@@ -18,19 +19,32 @@ use crate::route::Route;
 use crate::sequences::Ticket;
 use crate::shared::Shared;
 
+/// A leader that has just started learns the releases of the members as they connect. So a command that is
+/// rejected with [`Rejection::NotUpgraded`] gets this many attempts, which take about a second.
+const MAX_NOT_UPGRADED_ATTEMPTS: usize = 9;
+
 /// A proposal for the leader's log, before it has a request id.
 pub(crate) enum Proposal {
     Write(Write),
+    Command(Command),
     Change { change: Change, force: bool, dry_run: bool },
 }
 
 /// The leader's response to a request.
 pub(crate) enum LeaderResponse {
     Written(Written),
+    /// The answer to a command. It is boxed, so that it does not enlarge every write.
+    Command(Box<CommandResponse>),
     /// The membership change is refused.
     Refused(membership::Refusal),
     /// The membership change would succeed.
     Permitted,
+}
+
+/// The leader's response to a command.
+pub(crate) enum CommandResponse {
+    Executed(CommandResult),
+    Rejected { reason: Rejection, message: String },
 }
 
 /// An in-flight request to the leader.
@@ -44,6 +58,8 @@ pub(crate) struct Operation<'a> {
     since: OnceLock<Version>,
     /// Whether the request has been given a new id.
     renewed: bool,
+    /// A response to a command on which a further attempt may improve.
+    provisional: Option<Box<CommandResponse>>,
 }
 
 /// The step after an attempt.
@@ -63,6 +79,7 @@ impl<'a> Operation<'a> {
             ticket: shared.sequences.begin(),
             since: OnceLock::new(),
             renewed: false,
+            provisional: None,
         }
     }
 
@@ -71,7 +88,8 @@ impl<'a> Operation<'a> {
     pub(crate) async fn run(&mut self) -> Result<LeaderResponse, WriteError> {
         let mut overdue = OverdueRequests::default();
         loop {
-            let node = self.shared.pool.leader_or_any(&self.route.tried);
+            let (pool, tried) = (&self.shared.pool, &self.route.tried);
+            let node = if self.is_committed() { pool.any(tried) } else { pool.leader_or_any(tried) };
             let (node, ended) = if overdue.is_empty() {
                 let ended = self.attempt(&node).await;
                 (node, ended)
@@ -95,7 +113,8 @@ impl<'a> Operation<'a> {
                 NextStep::TryAgain => {
                     self.route.tried.push(node.endpoint.clone());
                     self.shared.pool.end_turn();
-                    self.route.wait_for_retry(&self.shared.pool).await
+                    (!self.is_committed() || self.shared.pool.has_other(&self.route.tried))
+                        && self.route.wait_for_retry(&self.shared.pool).await
                 }
                 NextStep::GiveUp => false,
             };
@@ -128,7 +147,12 @@ impl<'a> Operation<'a> {
                 Err(error) => drop(self.on_error(&node, error)),
             }
         }
-        Err(std::mem::take(&mut self.attempts).into_error())
+        // A rejection that was not logged does not determine the outcome of another attempt.
+        let is_settled = self.is_committed() || !self.attempts.is_in_doubt();
+        match self.provisional.take() {
+            Some(response) if is_settled => Ok(LeaderResponse::Command(response)),
+            Some(_) | None => Err(std::mem::take(&mut self.attempts).into_error()),
+        }
     }
 
     async fn attempt(&self, node: &Node) -> Result<AnyResponse, ExchangeError> {
@@ -140,25 +164,33 @@ impl<'a> Operation<'a> {
         let (request, floor) = (self.ticket.id(), self.shared.sequences.floor());
         let body = match &self.request {
             Proposal::Write(write) => {
-                Request::Write(WriteRequest { request, floor, since, write: write.clone() })
+                Request::Write(WriteRequest { request, floor, since, write: write.clone() }).into()
+            }
+            Proposal::Command(command) => {
+                ExtensionRequest::Command(CommandRequest { request, floor, since, command: command.clone() })
+                    .into()
             }
             Proposal::Change { change, force, dry_run } => Request::Change {
                 request: ChangeRequest { request, floor, since, change: change.clone(), force: *force },
                 dry_run: *dry_run,
-            },
+            }
+            .into(),
         };
         // A membership change may take a long time. A refusal of a second attempt would not reveal the
         // outcome of the first, so it is not hedged.
         let until = if self.is_change() { WaitLimits::deadline(route.deadline) } else { route.until() };
-        let ended = connection.exchange(body.into(), until, WaitPolicy::WhileResponsive).await;
+        let ended = connection.exchange(body, until, WaitPolicy::WhileResponsive).await;
         route.wait_if_last(node, pool, ended).await
     }
 
     /// Handles the response to an attempt.
     async fn on_response(&mut self, node: &Node, response: AnyResponse) -> NextStep {
-        let AnyResponse::Base(response) = response else { return self.unexpected(node) };
+        let response = match response {
+            AnyResponse::Base(response) => response,
+            AnyResponse::Extension(response) => return self.on_command_response(node, response),
+        };
         match response {
-            Response::Written(written) => {
+            Response::Written(written) if !self.is_command() => {
                 let leader = written.leader.as_deref().unwrap_or(node.endpoint.as_str());
                 self.shared.pool.learn_leader(leader);
                 NextStep::Done(LeaderResponse::Written(written))
@@ -170,7 +202,8 @@ impl<'a> Operation<'a> {
                 NextStep::Done(LeaderResponse::Refused(refusal))
             }
             Response::Permitted if self.is_change() => NextStep::Done(LeaderResponse::Permitted),
-            Response::Got(_)
+            Response::Written(_)
+            | Response::Got(_)
             | Response::Scanned(_)
             | Response::SnapshotScanned(_)
             | Response::Status(_)
@@ -181,6 +214,39 @@ impl<'a> Operation<'a> {
             | Response::Draining
             | Response::SnapshotGone => self.unexpected(node),
         }
+    }
+
+    fn on_command_response(&mut self, node: &Node, response: ExtensionResponse) -> NextStep {
+        let (response, next) = match response {
+            ExtensionResponse::Executed(result) if self.is_command() => {
+                self.shared.pool.learn_leader(result.leader.as_deref().unwrap_or(node.endpoint.as_str()));
+                // Another node replays the reads from its own history.
+                let next = result.reads_lost.then_some(NextStep::TryAgain);
+                (CommandResponse::Executed(result), next)
+            }
+            ExtensionResponse::Rejected { .. } if self.is_committed() => return NextStep::TryAgain,
+            ExtensionResponse::Rejected { reason, message } if self.is_command() => {
+                let has_attempts = self.route.tried.len() + 1 < MAX_NOT_UPGRADED_ATTEMPTS;
+                let next = if has_attempts { NextStep::TryAgain } else { NextStep::GiveUp };
+                (
+                    CommandResponse::Rejected { reason, message },
+                    (reason == Rejection::NotUpgraded).then_some(next),
+                )
+            }
+            _ => return self.unexpected(node),
+        };
+        let Some(next) = next else { return NextStep::Done(LeaderResponse::Command(Box::new(response))) };
+        self.provisional = Some(Box::new(response));
+        next
+    }
+
+    /// Whether the command is known to be committed, and only its reads are missing.
+    fn is_committed(&self) -> bool {
+        matches!(self.provisional.as_deref(), Some(CommandResponse::Executed(_)))
+    }
+
+    const fn is_command(&self) -> bool {
+        matches!(self.request, Proposal::Command(_))
     }
 
     /// A response that does not match the request says nothing about its outcome.
@@ -198,8 +264,8 @@ impl<'a> Operation<'a> {
         if let Some(leader) = &failure.leader {
             self.shared.pool.learn_leader(leader);
         }
-        let starts_over =
-            failure.code == ErrorCode::RequestExpired && self.attempts.is_untouched() && !self.renewed;
+        let is_first = self.attempts.is_untouched() && !self.is_committed() && !self.renewed;
+        let starts_over = failure.code == ErrorCode::RequestExpired && is_first;
         if starts_over && self.renew(node).await {
             return NextStep::TryAgain;
         }

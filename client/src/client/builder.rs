@@ -11,6 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::pool::Pool;
 use crate::sequences::Sequences;
+use crate::session::renewer::Renewer;
 use crate::shared::Shared;
 
 /// The default timeout of an operation.
@@ -118,7 +119,11 @@ impl ClientBuilder {
         // Two clients with the same id would get each other's results, so the id comes from the system's
         // random source.
         let sequences = Sequences::new(ClientId::new(rand::random()));
-        Ok(Client::new(Shared { context, pool, sequences }, endpoints, self.timeout))
+        Ok(Client::new(
+            Shared { context, pool, sequences, renewer: Renewer::default() },
+            endpoints,
+            self.timeout,
+        ))
     }
 }
 

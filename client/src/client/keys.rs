@@ -16,8 +16,8 @@ use crate::client::{Client, ScanOptions};
 use crate::endpoint::Endpoint;
 use crate::error::ReadError;
 
-/// The maximum number of restarts of a count after it has lost its snapshot.
-const MAX_RESTARTS: u32 = 3;
+/// The maximum number of restarts of a count or a range after it has lost its snapshot.
+pub(super) const MAX_RESTARTS: u32 = 3;
 
 /// The limit of each step of a count: none, so that the node applies its own.
 const NO_LIMIT: u32 = u32::MAX;
@@ -95,7 +95,7 @@ fn without_values(Scanned { items, more, at }: Scanned) -> KeyPage {
 }
 
 /// Whether a new snapshot, possibly at another node, can succeed after this error.
-const fn is_snapshot_lost(error: &SnapshotError) -> bool {
+pub(super) const fn is_snapshot_lost(error: &SnapshotError) -> bool {
     match error {
         SnapshotError::Gone(_)
         | SnapshotError::Read(ReadError::Unreachable(_) | ReadError::TimedOut { .. }) => true,
