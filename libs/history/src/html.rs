@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
 use crate::facts::end;
-use crate::operation::{Action, Operation, Outcome};
+use crate::operation::{Operation, Outcome};
+use crate::row::Row;
 use crate::violation::Violation;
 use crate::violation::milliseconds;
 
@@ -55,29 +56,50 @@ impl<T: fmt::Display> fmt::Display for Escaped<T> {
 /// at that time.
 #[must_use]
 pub fn html(violation: &Violation, history: &[Operation]) -> String {
+    let rows: Vec<Row> = violation.operations.iter().map(Row::from).collect();
+    let mut window = Window::new(&rows);
+    window.add_context(&violation.operations, history);
+    render(&violation.reason, &rows, window)
+}
+
+/// A page with only the operations that contradict each other.
+pub(crate) fn of_rows(reason: &str, rows: &[Row]) -> String {
+    render(reason, rows, Window::new(rows))
+}
+
+fn render(reason: &str, rows: &[Row], mut window: Window) -> String {
+    window.operations.sort_by_key(|(row, is_wrong)| (*is_wrong, row.called));
+    let clients: BTreeSet<u32> = window.operations.iter().map(|(row, _)| row.client).collect();
+    window.lanes = clients.into_iter().zip(0..).collect();
     let mut page = String::new();
-    write(&mut page, violation, &Window::new(violation, history)).expect("writing to a String cannot fail");
+    write(&mut page, reason, rows, &window).expect("writing to a String cannot fail");
     page
 }
 
 /// The part of the history that is drawn.
-struct Window<'a> {
+struct Window {
     from: u64,
     to: u64,
-    operations: Vec<(&'a Operation, bool)>,
+    operations: Vec<(Row, bool)>,
     /// The lane of each client.
     lanes: BTreeMap<u32, u64>,
     left_out: usize,
 }
 
-impl<'a> Window<'a> {
-    fn new(violation: &'a Violation, history: &'a [Operation]) -> Self {
-        let wrong = &violation.operations;
+impl Window {
+    fn new(wrong: &[Row]) -> Self {
         let first = wrong.iter().map(|operation| operation.called).min().unwrap_or(0);
         let last = wrong.iter().map(|operation| operation.returned.unwrap_or(operation.called)).max();
         let last = last.unwrap_or(first).max(first + 1);
         let margin = (last - first) / 10 + 1;
         let (from, to) = (first.saturating_sub(margin), last.saturating_add(margin));
+        let operations = wrong.iter().map(|row| (row.clone(), true)).collect();
+        Self { from, to, operations, lanes: BTreeMap::new(), left_out: 0 }
+    }
+
+    /// Adds the other operations on the same keys at that time.
+    fn add_context(&mut self, wrong: &[Operation], history: &[Operation]) {
+        let Self { from, to, .. } = *self;
         let keys: BTreeSet<&str> = wrong.iter().map(|operation| operation.key.as_str()).collect();
         let is_context = |operation: &&Operation| {
             keys.contains(operation.key.as_str())
@@ -89,14 +111,9 @@ impl<'a> Window<'a> {
         let mut context: Vec<&Operation> = history.iter().filter(is_context).collect();
         // Operations near the end of the contradiction explain the most.
         context.sort_by_key(|operation| std::cmp::Reverse(operation.called));
-        let left_out = context.len().saturating_sub(MAX_CONTEXT_OPERATIONS);
+        self.left_out = context.len().saturating_sub(MAX_CONTEXT_OPERATIONS);
         context.truncate(MAX_CONTEXT_OPERATIONS);
-        let mut operations: Vec<_> = wrong.iter().map(|operation| (operation, true)).collect();
-        operations.extend(context.into_iter().map(|operation| (operation, false)));
-        operations.sort_by_key(|(operation, is_wrong)| (*is_wrong, operation.called));
-        let clients: BTreeSet<u32> = operations.iter().map(|(operation, _)| operation.client).collect();
-        let lanes = clients.into_iter().zip(0..).collect();
-        Self { from, to, operations, lanes, left_out }
+        self.operations.extend(context.into_iter().map(|operation| (operation.into(), false)));
     }
 
     /// The horizontal position of a moment.
@@ -107,12 +124,12 @@ impl<'a> Window<'a> {
     }
 }
 
-fn write(page: &mut String, violation: &Violation, window: &Window<'_>) -> fmt::Result {
+fn write(page: &mut String, reason: &str, rows: &[Row], window: &Window) -> fmt::Result {
     writeln!(
         page,
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Violation</title>\n<style>{STYLE}</style></head><body>"
     )?;
-    writeln!(page, "<h1>The responses contradict each other</h1>\n<p>{}</p>", Escaped(&violation.reason))?;
+    writeln!(page, "<h1>The responses contradict each other</h1>\n<p>{}</p>", Escaped(reason))?;
     timeline(page, window)?;
     writeln!(
         page,
@@ -127,8 +144,8 @@ fn write(page: &mut String, violation: &Violation, window: &Window<'_>) -> fmt::
     )?;
     let header = "<tr><th>client</th><th>key</th><th>called</th><th>answered</th><th>operation</th><th>answer</th></tr>";
     writeln!(page, "<table>{header}")?;
-    for operation in &violation.operations {
-        let Operation { client, key, action, outcome, .. } = operation;
+    for operation in rows {
+        let Row { client, key, operation: action, answer: outcome, .. } = operation;
         let [called, answered] = times(window, operation);
         writeln!(
             page,
@@ -141,7 +158,7 @@ fn write(page: &mut String, violation: &Violation, window: &Window<'_>) -> fmt::
     writeln!(page, "</table></body></html>")
 }
 
-fn timeline(page: &mut String, window: &Window<'_>) -> fmt::Result {
+fn timeline(page: &mut String, window: &Window) -> fmt::Result {
     let height = (window.lanes.len() as u64 + 2) * ROW;
     writeln!(page, "<svg viewBox=\"0 0 {} {height}\" width=\"{}\" role=\"img\">", WIDTH + 10, WIDTH + 10)?;
     for tick in 0..=TICKS {
@@ -158,10 +175,10 @@ fn timeline(page: &mut String, window: &Window<'_>) -> fmt::Result {
     writeln!(page, "</svg>")
 }
 
-fn bar(page: &mut String, window: &Window<'_>, operation: &Operation, is_wrong: bool) -> fmt::Result {
+fn bar(page: &mut String, window: &Window, operation: &Row, is_wrong: bool) -> fmt::Result {
     let (x, y) = (window.x(operation.called), (window.lanes[&operation.client] + 1) * ROW);
-    let width = (window.x(end(operation)) - x).max(3);
-    let is_read = operation.action == Action::Get;
+    let width = (window.x(operation.returned.unwrap_or(u64::MAX)) - x).max(3);
+    let is_read = !operation.writes;
     let kind = if is_wrong {
         "op wrong"
     } else if is_read {
@@ -169,9 +186,9 @@ fn bar(page: &mut String, window: &Window<'_>, operation: &Operation, is_wrong: 
     } else {
         "op write"
     };
-    let open = if end(operation) == u64::MAX { " open" } else { "" };
+    let open = if operation.returned.is_none() { " open" } else { "" };
     let [called, answered] = times(window, operation);
-    let Operation { client, key, action, outcome, .. } = operation;
+    let Row { client, key, operation: action, answer: outcome, .. } = operation;
     let details = format!(
         "client {client}, key {key}\n{action}\nanswer: {outcome}\ncalled at {called} ms, answered at {answered} ms"
     );
@@ -193,7 +210,7 @@ fn bar(page: &mut String, window: &Window<'_>, operation: &Operation, is_wrong: 
 }
 
 /// When the operation was called and answered, in milliseconds from the left edge.
-fn times(window: &Window<'_>, operation: &Operation) -> [String; 2] {
+fn times(window: &Window, operation: &Row) -> [String; 2] {
     let since = |time: u64| milliseconds(time.saturating_sub(window.from));
     [since(operation.called), operation.returned.map_or("never".to_owned(), since)]
 }
@@ -201,6 +218,7 @@ fn times(window: &Window<'_>, operation: &Operation) -> [String; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operation::Action;
 
     #[test]
     fn a_page_shows_all_that_matters_and_nothing_of_it_is_markup() {

@@ -21,14 +21,18 @@
 //! An unanswered operation may have taken effect at any time after its call, or never. A failed operation has
 //! no effect. An absent key has no version: it was never written, or a delete removed it, whose version may
 //! be unknown if it was not answered.
+//!
+//! [`transactional`] checks histories of transactions over several keys, watches, leases and locks.
 
 mod check;
 mod facts;
 mod gaps;
 mod html;
 mod operation;
+mod row;
 mod search;
 mod stale;
+pub mod transactional;
 mod unanswered;
 mod versions;
 mod violation;
@@ -37,6 +41,7 @@ mod zones;
 pub use check::{Checked, check, check_local};
 pub use html::html;
 pub use operation::{Action, Operation, Outcome};
+pub use row::Row;
 pub use search::{Order, search};
 pub use stale::Stale;
 pub use violation::Violation;

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use crate::operation::{Action, Operation, Outcome};
+use crate::row::{self, Row};
 
 /// The maximum number of characters of a value or key in a table.
 const MAX_TEXT_LENGTH: usize = 48;
@@ -38,30 +38,8 @@ impl Violation {
 impl std::error::Error for Violation {}
 
 impl fmt::Display for Violation {
-    /// Writes the reason, and the operations as a table. Times are milliseconds since the first of them was
-    /// called.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\n", self.reason)?;
-        let begin = self.operations.iter().map(|operation| operation.called).min().unwrap_or(0);
-        let mut table = Table::new();
-        table.load_style(presets::NOTHING);
-        table.set_header(["CLIENT", "KEY", "CALLED MS", "ANSWERED MS", "OPERATION", "ANSWER"]);
-        for operation in &self.operations {
-            table.add_row([
-                operation.client.to_string(),
-                shortened(&operation.key),
-                milliseconds(operation.called - begin),
-                operation
-                    .returned
-                    .map_or("never".to_owned(), |time| milliseconds(time.saturating_sub(begin))),
-                operation.action.to_string(),
-                operation.outcome.to_string(),
-            ]);
-        }
-        for column in table.column_iter_mut() {
-            column.set_padding((0, 2));
-        }
-        table.lines().try_for_each(|line| writeln!(f, "{}", line.trim_end()))
+        row::write_table(f, &self.reason, &self.operations.iter().map(Row::from).collect::<Vec<_>>())
     }
 }
 
