@@ -135,7 +135,7 @@ impl Cluster {
     pub fn leader(&self) -> Option<usize> {
         let epoch = |at: usize| {
             let log = self.log(at);
-            let (_, after) = log.rsplit_once("this broker leads epoch=")?;
+            let (_, after) = log.rsplit_once("became leader epoch=")?;
             after.split('@').next()?.parse::<u64>().ok()
         };
         let (_, leader) = (0..self.brokers.len()).filter_map(|at| Some((epoch(at)?, at))).max()?;
