@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 use std::io;
 
-use quorumkv_client::{Cause, ConnectError, ConnectionError, ErrorCode, NodeError, ReadError, WriteError};
+use quorumkv_client::{
+    Cause, ConnectError, ConnectionError, ErrorCode, NodeError, ReadError, Rejection, RequestError,
+    WriteError,
+};
 use serde_json::{Map, Value, json};
 
 use crate::warnings::warn;
@@ -171,6 +174,22 @@ impl Failure {
         }
     }
 
+    /// A request that is invalid, or that the state of the cluster does not permit.
+    pub(crate) fn rejected(reason: Rejection, message: String) -> Self {
+        let code = match reason {
+            Rejection::LimitExceeded(_) => Code::Limit,
+            Rejection::MalformedTransaction | Rejection::DuplicateKey { .. } => Code::Usage,
+            Rejection::LeaseNotFound(_) => Code::NotFound,
+            _ => Code::PreconditionFailed,
+        };
+        let failure = Self::new(code, message).detail("reason", reason.name());
+        match reason {
+            Rejection::Compacted { oldest } => failure.detail("oldest_version", oldest.to_string()),
+            Rejection::FutureVersion { newest } => failure.detail("newest_version", newest.to_string()),
+            _ => failure,
+        }
+    }
+
     fn from_node(code: Code, message: String, reason: Option<ErrorCode>) -> Self {
         let failure = Self::new(code, message);
         match reason {
@@ -276,6 +295,18 @@ impl From<ReadError> for Failure {
             ReadError::UnexpectedAnswer(_) => (Code::Other, None),
         };
         Self::from_node(code, error.to_string(), reason)
+    }
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Self {
+        let message = error.to_string();
+        match error {
+            RequestError::Read(error) => error.into(),
+            RequestError::Write(error) => error.into(),
+            RequestError::Rejected { reason, .. } => Self::rejected(reason, message),
+            error => Self::from_node(Code::Other, message, error.code()),
+        }
     }
 }
 
