@@ -207,12 +207,12 @@ async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -
     let swapped = [list[1].replace("server.2", "server.1"), list[0].replace("server.1", "server.2")];
     servers[1].set_list(1, &swapped);
     servers[1].spawn()?;
-    wait_for_log(&servers[1], "this data directory is that of server 2, and --id is 1").await?;
+    wait_for_log(&servers[1], "this data directory belongs to server 2, but --id is 1").await?;
     servers[1].stop()?;
     servers[1].lose_disk()?;
     servers[1].spawn()?;
     // A client that asks the other first sees it.
-    wait_for_log(&servers[1], "is server 1 by its own account").await?;
+    wait_for_log(&servers[1], "identifies as server 1").await?;
     Ok(())
 }
 

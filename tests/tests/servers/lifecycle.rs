@@ -49,7 +49,7 @@ async fn a_broker_limits_the_connections_on_its_peer_port() -> Result<()> {
     let mut silent = silent.collect::<Result<Vec<_>, _>>()?;
     ensure!(silent[0].read(&mut [0])? == 0);
     let is_evicted = async || {
-        ensure!(broker.log().contains("other connections needed its place"), "{}", broker.log());
+        ensure!(broker.log().contains("evicted before its Hello"), "{}", broker.log());
         Ok(())
     };
     Ok(wait_until(WAIT_TIMEOUT, "a silent connection is evicted", is_evicted).await?)

@@ -123,7 +123,7 @@ fn an_operator_discards_outcomes_that_no_remaining_database_reproduces() -> Resu
     let mut passed = None;
     for (flags, expected) in [
         (&["--outcomes-only"][..], "with recorded outcomes: 3."),
-        (&["--force"], "taken out: \"UPDATE t SET n = n + 100\""),
+        (&["--force"], "removed: \"UPDATE t SET n = n + 100\""),
         (&["--outcomes-only", "--discard-later"], "were discarded: 1"),
     ] {
         let mut shown = String::new();
