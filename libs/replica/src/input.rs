@@ -233,7 +233,7 @@ pub struct Settings {
     pub backlog_bytes: usize,
     /// Bytes of applied entries that stay in memory for replicas that lag a little.
     pub cache_bytes: usize,
-    /// Reads that may be in flight. Beyond it, reads are refused as overload.
+    /// Reads that may be in flight, and as many barriers. Beyond it, they are refused as overload.
     pub reads: usize,
     /// The interval between rounds of the consistency check. After a full pass, the pause is ten times as
     /// long.

@@ -50,6 +50,8 @@ pub(crate) struct Reader {
     /// Smoothed time that each member takes to answer.
     latency: BTreeMap<NodeId, Duration>,
     in_flight: usize,
+    /// The barriers that are not answered, wherever they wait.
+    barriers_in_flight: usize,
     /// Bytes of values that samples and contested reads hold.
     held: usize,
     scanned: Timestamp,
@@ -59,6 +61,10 @@ impl Reader {
     /// Reads of clients that are not answered.
     pub(crate) const fn in_flight(&self) -> usize {
         self.in_flight
+    }
+
+    pub(crate) const fn barriers_in_flight(&self) -> usize {
+        self.barriers_in_flight
     }
 }
 
@@ -115,6 +121,10 @@ impl Reader {
         if core.integrity.is_damaged() {
             return core.refuse(token, ErrorCode::NotReady);
         }
+        if self.barriers_in_flight >= core.settings.reads {
+            return core.refuse(token, ErrorCode::Overloaded);
+        }
+        self.barriers_in_flight += 1;
         self.barriers_waiting.push(Barrier { token, deadline, voids: 0 });
     }
 
@@ -310,6 +320,7 @@ impl Reader {
             .barriers
             .extract_if(.., |(target, _)| mutant!(ScanDoesNotWait => true, else *target <= applied))
         {
+            self.barriers_in_flight -= 1;
             core.out.answer(barrier.token, Reply::Ready);
         }
     }

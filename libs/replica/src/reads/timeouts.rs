@@ -93,10 +93,12 @@ impl Reader {
         let void = self.void.iter_mut().map(|again| &mut again.barriers);
         for barriers in forming.chain(void).chain([&mut self.barriers_waiting]) {
             for barrier in barriers.extract_if(.., |barrier| barrier.deadline <= now) {
+                self.barriers_in_flight -= 1;
                 out.answer(barrier.token, timed_out(barrier.voids));
             }
         }
         for (_, barrier) in self.barriers.extract_if(.., |(_, barrier)| barrier.deadline <= now) {
+            self.barriers_in_flight -= 1;
             out.answer(barrier.token, timed_out(barrier.voids));
         }
         let held = &mut self.held;

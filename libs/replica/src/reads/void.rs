@@ -66,6 +66,7 @@ impl Reader {
     pub(crate) fn fail_barriers<M: Machine>(&mut self, core: &mut Core<M>, code: ErrorCode) {
         let ready = std::mem::take(&mut self.barriers).into_iter().map(|(_, barrier)| barrier);
         for barrier in std::mem::take(&mut self.barriers_waiting).into_iter().chain(ready) {
+            self.barriers_in_flight -= 1;
             core.out.answer(barrier.token, failed(code));
         }
     }

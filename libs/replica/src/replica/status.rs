@@ -85,6 +85,8 @@ pub struct PeerProgress {
 pub struct Load {
     /// Reads of clients that are not answered.
     pub reads: usize,
+    /// Barriers that are not answered.
+    pub barriers: usize,
     /// Writes that wait until this node leads.
     pub queued: usize,
     /// Samples of other nodes that wait until this one has passed an entry.
@@ -104,6 +106,7 @@ impl<M: Machine> Replica<M> {
         };
         Load {
             reads: self.reader.in_flight(),
+            barriers: self.reader.barriers_in_flight(),
             queued: self.core.queued.len(),
             parked: self.samples.len(),
             log_bytes: self.core.log.memory_bytes(),
