@@ -205,6 +205,12 @@ mutants! {
     EvaluatesAppliedOnly,
     /// A compare-and-set does not compare.
     SetsWithoutComparing,
+    /// Logged writes are called superseded when the leader steps down.
+    SupersededAtStandDown,
+    /// Writes that a snapshot covers are called superseded.
+    SupersededBySnapshot,
+
+    // Transactions, upgrades, leases and history (docs/design/transactions.md).
     /// A condition is decided by its first test alone.
     OnlyFirstTestCounts,
     /// The tests and deletes of a range miss the entries that are not applied yet.
@@ -235,10 +241,22 @@ mutants! {
     ExpiryMissesUnapplied,
     /// A lease with more keys than one entry deletes is removed with the first.
     EndingLeaseForgotten,
-    /// Logged writes are called superseded when the leader steps down.
-    SupersededAtStandDown,
-    /// Writes that a snapshot covers are called superseded.
-    SupersededBySnapshot,
+    /// The remaining time of leases is never logged, so takeovers keep them alive.
+    LeasesNotCheckpointed,
+    /// A rejected command is answered before its entry is committed.
+    RejectionAnsweredEarly,
+    /// The gets of a transaction are replayed on the state after its entry.
+    GetsReadAfterEntry,
+    /// A get does not see the deletes before it in its transaction.
+    GetMissesOwnDeletes,
+    /// A quorum get of one key stands in for the barrier of a query.
+    QuorumGetAsBarrier,
+    /// A put does not carry over the creation and the count of its key while history is on.
+    CreationNotTracked,
+    /// The history is compacted before its retention period is over.
+    HistoryCompactedEarly,
+    /// The history is not compacted when it exceeds its size.
+    HistorySizeIgnored,
 
     // Members (docs/design/membership.md).
     /// Votes of learners count.

@@ -220,6 +220,10 @@ impl Leader {
         if is_large {
             self.in_flight.add(id.version, bytes, core.now);
         }
+        mutant!(RejectionAnsweredEarly => if crate::wrong::is_rejection(&entry) {
+            core.out.answer(token, written(&entry));
+            return core.append_own(entry);
+        });
         mutant!(AnsweredBeforeCommit => core.out.answer(token, written(&entry)),
             else core.waiting.add(token, id, asked, deadline));
         core.append_own(entry);

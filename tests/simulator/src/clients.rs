@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Evidence, Write, WriteRequest};
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{Certainty, ClientId, ErrorCode, NodeId, RequestId, Version};
 use quorumkv_replica::{Input, Reply, Token};
 
+use crate::applications::Operation;
 use crate::invariants::history::{History, Response};
+use crate::invariants::lifetimes::Moment;
 use crate::model::render;
 use crate::model::store::DAMAGED;
 use crate::node::Process;
@@ -52,6 +56,7 @@ struct Sent {
     node: NodeId,
     kind: Request,
     tries: u32,
+    at: Moment,
     deadline: u64,
     arrived: bool,
     /// Its index in `operations`; scans have none.
@@ -63,6 +68,7 @@ enum Request {
     Write(WriteRequest),
     Read(Bytes),
     Scan,
+    Application(Operation),
 }
 
 impl Clients {
@@ -96,6 +102,16 @@ impl Clients {
         self.tokens.values().filter(|sent| sent.arrived).count()
     }
 
+    pub(crate) fn next_value(&mut self) -> Bytes {
+        self.values += 1;
+        self.values.to_string().into()
+    }
+
+    /// The highest version that a client knows to be committed.
+    pub(crate) fn known_version(&mut self, client: u64) -> Version {
+        self.client(client).since
+    }
+
     fn client(&mut self, client: u64) -> &mut Client {
         &mut self.clients[usize::try_from(client).expect("there are few clients")]
     }
@@ -111,7 +127,9 @@ impl World {
         }
         self.clients.client(client).asked += 1;
         let key = Bytes::from(format!("k{}", self.rng.u64(0..self.plan.keys)));
-        let kind = if !self.chance(self.plan.reads, 100) {
+        let kind = if self.plan.workload.is_some() && self.chance(4, 5) {
+            Request::Application(self.compose_operation(client))
+        } else if !self.chance(self.plan.reads, 100) {
             self.compose_write(client, key)
         } else if self.chance(1, 8) {
             Request::Scan
@@ -123,23 +141,29 @@ impl World {
 
     fn compose_write(&mut self, client: u64, key: Bytes) -> Request {
         let kind = self.rng.u8(0..6);
+        let (request, floor, since) = self.next_request(client);
+        let value = self.clients.next_value();
+        let write = match kind {
+            0 => Write::Delete { key },
+            1 | 2 => Write::CompareAndSet { key, expected: self.clients.client(client).seen, value },
+            _ => Write::Put { key, value },
+        };
+        self.clients.history.asks(request, Some(write.clone()));
+        if self.plan.workload.is_some() {
+            self.invariants.serial.asks(request, Command::Write(write.clone()));
+        }
+        Request::Write(WriteRequest { request, floor, since, write })
+    }
+
+    /// The id of a client's next write or command, its floor, and a version that is committed before it.
+    pub(crate) fn next_request(&mut self, client: u64) -> (RequestId, u64, Version) {
         let keeps_floor = self.rng.bool();
-        self.clients.values += 1;
-        let value = Bytes::from(self.clients.values.to_string());
         let state = self.clients.client(client);
         state.sequence += 1;
         if !keeps_floor {
             state.floor = state.sequence;
         }
-        let write = match kind {
-            0 => Write::Delete { key },
-            1 | 2 => Write::CompareAndSet { key, expected: state.seen, value },
-            _ => Write::Put { key, value },
-        };
-        let request = RequestId { client: ClientId::new(client), sequence: state.sequence };
-        let kind = WriteRequest { request, floor: state.floor, since: state.since, write };
-        self.clients.history.asks(request, kind.write.clone());
-        Request::Write(kind)
+        (RequestId { client: ClientId::new(client), sequence: state.sequence }, state.floor, state.since)
     }
 
     fn send_request(&mut self, client: u64, kind: Request, tries: u32) {
@@ -151,7 +175,11 @@ impl World {
         });
         let leader = leader.map(|(&id, _)| id);
         // Writes usually go to a node that considers itself leader; reads go to any node.
-        let knows = matches!(kind, Request::Write(_)) && self.chance(3, 4);
+        let needs_leader = matches!(
+            kind,
+            Request::Write(_) | Request::Application(Operation::Command(_) | Operation::Renew(_))
+        );
+        let knows = needs_leader && self.chance(3, 4);
         let Some(node) = leader.filter(|_| knows).or_else(|| self.pick(&nodes)) else { return };
         let timeout = self.rng.u64(50_000..1_500_000);
         let transit = if self.chance(1, 30) { self.rng.u64(0..1_000_000) } else { self.rng.u64(100..3_000) };
@@ -165,8 +193,10 @@ impl World {
     fn issue(&mut self, client: u64, node: NodeId, kind: Request, tries: u32, timeout: u64) -> Token {
         self.clients.issued += 1;
         let token = Token(self.clients.issued);
-        if let Request::Write(write) = &kind {
-            self.clients.history.sends(write.request);
+        match &kind {
+            Request::Write(write) => self.clients.history.sends(write.request),
+            Request::Application(Operation::Command(command)) => self.clients.history.sends(command.request),
+            Request::Read(_) | Request::Scan | Request::Application(_) => {}
         }
         self.clients.history.begins(token);
         let deadline = self.now + timeout;
@@ -174,9 +204,9 @@ impl World {
         let operation = match &kind {
             Request::Write(write) => Some(operations.writes(self.now, write.request, &write.write)),
             Request::Read(key) => Some(operations.reads(self.now, client, key)),
-            Request::Scan => None,
+            Request::Scan | Request::Application(_) => None,
         };
-        let sent = Sent { client, node, kind, tries, deadline, arrived: false, operation };
+        let sent = Sent { client, node, kind, tries, at: self.moment(), deadline, arrived: false, operation };
         self.clients.tokens.insert(token, sent);
         token
     }
@@ -207,6 +237,9 @@ impl World {
             Request::Write(request) => Input::Write { token, request: request.into(), deadline },
             Request::Read(key) => Input::Read { token, key, evidence: token.0.is_multiple_of(2), deadline },
             Request::Scan => Input::Barrier { token, deadline },
+            Request::Application(operation) => {
+                return self.operation_arrives(node, token, operation, deadline);
+            }
         };
         self.input(node, input);
     }
@@ -254,20 +287,12 @@ impl World {
 
     /// Records the response. Returns whether it completes the request.
     fn record_reply(&mut self, token: Token, sent: &Sent, reply: Reply) -> bool {
-        let history = &mut self.clients.history;
         let known = match (&sent.kind, reply) {
             (Request::Write(write), Reply::Written { outcome, version }) => {
                 self.summary.writes += 1;
                 self.summary.retries += u64::from(sent.tries > 1);
-                let committed = self.invariants.committed_entries();
-                assert!(
-                    version.get() <= committed,
-                    "{} is acknowledged before it is committed",
-                    write.request
-                );
-                self.summary.mismatches +=
-                    u64::from(matches!(outcome, quorumkv_protocol::mutation::Outcome::Mismatch { .. }));
-                history.ends(token, Response::Written { request: write.request, outcome, version });
+                self.summary.mismatches += u64::from(matches!(outcome, Outcome::Mismatch { .. }));
+                self.acknowledged(token, write.request, outcome, version);
                 if let Some(at) = sent.operation {
                     self.clients.operations.written(
                         at,
@@ -278,17 +303,13 @@ impl World {
                 }
                 version
             }
-            (Request::Write(write), Reply::NotLeader { .. }) => {
-                history.not_applied(write.request);
-                return false;
+            (Request::Write(write), reply @ (Reply::NotLeader { .. } | Reply::Failed { .. })) => {
+                return self.write_failed(write.request, &reply);
             }
-            (Request::Write(write), Reply::Failed { code, .. }) => {
-                self.summary.superseded += u64::from(code == ErrorCode::Superseded);
-                self.summary.expired += u64::from(code == ErrorCode::RequestExpired);
-                if code.certainty() == Certainty::NotApplied {
-                    history.not_applied(write.request);
-                }
-                return code == ErrorCode::RequestExpired;
+            (Request::Application(operation), reply) => {
+                let known = self.operation_answered(sent.node, (token, sent.at), operation, reply);
+                let Some(known) = known else { return false };
+                known
             }
             // The deciding node's value is corrupt, and the corruption has not been detected yet.
             (Request::Read(_), Reply::Read { value: Some(value), .. })
@@ -316,7 +337,7 @@ impl World {
                 self.summary.scans += 1;
                 let process = self.nodes[&sent.node].process.as_ref().expect("it just answered");
                 let at = process.store.borrow().applied;
-                history.ends(token, Response::Scanned { at: at.version });
+                self.clients.history.ends(token, Response::Scanned { at: at.version });
                 at.version
             }
             (Request::Read(_) | Request::Scan, Reply::Failed { .. }) => return false,
@@ -325,6 +346,35 @@ impl World {
         let client = self.clients.client(sent.client);
         client.since = client.since.max(known);
         true
+    }
+
+    /// Records that a write or a command is committed.
+    pub(crate) fn acknowledged(
+        &mut self,
+        token: Token,
+        request: RequestId,
+        outcome: Outcome,
+        version: Version,
+    ) {
+        let committed = self.invariants.committed_entries();
+        assert!(version.get() <= committed, "{request} is acknowledged before it is committed");
+        self.clients.history.ends(token, Response::Written { request, outcome, version });
+    }
+
+    /// Records the failure of an attempt of a write or a command. Returns whether retries are futile.
+    pub(crate) fn write_failed(&mut self, request: RequestId, reply: &Reply) -> bool {
+        let code = match reply {
+            Reply::NotLeader { .. } | Reply::NotUpgraded { .. } => None,
+            Reply::Failed { code, .. } => Some(*code),
+            _ => panic!("{request} was answered with {reply:?}"),
+        };
+        self.summary.gated += u64::from(matches!(reply, Reply::NotUpgraded { .. }));
+        self.summary.superseded += u64::from(code == Some(ErrorCode::Superseded));
+        self.summary.expired += u64::from(code == Some(ErrorCode::RequestExpired));
+        if code.is_none_or(|code| code.certainty() == Certainty::NotApplied) {
+            self.clients.history.not_applied(request);
+        }
+        code == Some(ErrorCode::RequestExpired)
     }
 }
 

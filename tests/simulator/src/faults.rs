@@ -34,6 +34,11 @@ pub(crate) enum Fault {
     Change,
     /// Not a fault: the state is checkpointed and the log trimmed.
     Save,
+    /// Processes are suspended.
+    Pause,
+    FullDisk,
+    /// Not a fault: a node restarts with the new release.
+    Upgrade,
 }
 
 /// One injected fault. Its details depend only on the seed, its kind and its number, so it is unchanged when
@@ -51,7 +56,7 @@ impl Occurrence {
     }
 }
 
-const ALL: [Fault; 14] = [
+const ALL: [Fault; 17] = [
     Fault::Election,
     Fault::Crash,
     Fault::Partition,
@@ -66,6 +71,9 @@ const ALL: [Fault; 14] = [
     Fault::Damage,
     Fault::Change,
     Fault::Save,
+    Fault::Pause,
+    Fault::FullDisk,
+    Fault::Upgrade,
 ];
 
 impl World {
@@ -92,6 +100,9 @@ impl World {
             Fault::Damage => plan.damages,
             Fault::Change => plan.changes,
             Fault::Save => Some(plan.saves),
+            Fault::Pause => plan.workload.and_then(|workload| workload.pauses),
+            Fault::FullDisk => plan.workload.and_then(|workload| workload.full_disks),
+            Fault::Upgrade => plan.workload.map(|workload| workload.upgrades),
         };
         if let Some(every) = every {
             let number = self.occurred.entry(fault).or_default();
@@ -152,6 +163,14 @@ impl World {
             }
             Fault::LogDamage => self.damage_a_log(),
             Fault::Damage => self.damage_some(),
+            Fault::Pause => self.pause(),
+            Fault::FullDisk => self.fill_a_disk(),
+            Fault::Upgrade => {
+                let old = self.old_nodes();
+                if let Some(id) = self.pick(&old) {
+                    self.upgrade(id);
+                }
+            }
             Fault::Change => self.request_random_change(),
             Fault::Save => {
                 let running = self.running();

@@ -36,6 +36,9 @@ impl World {
         }
         self.clients_stopped = true;
         self.note(|_| "clients rest".to_owned());
+        if self.plan.workload.is_some() {
+            self.settle_applications();
+        }
         let is_quiescent =
             |world: &Self, leader| world.is_quiescent(leader) && world.unlinked().next().is_none();
         let mut leader = self.recover(is_quiescent);
@@ -49,7 +52,7 @@ impl World {
     }
 
     /// Waits for a leader that satisfies `is_recovered`.
-    fn recover(&mut self, is_recovered: impl Fn(&Self, NodeId) -> bool) -> NodeId {
+    pub(crate) fn recover(&mut self, is_recovered: impl Fn(&Self, NodeId) -> bool) -> NodeId {
         // Active clients roughly double the entries to replicate.
         let times = if self.clients_stopped { 1 } else { 2 };
         let end = self.now + RECOVER_WITHIN + self.invariants.committed_entries() * self.plan.entry() * times;
@@ -77,6 +80,9 @@ impl World {
         // Throttle clients so that a lagging node can catch up.
         self.plan.pause = self.plan.pause.max(self.plan.entry() * self.plan.clients * 4);
         self.keep_minority_down();
+        for id in self.old_nodes() {
+            self.upgrade(id);
+        }
         let now = self.now;
         for id in self.all() {
             self.node(id).slow = false;
@@ -112,7 +118,7 @@ impl World {
         self.away.extend(away);
     }
 
-    fn elect_a_voter(&mut self) {
+    pub(crate) fn elect_a_voter(&mut self) {
         if self.elects_itself() {
             return;
         }
@@ -159,7 +165,7 @@ impl World {
     /// Whether the cluster is quiescent: one leader, all other members caught up, and no pending request. A
     /// node that promised a higher, abandoned epoch is no follower: it will fence the leader. No replacement
     /// is pending, no member has lost its disk, and no node wrongly considers itself a member.
-    fn is_quiescent(&self, leader: NodeId) -> bool {
+    pub(crate) fn is_quiescent(&self, leader: NodeId) -> bool {
         let Some(process) = &self.nodes[&leader].process else { return false };
         let (configuration, leading) = (process.replica.configuration(), process.replica.status());
         let agrees = |(id, status): (NodeId, Status)| {

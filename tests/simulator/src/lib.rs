@@ -5,6 +5,7 @@
 //! worst. In the liveness phase all faults heal, and the cluster must converge, answer every request and
 //! serve new ones. The `invariants` are checked throughout.
 
+mod applications;
 pub mod brokers;
 mod clients;
 mod clock;

@@ -100,6 +100,10 @@ impl World {
         }
         if self.network.permits(pair) {
             self.network.connect(pair);
+            if self.plan.workload.is_some() {
+                let protocol = self.nodes[&pair.0].protocol.min(self.nodes[&pair.1].protocol);
+                self.input(pair.0, Input::PeerProtocol { node: pair.1, protocol });
+            }
             self.input(pair.0, Input::PeerUp(pair.1));
         } else {
             let again = self.rng.u64(10_000..100_000);

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
@@ -41,6 +42,10 @@ pub(crate) struct Node {
     pub(crate) slow: bool,
     /// The durable marker of a damaged state.
     pub(crate) damaged: bool,
+    /// The highest protocol version of its release.
+    pub(crate) protocol: u16,
+    /// Until when its process is suspended.
+    pub(crate) paused_until: u64,
     last_sync: u64,
 }
 
@@ -108,6 +113,8 @@ impl Node {
             clock: Clock::accurate(),
             slow: false,
             damaged: false,
+            protocol: TRANSACTIONS,
+            paused_until: 0,
             last_sync: 0,
         }
     }
@@ -160,6 +167,9 @@ impl World {
             serving: BTreeMap::new(),
             requests: Requests::default(),
         });
+        if incarnation == 1 {
+            self.install_release(id);
+        }
         self.invariants.started(id, promise, &self.nodes);
         self.note(|_| {
             format!(
@@ -206,7 +216,7 @@ impl World {
                 break;
             }
         }
-        node.last_sync = 0;
+        (node.last_sync, node.paused_until) = (0, 0);
         self.summary.crashes += 1;
         self.note(|_| format!("{id} crashes with {unsynced} unsynced records"));
         self.clients.node_died(id);
@@ -232,6 +242,9 @@ impl World {
 
     /// Runs one step: handles all queued inputs and executes the effects.
     pub(crate) fn wake(&mut self, id: NodeId, incarnation: u64) {
+        if let Some(pause @ 1..) = self.nodes[&id].paused_until.checked_sub(self.now) {
+            return self.schedule(pause, Event::Wake(id, incarnation));
+        }
         let (now, entropy) = (self.time_at(id), self.rng.u64(..));
         let node = self.nodes.get_mut(&id).expect("a node that wakes is there");
         let Some(process) = node.process.as_mut().filter(|_| node.incarnation == incarnation) else { return };
@@ -254,6 +267,10 @@ impl World {
         let effects = process.replica.flush(entropy);
         self.note_step(id, &inbox, &effects);
         self.invariants.observe(id, &self.nodes, &self.plan.settings);
+        if self.plan.workload.is_some() {
+            self.invariants.observe_leadership(id, &self.nodes);
+            self.invariants.proposed(&effects.log, self.moment());
+        }
         self.execute(id, effects);
     }
 
@@ -306,6 +323,9 @@ impl World {
         }
         if !effects.apply.is_empty() {
             self.invariants.committed(id, &effects.apply, &self.nodes);
+            if self.plan.workload.is_some() {
+                self.invariants.execute_committed(self.moment(), &mut self.summary);
+            }
             self.begin(id, Job::Apply(effects.apply));
         }
         for (token, reply) in effects.replies {

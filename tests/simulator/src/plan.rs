@@ -5,6 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use quorumkv_replica::Settings;
 
+use crate::applications::Workload;
 use crate::shrink::Reduction;
 
 /// The usual size of an entry in memory.
@@ -75,12 +76,43 @@ pub(crate) struct Plan {
     pub(crate) trims: u64,
     /// Whether the state may be saved with entries that this node's log has not synced.
     pub(crate) state_outruns_log: bool,
+    /// Transactions, history and leases, if the clients use them.
+    pub(crate) workload: Option<Workload>,
 }
 
 impl Plan {
+    /// The plan of a seed, and the source of the run's other choices. Odd seeds have applications.
+    pub(crate) fn of_seed(seed: u64) -> (Self, Rng) {
+        let has_applications = seed % 2 == 1;
+        let mut rng = Rng::with_seed(if has_applications { !seed } else { seed / 2 });
+        let plan = Self::draw(&mut rng);
+        (if has_applications { plan.with_applications(&mut rng) } else { plan }, rng)
+    }
+
+    /// Leases only expire under a leader that lasts, so most of these runs have fewer faults.
+    fn with_applications(mut self, rng: &mut Rng) -> Self {
+        self.workload = Some(Workload::draw(rng));
+        self.chaos = self.chaos.min(12_000_000);
+        self.clients += 4;
+        self.pause = *rng.choice(&[4_000, 20_000, 80_000]).expect("there are choices");
+        let calm = *rng.choice(&[0, 500_000, 2_000_000, 6_000_000]).expect("there are choices");
+        self.elections = self.elections.max(calm);
+        for every in [&mut self.crashes, &mut self.partitions, &mut self.failed_syncs, &mut self.resignations]
+        {
+            *every = every.map(|every| every.max(calm));
+        }
+        // A fast clock excuses an early expiry, and a changed value the wrong branch of a transaction.
+        self.clocks = self.clocks.filter(|_| rng.u8(0..3) == 0);
+        self.flips = false;
+        self.settings.lease_checkpoint = Duration::from_millis(rng.u64(200..400));
+        self.settings.lease_keys_per_entry = *rng.choice(&[1, 2, 100]).expect("there are choices");
+        self.settings.compaction_check = Duration::from_millis(rng.u64(20..300));
+        self
+    }
+
     /// Draws a plan: usually unbiased, sometimes with an election storm, lagging followers, membership churn
     /// or frequent corruption.
-    pub(crate) fn draw(rng: &mut Rng) -> Self {
+    fn draw(rng: &mut Rng) -> Self {
         let mut plan = Self::draw_unbiased(rng);
         if rng.u8(0..4) == 0 {
             plan = plan.with_election_storm(rng);
@@ -209,6 +241,7 @@ impl Plan {
             flips,
             trims,
             state_outruns_log,
+            workload: None,
         }
     }
 }

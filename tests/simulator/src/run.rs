@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, Once};
 use std::time::Duration;
 
-use fastrand::Rng;
-
 use crate::faults::Occurrence;
 use crate::plan::Plan;
 use crate::shrink::Reduction;
@@ -76,7 +74,7 @@ pub fn run(seed: u64, reduction: &Reduction, trace: Trace) -> Result<Summary, Fa
 /// How many nodes a seed's cluster begins with.
 #[must_use]
 pub fn nodes(seed: u64) -> u64 {
-    Plan::draw(&mut Rng::with_seed(seed)).nodes
+    Plan::of_seed(seed).0.nodes
 }
 
 /// A hash of everything that happens in a run: the same for the same seed, byte for byte.

@@ -54,10 +54,23 @@ pub struct Summary {
     pub(crate) corruptions: u64,
     pub(crate) quarantines: u64,
     pub(crate) repairs: u64,
+    pub(crate) transactions: u64,
+    /// Transactions whose gets a node has replayed.
+    pub(crate) replays: u64,
+    pub(crate) queries: u64,
+    pub(crate) past_queries: u64,
+    pub(crate) renewals: u64,
+    pub(crate) expiries: u64,
+    /// Compactions that no client requested.
+    pub(crate) compactions: u64,
+    pub(crate) pauses: u64,
+    pub(crate) upgrades: u64,
+    /// Commands that were refused because of an older release.
+    pub(crate) gated: u64,
 }
 
 impl Summary {
-    fn counts(&mut self) -> [(&'static str, &mut u64); 38] {
+    fn counts(&mut self) -> [(&'static str, &mut u64); 48] {
         [
             ("micros", &mut self.micros),
             ("events", &mut self.events),
@@ -97,6 +110,16 @@ impl Summary {
             ("corruptions", &mut self.corruptions),
             ("quarantines", &mut self.quarantines),
             ("repairs", &mut self.repairs),
+            ("transactions", &mut self.transactions),
+            ("replays", &mut self.replays),
+            ("queries", &mut self.queries),
+            ("queries of the past", &mut self.past_queries),
+            ("renewals", &mut self.renewals),
+            ("expiries", &mut self.expiries),
+            ("compactions", &mut self.compactions),
+            ("pauses", &mut self.pauses),
+            ("upgrades", &mut self.upgrades),
+            ("gated", &mut self.gated),
         ]
     }
 

@@ -11,6 +11,7 @@ use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Election, Input, LogRead, PersistId, Timestamp, Token};
 
+use crate::applications::{Applications, Replay};
 use crate::clients::Clients;
 use crate::faults::{Fault, Occurrence};
 use crate::invariants::Invariants;
@@ -66,6 +67,7 @@ pub(crate) enum Event {
     ClientStep(u64),
     ClientArrives(Token),
     ClientTimeout(Token),
+    Replay(Box<Replay>),
     Fault(Occurrence),
     Restart(NodeId),
     /// A new node starts where one has lost its disk.
@@ -89,6 +91,7 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) network: Network,
     pub(crate) clients: Clients,
+    pub(crate) applications: Applications,
     pub(crate) members: Members,
     pub(crate) invariants: Invariants,
     pub(crate) summary: Summary,
@@ -114,8 +117,9 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, trace: Trace, reduction: &Reduction) -> Self {
-        let mut rng = Rng::with_seed(seed);
-        let mut plan = Plan::draw(&mut rng).reduced(reduction);
+        let (plan, rng) = Plan::of_seed(seed);
+        // The lowest bit has chosen the workload.
+        let (mut plan, seed) = (plan.reduced(reduction), seed / 2);
         if seed % OWN_ELECTIONS == OWN_ELECTIONS - 1 {
             plan.settings.election = Election::BuiltIn;
         }
@@ -132,6 +136,7 @@ impl World {
                 .collect(),
             network: Network::default(),
             clients: Clients::new(plan.clients),
+            applications: Applications::default(),
             members: Members::new(configuration.clone()),
             invariants: Invariants::new(&configuration, plan.results),
             summary: Summary::default(),
@@ -210,6 +215,7 @@ impl World {
             Event::ClientStep(client) => self.client_step(client),
             Event::ClientArrives(token) => self.client_arrives(token),
             Event::ClientTimeout(token) => self.client_timeout(token),
+            Event::Replay(replay) => self.replay(*replay),
             Event::Fault(fault) => self.fault(fault),
             Event::Restart(node) => self.start(node),
             Event::StartReplacement(gone) => self.start_replacement(gone),

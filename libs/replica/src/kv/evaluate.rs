@@ -192,7 +192,8 @@ impl<S: StateView> Evaluation<'_, S> {
         {
             return Err(Rejection::LeaseNotFound(lease).into());
         }
-        let previous = if self.has_history() { self.state.item(&key, Projection::Keys)? } else { None };
+        let is_tracked = mutant!(CreationNotTracked => false, else self.has_history());
+        let previous = if is_tracked { self.state.item(&key, Projection::Keys)? } else { None };
         Ok(self.push(Effect::Put { key, value, meta: KeyMeta::after(previous.as_ref(), lease) })?)
     }
 

@@ -155,7 +155,7 @@ impl Lessor {
         }
         // Without checkpoints, takeovers would keep a lease with a long TTL alive for ever.
         let ((due, from), interval) = (self.checkpoint, turn.settings.lease_checkpoint);
-        if due > self.timers.clock() {
+        if mutant!(LeasesNotCheckpointed => true, else due > self.timers.clock()) {
             return Ok(None);
         }
         let (leases, next) = self.timers.checkpoint(from, MAX_EFFECTS, interval / 2);

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::Retention;
 
@@ -65,11 +66,12 @@ impl Compactor {
             return None;
         }
         let (_, applied_before) = std::mem::replace(&mut self.checked, (turn.now, applied));
-        let keep = Duration::from_millis(retention.keep_ms);
+        let keep = Duration::from_millis(mutant!(HistoryCompactedEarly => 0, else retention.keep_ms));
         let by_age =
             self.samples.iter().rfind(|&&(at, _)| turn.now.since(at) >= keep).map(|&(_, version)| version);
         // A quarter is freed at once, so that a history at its limit is not compacted at every check.
-        let is_too_large = state.history_start_within(retention.max_bytes) > compacted;
+        let is_too_large = mutant!(HistorySizeIgnored => false,
+            else state.history_start_within(retention.max_bytes) > compacted);
         let by_size =
             is_too_large.then(|| state.history_start_within(retention.max_bytes / 4 * 3).min(applied));
         // Only what is from since the last check stays, for the readers that are under way.

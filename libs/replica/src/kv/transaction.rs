@@ -155,7 +155,7 @@ fn execute_gets<V: KeyView>(
                 let meta = KeyMeta::after(before.item(key, Projection::Keys)?.as_ref(), *lease);
                 view.puts.insert(key.clone(), meta.item(key.clone(), value.clone(), version));
             }
-            Step::Delete { span } => view.deleted.push(span),
+            Step::Delete { span } => mutant!(GetMissesOwnDeletes => (), else view.deleted.push(span)),
             Step::Get { span, options } => reads.push(read_range(&view, span, *options, &mut budget)?),
             _ => {}
         }

@@ -39,7 +39,8 @@ pub(crate) enum Response {
 }
 
 struct WriteRecord {
-    write: Write,
+    /// `None` for a command of an application, whose effects `serial` checks.
+    write: Option<Write>,
     sends: u32,
     /// Number of attempts answered with a definite failure.
     not_applied: u32,
@@ -49,7 +50,7 @@ struct WriteRecord {
 type Timeline<'a> = BTreeMap<&'a Bytes, Vec<(Version, Option<&'a Bytes>)>>;
 
 impl History {
-    pub(crate) fn asks(&mut self, request: RequestId, write: Write) {
+    pub(crate) fn asks(&mut self, request: RequestId, write: Option<Write>) {
         self.events.push(Event::FirstSent(request));
         self.requests.insert(request, WriteRecord { write, sends: 0, not_applied: 0 });
     }
@@ -146,9 +147,10 @@ impl History {
                 write.request,
                 entry.id
             );
-            let past = timeline.get(asked.write.key()).and_then(|past| past.last());
+            let Some(asked) = &asked.write else { continue };
+            let past = timeline.get(asked.key()).and_then(|past| past.last());
             let actual = past.filter(|(_, value)| value.is_some()).map_or(Version::ZERO, |past| past.0);
-            let outcome = match &asked.write {
+            let outcome = match asked {
                 Write::Put { .. } => Outcome::Applied,
                 Write::Delete { .. } if actual == Version::ZERO => Outcome::NotFound,
                 Write::Delete { .. } => Outcome::Applied,
@@ -158,7 +160,7 @@ impl History {
             assert_eq!(write.outcome, outcome, "request {} came to something else", write.request);
             assert_eq!(effects.len(), usize::from(outcome == Outcome::Applied), "{}", write.request);
             for effect in effects {
-                assert_eq!((effect.key(), effect.value()), (asked.write.key(), asked.write.value()));
+                assert_eq!((effect.key(), effect.value()), (asked.key(), asked.value()));
                 timeline.entry(effect.key()).or_default().push((entry.id.version, effect.value()));
             }
         }

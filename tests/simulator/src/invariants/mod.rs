@@ -1,6 +1,7 @@
 //! The invariants that must hold at every moment of a run, and of its history.
 
 mod accepts;
+mod attachments;
 mod bounds;
 mod commits;
 mod durability;
@@ -8,15 +9,20 @@ mod entries;
 pub(crate) mod history;
 mod leaders;
 mod leases;
+pub(crate) mod lifetimes;
 mod membership;
 mod progress;
 mod promises;
 mod reads;
 mod repairs;
+mod retention;
+mod serial;
 mod states;
+mod upgrades;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorumkv_protocol::client::{Evidence, Versioned};
 use quorumkv_protocol::membership::{ChangeRequest, Configuration};
@@ -28,14 +34,19 @@ use quorumkv_replica::{LogRecord, Outgoing, Settings};
 use crate::model::disk::Image;
 use crate::model::store::Store;
 use crate::node::{Node, Process};
+use crate::summary::Summary;
 use accepts::Accepts;
 use commits::Commits;
 use entries::Entries;
 use history::History;
 use leases::Leases;
+use lifetimes::{Lifetimes, Moment};
 use progress::Progress;
 use promises::Promises;
 use repairs::Repairs;
+use retention::Retention;
+use serial::Serial;
+use upgrades::Upgrades;
 
 /// All invariants.
 pub(crate) struct Invariants {
@@ -47,6 +58,10 @@ pub(crate) struct Invariants {
     accepts: Accepts,
     repairs: Repairs,
     leases: Leases,
+    upgrades: Upgrades,
+    pub(crate) serial: Serial,
+    pub(crate) lifetimes: Lifetimes,
+    pub(crate) retention: Retention,
 }
 
 impl Invariants {
@@ -60,6 +75,10 @@ impl Invariants {
             accepts: Accepts::default(),
             repairs: Repairs::default(),
             leases: Leases::default(),
+            upgrades: Upgrades::default(),
+            serial: Serial::new(),
+            lifetimes: Lifetimes::default(),
+            retention: Retention::default(),
         }
     }
 
@@ -72,6 +91,42 @@ impl Invariants {
             if self.commits.commit(id, promise, entry) {
                 durability::check_quorum(entry.id, counting(id, nodes), nodes);
                 membership::check_step(&before, self.commits.configuration());
+                self.upgrades.commit(entry, self.commits.configuration(), nodes);
+            }
+        }
+    }
+
+    /// Passes the newly committed entries to the invariants of applications.
+    pub(crate) fn execute_committed(&mut self, now: Moment, summary: &mut Summary) {
+        while self.serial.version() < now.committed {
+            let (entry, before) = (self.commits.entry(self.serial.version().next()), self.serial.settings());
+            attachments::check(entry, &self.serial);
+            self.serial.commit(entry);
+            summary.expiries += u64::from(self.lifetimes.commit(entry));
+            let settings = [before, self.serial.settings()];
+            summary.compactions += u64::from(self.retention.commit(entry, settings, now.elapsed));
+        }
+    }
+
+    /// The present, given the time that has elapsed on the fastest clocks.
+    pub(crate) fn moment(&self, elapsed: Duration) -> Moment {
+        Moment {
+            elapsed,
+            available: self.lifetimes.available,
+            committed: Version::new(self.committed_entries()),
+        }
+    }
+
+    /// A node of a run with applications has handled input.
+    pub(crate) fn observe_leadership(&mut self, id: NodeId, nodes: &BTreeMap<NodeId, Node>) {
+        self.lifetimes.observe(id, nodes[&id].process.as_ref().expect("it was awake"));
+    }
+
+    /// A node of a run with applications is about to log these records.
+    pub(crate) fn proposed(&mut self, records: &[LogRecord], now: Moment) {
+        for record in records {
+            if let LogRecord::Entry(entry) = record {
+                self.lifetimes.logged(entry, now);
             }
         }
     }
@@ -158,6 +213,7 @@ impl Invariants {
         self.accepts.sent(id, &message.envelope);
         durability::check_message(id, message, nodes);
         self.known.sent(id, message);
+        self.upgrades.sent(id, message, nodes);
     }
 
     /// A node has started, with this promise.
@@ -212,6 +268,7 @@ impl Invariants {
         for member in self.commits.configuration().members().filter(|member| !away.contains(&member.node)) {
             let id = member.node;
             let process = nodes[&id].process.as_ref().expect("all members run");
+            assert_eq!(process.replica.load().barriers, 0, "{id} counts barriers that it has answered");
             let store = process.store.borrow();
             assert_eq!(
                 usize::try_from(store.applied.version.get()).ok(),

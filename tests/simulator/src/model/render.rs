@@ -5,8 +5,10 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use quorumkv_protocol::client::{Evidence, Rule, Write};
 use quorumkv_protocol::command::Command;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Change, Configuration, MAX_MEMBERS, Member, Refusal, Replacement};
-use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
+use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, KeyAnswer, PeerMessage, Propagate, PropagateReply, SnapshotPosition,
     Standing, Vote, VoteReply,
@@ -71,6 +73,19 @@ pub(crate) fn configuration(configuration: &Configuration) -> String {
     line
 }
 
+fn control(control: Control) -> String {
+    match control {
+        Control::Settings(ClusterSettings { protocol, history: None, .. }) => format!("protocol {protocol}"),
+        Control::Settings(ClusterSettings { history: Some(retention), compacted, .. }) => {
+            format!("history from {compacted}, {retention:?}")
+        }
+        Control::PutLease(Lease { id, ttl_ms, phase }) => {
+            format!("lease {} for {ttl_ms}ms: {phase:?}", id.get())
+        }
+        Control::RemoveLease(id) => format!("lease {} gone", id.get()),
+    }
+}
+
 /// An entry's id and what it does.
 pub(crate) fn entry(entry: &Entry) -> String {
     let mut line = id(entry.id);
@@ -85,7 +100,7 @@ pub(crate) fn entry(entry: &Entry) -> String {
                 }
             }
             for control in &write.controls {
-                line += &format!(" {control:?}");
+                line += &format!(" <{}>", self::control(*control));
             }
             if let Some(completion) = write.completion.filter(|done| done.outcome != Outcome::Applied) {
                 line += &format!(" ({})", outcome(completion.outcome));

@@ -1,7 +1,7 @@
 //! The state of one node, in memory.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -9,12 +9,13 @@ use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::mutation::{Effect, Entry};
+use quorumkv_protocol::mutation::{Control, Effect, Entry, KeyMeta};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
 use quorumkv_replica::requests::{RequestStatus, Requests, Row};
-use quorumkv_replica::{DigestTask, Input, KeyView, Record, StateView, Unreadable, Visitor};
+use quorumkv_replica::{DigestTask, Input, KeyView, Record, StateView, Unreadable, Visitor, scan_layered};
 use serde::{Deserialize, Serialize};
 
 /// The applied state.
@@ -23,6 +24,10 @@ pub(crate) struct Store {
     pub(crate) applied: EntryId,
     pub(crate) keys: BTreeMap<Bytes, Record>,
     pub(crate) configuration: Configuration,
+    pub(crate) settings: ClusterSettings,
+    leases: BTreeMap<LeaseId, Lease>,
+    /// The changes from the compaction mark on, with the previous values.
+    pub(crate) history: VecDeque<Event>,
     requests: Requests,
     capacity: usize,
     /// Keys whose reads fail.
@@ -37,21 +42,30 @@ pub(crate) struct Store {
 fn weight(key: &Bytes, record: &Record) -> u64 {
     let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let id = [record.id.version.get(), record.id.epoch.counter(), record.id.epoch.node().get()];
+    let meta = [record.meta.created.get(), record.meta.updates, record.meta.lease.map_or(0, LeaseId::get)];
     let bytes = key.iter().chain(record.value.iter());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325, fold);
-    id.iter().fold(hash, |hash, part| (hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23))
+    id.iter()
+        .chain(&meta)
+        .fold(hash, |hash, part| (hash ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23))
 }
 
 /// The prefix of a damaged value.
 pub(crate) const DAMAGED: &[u8] = b"damaged";
 
+/// The size that each change counts for in the history.
+pub(crate) const EVENT_BYTES: u64 = 40;
+
 /// A part of a snapshot.
 #[derive(Clone, Serialize, Deserialize)]
 enum Item {
-    Key { key: Bytes, id: EntryId, value: Bytes },
+    Key { key: Bytes, id: EntryId, value: Bytes, meta: KeyMeta },
     Result(Row),
     Horizon(Version),
     Configuration(Configuration),
+    Settings(ClusterSettings),
+    Lease(Lease),
+    History(VecDeque<Event>),
 }
 
 /// A snapshot, retained while it is served.
@@ -72,6 +86,7 @@ impl PartialEq for Store {
         content(self) == content(other)
             && self.keys == other.keys
             && self.configuration == other.configuration
+            && (self.settings, &self.leases, &self.history) == (other.settings, &other.leases, &other.history)
             && self.requests == other.requests
             && self.unreadable == other.unreadable
     }
@@ -86,6 +101,9 @@ impl Store {
             applied: EntryId::ZERO,
             keys: BTreeMap::new(),
             configuration,
+            settings: ClusterSettings::default(),
+            leases: BTreeMap::new(),
+            history: VecDeque::new(),
             requests,
             capacity,
             unreadable: BTreeSet::new(),
@@ -99,6 +117,10 @@ impl Store {
         self.applied = entry.id;
         for effect in entry.key_effects() {
             self.unreadable.remove(effect.key());
+            if self.settings.history.is_some() {
+                let previous = self.keys.get(effect.key()).map(|record| item(effect.key(), record).into());
+                self.history.push_back(Event { previous, ..effect.event(entry.id.version) });
+            }
             match effect {
                 Effect::Put { key, value, meta } => {
                     self.put(key, Record::new(entry.id, value.clone()).with_meta(*meta));
@@ -109,6 +131,14 @@ impl Store {
                 }
             }
         }
+        for control in entry.controls() {
+            match *control {
+                Control::Settings(settings) => self.settings = settings,
+                Control::PutLease(lease) => _ = self.leases.insert(lease.id, lease),
+                Control::RemoveLease(id) => _ = self.leases.remove(&id),
+            }
+        }
+        while self.history.pop_front_if(|event| event.item.version < self.settings.compacted).is_some() {}
         if let Some(configuration) = entry.configuration() {
             self.configuration = configuration.clone();
         }
@@ -119,6 +149,12 @@ impl Store {
         self.sum = self.sum.wrapping_add(weight(key, &record));
         let before = self.keys.insert(key.clone(), record);
         self.sum = self.sum.wrapping_sub(before.map_or(0, |before| weight(key, &before)));
+    }
+
+    /// The keys at a version, if that is the applied one or in the history.
+    pub(crate) fn at(&self, version: Version) -> Option<View<'_>> {
+        let oldest = self.settings.history.map_or(self.applied.version, |_| self.settings.compacted);
+        (oldest..=self.applied.version).contains(&version).then_some(View { store: self, version })
     }
 
     /// The checksum of the contents.
@@ -132,7 +168,7 @@ impl Store {
         let Some(record) = self.keys.get_mut(key) else { return false };
         self.is_corrupt = true;
         if let Some(value) = value {
-            *record = Record::new(record.id, value);
+            *record = Record::new(record.id, value).with_meta(record.meta);
         } else {
             self.unreadable.insert(key.clone());
         }
@@ -170,10 +206,15 @@ impl Store {
             key: key.clone(),
             id: record.id,
             value: record.value.clone(),
+            meta: record.meta,
         };
         let whole = [Item::Configuration(self.configuration.clone()), Item::Horizon(self.requests.horizon())];
         let results = self.requests.rows().map(Item::Result);
-        let items = self.keys.iter().map(key).chain(results).chain(whole).collect();
+        let mut items: Vec<Item> = self.keys.iter().map(key).chain(results).chain(whole).collect();
+        if self.settings != ClusterSettings::default() {
+            items.extend([Item::Settings(self.settings), Item::History(self.history.clone())]);
+            items.extend(self.leases.values().copied().map(Item::Lease));
+        }
         Some(Snapshot { id: self.applied, items })
     }
 
@@ -183,9 +224,10 @@ impl Store {
         store.applied = staged.snapshot;
         for item in staged.items.iter().cloned() {
             match item {
-                Item::Key { key, id, value } => {
-                    store.put(&key, Record::new(id, value));
-                }
+                Item::Key { key, id, value, meta } => store.put(&key, Record::new(id, value).with_meta(meta)),
+                Item::Settings(settings) => store.settings = settings,
+                Item::Lease(lease) => _ = store.leases.insert(lease.id, lease),
+                Item::History(history) => store.history = history,
                 Item::Result(row) => store.requests.restore_row(row).expect("a snapshot holds a table"),
                 Item::Horizon(horizon) => store.requests.restore_horizon(horizon),
                 Item::Configuration(configuration) => store.configuration = configuration,
@@ -255,33 +297,88 @@ impl StateView for Shared {
     }
 
     fn settings(&self) -> ClusterSettings {
-        ClusterSettings::default()
+        self.0.borrow().settings
     }
 
-    fn lease(&self, _: LeaseId) -> Option<Lease> {
-        None
+    fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.0.borrow().leases.get(&id).copied()
     }
 
     fn leases(&self) -> Vec<Lease> {
-        Vec::new()
+        self.0.borrow().leases.values().copied().collect()
     }
 
-    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+    /// In descending order, since the replica may not rely on any.
+    fn attached(
+        &self,
+        lease: LeaseId,
+        visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Unreadable> {
+        let store = self.0.borrow();
+        let mut attached = store.keys.iter().rev().filter(|(_, record)| record.meta.lease == Some(lease));
+        let _ = attached.try_for_each(|(key, _)| visit(key.clone()));
         Ok(())
     }
 
-    fn history_start_within(&self, _: u64) -> Version {
-        Version::ZERO
+    fn history_start_within(&self, bytes: u64) -> Version {
+        let fitting = usize::try_from(bytes / EVENT_BYTES).unwrap_or(usize::MAX);
+        let store = self.0.borrow();
+        store.history.iter().nth_back(fitting).map_or(Version::ZERO, |event| event.item.version.next())
     }
 }
 
 impl KeyView for Shared {
     type Error = Unreadable;
 
-    fn scan(&self, span: &Span, _: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
-        // Plain writes name single keys.
-        let key = span.start();
-        let _ = self.get(key)?.map(|record| visit(record.into_item(key.clone())));
-        Ok(())
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), Unreadable> {
+        let store = self.0.borrow();
+        View { store: &store, version: store.applied.version }.scan(span, order, projection, visit)
     }
+}
+
+/// The keys of a state at one version.
+pub(crate) struct View<'a> {
+    store: &'a Store,
+    version: Version,
+}
+
+impl KeyView for View<'_> {
+    type Error = Unreadable;
+
+    fn scan(&self, span: &Span, order: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
+        let Store { keys, history, unreadable, .. } = self.store;
+        if span.is_empty() {
+            return Ok(());
+        }
+        if unreadable.iter().any(|key| span.contains(key)) {
+            return Err(Unreadable);
+        }
+        let mut undone = BTreeMap::new();
+        for event in history.iter().rev().take_while(|event| event.item.version > self.version) {
+            undone.insert(event.item.key.clone(), event.previous.as_deref().cloned());
+        }
+        undone.retain(|key, _| span.contains(key));
+        let present = |visit: Visitor| {
+            let mut items = keys.range::<[u8], _>(span.bounds()).map(|(key, record)| item(key, record));
+            let _ = match order {
+                Order::Ascending => items.try_for_each(visit),
+                Order::Descending => items.rev().try_for_each(visit),
+            };
+            Ok(())
+        };
+        match order {
+            Order::Ascending => scan_layered(order, undone.into_iter(), present, visit),
+            Order::Descending => scan_layered(order, undone.into_iter().rev(), present, visit),
+        }
+    }
+}
+
+fn item(key: &Bytes, record: &Record) -> KeyValue {
+    record.clone().into_item(key.clone())
 }

@@ -1,0 +1,70 @@
+//! The faults that concern applications: paused processes, full disks, and nodes of an older release.
+
+use quorumkv_protocol::NodeId;
+use quorumkv_protocol::hello::{LISTS_KEYS, TRANSACTIONS};
+use quorumkv_replica::Input;
+
+use super::Workload;
+use crate::world::{Event, World};
+
+/// The protocol version of the last release without transactions.
+pub(crate) const OLD_PROTOCOL: u16 = LISTS_KEYS;
+
+impl World {
+    pub(super) const fn workload(&self) -> Workload {
+        self.plan.workload.expect("the run has applications")
+    }
+
+    /// Chooses the release of a node that starts for the first time.
+    pub(crate) fn install_release(&mut self, id: NodeId) {
+        if self.plan.workload.is_some_and(|workload| !self.healed && self.chance(workload.old_nodes, 100)) {
+            self.node(id).protocol = OLD_PROTOCOL;
+        }
+    }
+
+    /// The nodes that run the older release, or would if they started.
+    pub(crate) fn old_nodes(&self) -> Vec<NodeId> {
+        let old = self.nodes.iter().filter(|(_, node)| node.protocol == OLD_PROTOCOL && !node.gone);
+        old.map(|(&id, _)| id).collect()
+    }
+
+    pub(crate) fn upgrade(&mut self, id: NodeId) {
+        self.note(|_| format!("{id} is upgraded"));
+        self.summary.upgrades += 1;
+        if self.nodes[&id].process.is_some() {
+            self.crash(id);
+            if !self.healed {
+                let downtime = self.rng.u64(1_000..200_000);
+                self.schedule(downtime, Event::Restart(id));
+            }
+        }
+        self.node(id).protocol = TRANSACTIONS;
+    }
+
+    /// Suspends the leader's process, or a host with all nodes and the holders of leases. Clocks run on.
+    pub(crate) fn pause(&mut self) {
+        let end = self.now + self.rng.u64(100_000..2_500_000);
+        let paused = if self.chance(2, 3) {
+            self.leader().into_iter().collect()
+        } else {
+            self.applications.leases.iter_mut().for_each(|held| held.renewal = held.renewal.max(end));
+            self.running()
+        };
+        self.note(|_| format!("{paused:?} are paused until {end}"));
+        for id in paused {
+            self.summary.pauses += 1;
+            self.node(id).paused_until = end;
+        }
+        self.applications.disturbed_until = self.applications.disturbed_until.max(end);
+    }
+
+    pub(crate) fn fill_a_disk(&mut self) {
+        let running = self.running();
+        let Some(id) = self.pick(&running) else { return };
+        let length = self.rng.u64(50_000..800_000);
+        self.invariants.retention.disk_filled();
+        self.input(id, Input::DiskFull(true));
+        self.schedule(length, Event::Report(id, self.nodes[&id].incarnation(), Input::DiskFull(false)));
+        self.applications.disturbed_until = self.applications.disturbed_until.max(self.now + length);
+    }
+}

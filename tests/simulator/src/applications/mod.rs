@@ -1,0 +1,215 @@
+//! The workload of protocol version 4: transactions, queries, history and leases, in clusters of mixed releases.
+//!
+//! Runs with odd seeds have it. Its keys are apart from those of plain writes and reads, whose histories are
+//! checked key by key.
+
+mod faults;
+mod generate;
+mod settle;
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::lease::LeaseQuery;
+use quorumkv_protocol::mutation::Outcome;
+use quorumkv_protocol::range::ReadPoint;
+use quorumkv_protocol::transaction::{Path, Transaction};
+use quorumkv_protocol::{ErrorCode, LeaseId, NodeId, Rejection, Version};
+use quorumkv_replica::{EvaluationError, Input, Reply, Timestamp, Token, query, replay_gets};
+
+use crate::invariants::history::Response;
+use crate::invariants::lifetimes::Moment;
+use crate::world::{Event, World};
+
+pub(crate) use faults::OLD_PROTOCOL;
+
+/// The parameters of the workload. Intervals are means, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Workload {
+    keys: u64,
+    /// The longest time to live of a lease, in milliseconds.
+    ttl_ms: u64,
+    /// The percentage of nodes that first start with an older release.
+    old_nodes: u64,
+    pub(crate) upgrades: u64,
+    pub(crate) pauses: Option<u64>,
+    pub(crate) full_disks: Option<u64>,
+}
+
+impl Workload {
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        Self {
+            keys: rng.u64(2..7),
+            ttl_ms: *rng.choice(&[400, 1_200, 2_500]).expect("there are choices"),
+            old_nodes: *rng.choice(&[0, 0, 30, 70]).expect("there are choices"),
+            upgrades: rng.u64(100_000..800_000),
+            pauses: Some(rng.u64(500_000..4_000_000)).filter(|_| rng.bool()),
+            full_disks: Some(rng.u64(1_000_000..5_000_000)).filter(|_| rng.u8(0..4) == 0),
+        }
+    }
+}
+
+/// What the applications remember. All clients share it, so that they contend for leases.
+#[derive(Default)]
+pub(crate) struct Applications {
+    /// The leases that are not known to have ended.
+    leases: Vec<HeldLease>,
+    granted: u64,
+    /// When the last pause or full disk ends.
+    disturbed_until: u64,
+}
+
+struct HeldLease {
+    id: LeaseId,
+    ttl_ms: u64,
+    /// When it is renewed next, which may be too late.
+    renewal: u64,
+}
+
+/// A request of an application.
+#[derive(Clone, Debug)]
+pub(crate) enum Operation {
+    Command(CommandRequest),
+    Renew(Vec<LeaseId>),
+    Query(Transaction, ReadPoint),
+}
+
+/// The gets of a committed transaction, which any node can answer.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    node: NodeId,
+    transaction: Transaction,
+    path: Path,
+    version: Version,
+}
+
+impl World {
+    /// An operation reaches a running node.
+    pub(crate) fn operation_arrives(
+        &mut self,
+        id: NodeId,
+        token: Token,
+        operation: Operation,
+        deadline: Timestamp,
+    ) {
+        let node = &self.nodes[&id];
+        if node.protocol == OLD_PROTOCOL {
+            return self.client_answered(token, Reply::NotUpgraded { members: vec![id] });
+        }
+        let input = match operation {
+            Operation::Command(request) => Input::Write { token, request, deadline },
+            Operation::Renew(leases) => Input::Lease { token, query: LeaseQuery::Renew { leases }, deadline },
+            Operation::Query(_, ReadPoint::Since(version)) => {
+                let applied = node.process.as_ref().map(|process| process.store.borrow().applied.version);
+                let reply =
+                    if applied >= Some(version) { Reply::Ready } else { Reply::failed(ErrorCode::NotReady) };
+                return self.client_answered(token, reply);
+            }
+            Operation::Query(..) => mutant!(
+                QuorumGetAsBarrier => Input::Read { token, key: "absent".into(), evidence: false, deadline },
+                else Input::Barrier { token, deadline }
+            ),
+        };
+        self.input(id, input);
+    }
+
+    /// Checks the reply to an attempt that was sent at `sent`. If it completes the operation, returns a version
+    /// that the client now knows to be committed.
+    pub(crate) fn operation_answered(
+        &mut self,
+        id: NodeId,
+        (token, sent): (Token, Moment),
+        operation: &Operation,
+        reply: Reply,
+    ) -> Option<Version> {
+        match (operation, reply) {
+            (Operation::Command(request), Reply::Written { outcome, version }) => {
+                self.acknowledged(token, request.request, outcome, version);
+                self.command_executed(&request.command, outcome, version);
+                Some(version)
+            }
+            (Operation::Command(request), reply) => {
+                self.write_failed(request.request, &reply).then_some(Version::ZERO)
+            }
+            (Operation::Renew(leases), Reply::Lease(answer)) => {
+                for &lease in leases {
+                    let is_live = answer.leases.iter().any(|status| status.id == lease);
+                    self.invariants.lifetimes.renewal_answered(lease, sent, is_live);
+                    self.summary.renewals += u64::from(is_live);
+                    self.applications.leases.retain(|held| is_live || held.id != lease);
+                }
+                Some(Version::ZERO)
+            }
+            (Operation::Query(transaction, point), Reply::Ready | Reply::Read { .. }) => {
+                Some(self.execute_query(id, token, transaction, *point))
+            }
+            (_, Reply::NotLeader { .. } | Reply::NotUpgraded { .. } | Reply::Failed { .. }) => None,
+            (_, reply) => panic!("{operation:?} was answered with {reply:?}"),
+        }
+    }
+
+    fn command_executed(&mut self, command: &Command, outcome: Outcome, version: Version) {
+        match (command, outcome) {
+            (_, Outcome::Rejected(Rejection::LeaseNotFound(lease))) => {
+                self.applications.leases.retain(|held| held.id != lease);
+            }
+            (Command::Grant { lease, .. }, Outcome::Executed { .. }) => {
+                self.invariants.lifetimes.grant_answered(*lease);
+            }
+            (Command::Transaction(transaction), Outcome::Executed { path, .. }) => {
+                self.summary.transactions += 1;
+                let nodes = self.running();
+                if let Some(node) = self.pick(&nodes).filter(|_| transaction.has_gets()) {
+                    let replay = Replay { node, transaction: transaction.clone(), path, version };
+                    let delay = self.rng.u64(0..100_000);
+                    self.schedule(delay, Event::Replay(Box::new(replay)));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Executes the gets of a transaction, if the node has the version before it.
+    pub(crate) fn replay(&mut self, Replay { node, transaction, path, version }: Replay) {
+        let Some(process) = &self.nodes[&node].process else { return };
+        let store = process.store.borrow();
+        let before = store.at(mutant!(GetsReadAfterEntry => version, else version.previous()));
+        if let Some(Ok(reads)) = before.map(|before| replay_gets(&transaction, path, version, &before)) {
+            self.invariants.serial.check_reads(version, &reads);
+            self.summary.replays += 1;
+        }
+    }
+
+    /// Executes a query on a state that is fresh enough. Returns the version of that state.
+    fn execute_query(
+        &mut self,
+        id: NodeId,
+        token: Token,
+        transaction: &Transaction,
+        point: ReadPoint,
+    ) -> Version {
+        let store = self.nodes[&id].process.as_ref().expect("it just answered").store.borrow();
+        let (applied, has_history) = (store.applied.version, store.settings.history.is_some());
+        let at = if let ReadPoint::At(version) = point { version } else { applied };
+        if !matches!(point, ReadPoint::Since(_)) {
+            self.clients.history.ends(token, Response::Scanned { at: applied });
+        }
+        let result = match store.at(at).map(|view| query(transaction, &view, at, has_history)) {
+            Some(Ok(result)) => Ok(result),
+            Some(Err(EvaluationError::Rejected(reason))) => Err(reason),
+            Some(Err(EvaluationError::Unreadable(_))) | None => return applied,
+        };
+        self.invariants.serial.check_query(transaction, at, has_history, &result);
+        self.summary.queries += 1;
+        self.summary.past_queries += u64::from(at < applied);
+        applied
+    }
+
+    /// The present, on the clocks that bound the timers of leases and the age of history.
+    pub(crate) fn moment(&self) -> Moment {
+        let gained: u64 = self.nodes.values().map(|node| node.clock.gained(self.now)).sum();
+        self.invariants.moment(Duration::from_micros(self.now + gained))
+    }
+}

@@ -1,0 +1,71 @@
+//! A leader compacts only history that is too old or too large, unless a disk is full. In the end, the history is
+//! within its retention (docs/design/history.md).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorumkv_protocol::Version;
+use quorumkv_protocol::history::{self, ClusterSettings};
+use quorumkv_protocol::mutation::Entry;
+
+use crate::model::store::EVENT_BYTES;
+
+/// The age and the size of the committed history.
+#[derive(Default)]
+pub(crate) struct Retention {
+    /// When each version was committed, starting with 1.
+    committed: Vec<Duration>,
+    /// The version of each event that is not compacted.
+    events: VecDeque<Version>,
+    compacted: Version,
+    was_disk_full: bool,
+}
+
+impl Retention {
+    pub(crate) const fn disk_filled(&mut self) {
+        self.was_disk_full = true;
+    }
+
+    /// Checks the next entry, given the settings around it. Returns whether the leader compacts on its own.
+    pub(super) fn commit(
+        &mut self,
+        entry: &Entry,
+        [before, after]: [ClusterSettings; 2],
+        now: Duration,
+    ) -> bool {
+        self.committed.push(now);
+        let (at, mark) = (entry.id, after.compacted);
+        let is_automatic = entry.completion().is_none() && after != before;
+        if is_automatic {
+            assert_eq!(after, ClusterSettings { compacted: mark, ..before }, "{at} changes the settings");
+            assert!(before.compacted < mark && mark <= at.version, "{at} compacts to {mark}");
+            let history::Retention { keep_ms, max_bytes } =
+                before.history.expect("only history is compacted");
+            let written = self.committed[usize::try_from(mark.get() - 1).expect("runs are short")];
+            let age = now.saturating_sub(written);
+            let is_due = age >= Duration::from_millis(keep_ms) || self.bytes() > max_bytes;
+            assert!(is_due || self.was_disk_full, "{at} compacts to {mark}, which is only {age:?} old");
+        }
+        if after.history.is_some() {
+            self.events.extend(entry.key_effects().iter().map(|_| at.version));
+        }
+        while self.events.pop_front_if(|version| *version < mark).is_some() {}
+        self.compacted = mark;
+        is_automatic
+    }
+
+    /// The cluster has been idle for a while; if `has_aged`, for longer than the retention period.
+    pub(crate) fn check_settled(&self, retention: history::Retention, has_aged: bool) {
+        let (bytes, compacted) = (self.bytes(), self.compacted);
+        assert!(bytes <= retention.max_bytes, "the history keeps {bytes} bytes, with {retention:?}");
+        let is_compacted = self.events.back().is_none_or(|&last| last <= compacted);
+        assert!(
+            is_compacted || !has_aged,
+            "the history is compacted only to {compacted}, with {retention:?}"
+        );
+    }
+
+    fn bytes(&self) -> u64 {
+        self.events.len() as u64 * EVENT_BYTES
+    }
+}
