@@ -15,6 +15,8 @@ mod newest;
 mod overlay;
 mod retention;
 mod state;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod transaction;
 mod view;

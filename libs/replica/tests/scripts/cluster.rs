@@ -1,5 +1,7 @@
 //! A cluster of replicas that advances only on command.
 
+mod commands;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -8,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Write, WriteRequest};
+use quorumkv_protocol::command::CommandRequest;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
@@ -41,7 +44,7 @@ pub(crate) enum Ask<'a> {
 /// A request that can be sent again.
 #[derive(Clone)]
 enum Asked {
-    Write(WriteRequest),
+    Write(CommandRequest),
     Change(ChangeRequest),
 }
 
@@ -234,7 +237,10 @@ impl Cluster {
             }
         };
         let request = self.next_request();
-        self.request(id, Asked::Write(WriteRequest { request, floor: 1, since: Version::ZERO, write }));
+        self.request(
+            id,
+            Asked::Write(WriteRequest { request, floor: 1, since: Version::ZERO, write }.into()),
+        );
     }
 
     pub(crate) fn change(&mut self, id: NodeId, change: Change, force: bool) {
@@ -271,7 +277,7 @@ impl Cluster {
         self.input(
             id,
             match request {
-                Asked::Write(request) => Input::Write { token, request: request.into(), deadline },
+                Asked::Write(request) => Input::Write { token, request, deadline },
                 Asked::Change(request) => Input::Change { token, request, dry_run: false, deadline },
             },
         );
@@ -423,8 +429,14 @@ impl Cluster {
     /// Runs these nodes, or all, until they are idle. Then reports their status.
     pub(crate) fn settle(&mut self, nodes: &[NodeId]) -> Vec<String> {
         let nodes = if nodes.is_empty() { self.members() } else { nodes.to_vec() };
-        while nodes.iter().any(|&id| self.has_something_to_do(id, &nodes)) {
-            for &id in &nodes {
+        self.run_until_idle(&nodes);
+        self.output.clear();
+        nodes.into_iter().map(|id| self.describe_node(id)).collect()
+    }
+
+    fn run_until_idle(&mut self, nodes: &[NodeId]) {
+        while nodes.iter().any(|&id| self.has_something_to_do(id, nodes)) {
+            for &id in nodes {
                 self.persist(id);
                 self.apply(id);
                 self.work(id);
@@ -433,8 +445,6 @@ impl Cluster {
                 }
             }
         }
-        self.output.clear();
-        nodes.into_iter().map(|id| self.describe_node(id)).collect()
     }
 
     fn has_something_to_do(&self, id: NodeId, nodes: &[NodeId]) -> bool {

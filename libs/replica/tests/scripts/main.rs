@@ -35,6 +35,12 @@
 //! add 1 4 | promote 1 4 | remove 1 3 | replace 1 3 by 4 [forced]
 //!                             a client asks node 1 to change the members; a new node is started and connected first
 //! move 1 3 to n:1 [forced]    a client tells node 1 that node 3 is at n:1 now
+//! cluster 3 upgraded          all nodes speak protocol version 4; checkpoints every 2 s, two expired keys per entry
+//! start 4                     a node that is no member starts and connects
+//! speak 2 4                   the others learn that node 2 speaks protocol version 4
+//! create 1 a=1 b=2 [with 7]   a transaction puts the keys, with lease 7, if none of them exists
+//! grant 1 7 for 1000ms | renew 1 7
+//! run 1000ms 1 2              time passes and these nodes settle; shows what the first applies and answers
 //! ```
 
 mod cluster;
@@ -46,8 +52,9 @@ use std::time::Duration;
 
 use cluster::{Ask, Cluster};
 use expect_test::expect_file;
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::Change;
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{LeaseId, NodeId, Version};
 use quorumkv_replica::{Election, Input};
 
 fn number(word: &str) -> u64 {
@@ -138,7 +145,29 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
             let change = parse_change(cluster, change, rest);
             cluster.change(node(at), change, forced);
         }
-        _ => panic!("there is no command like: {command}"),
+        words => return run_extension(cluster, words),
+    }
+    cluster.take_output()
+}
+
+/// Runs one command about transactions, leases or upgrades.
+fn run_extension(cluster: &mut Cluster, words: &[&str]) -> Vec<String> {
+    let lease = |word: &str| LeaseId::new(number(word));
+    match words {
+        ["cluster", count, "upgraded"] => *cluster = Cluster::upgraded(number(count)),
+        ["start", id] => _ = cluster.newcomer(node(id)),
+        ["speak", id, protocol] => cluster.speak(node(id), protocol.parse().expect("a protocol version")),
+        ["create", id, pairs @ .., "with", with] => cluster.create(node(id), pairs, Some(lease(with))),
+        ["create", id, pairs @ ..] => cluster.create(node(id), pairs, None),
+        ["grant", id, granted, "for", ttl] => {
+            let ttl_ms = number(ttl.trim_end_matches("ms"));
+            cluster.command(node(id), Command::Grant { lease: lease(granted), ttl_ms });
+        }
+        ["renew", id, renewed] => cluster.renew(node(id), lease(renewed)),
+        ["run", time, nodes @ ..] => {
+            return cluster.run(milliseconds(time), &nodes.iter().map(|word| node(word)).collect::<Vec<_>>());
+        }
+        _ => panic!("there is no command like: {}", words.join(" ")),
     }
     cluster.take_output()
 }

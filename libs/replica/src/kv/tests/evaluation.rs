@@ -1,0 +1,229 @@
+//! The limits of evaluation, and the edge cases in which it has to agree with etcd.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorumkv_protocol::client::Write;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::history::Retention;
+use quorumkv_protocol::mutation::{Body, Effect, Entry, MAX_EFFECTS, Mutation, Outcome};
+use quorumkv_protocol::range::{KeyValue, RangeOptions, Span};
+use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
+
+use super::{State, item};
+use crate::input::{Recovered, Settings};
+use crate::kv::{EvaluationError, Keyed, query, replay_gets};
+use crate::log::Log;
+use crate::machine::Machine;
+use crate::time::Timestamp;
+
+const LEASE: LeaseId = LeaseId::new(7);
+
+/// A leader that logs commands on top of a state, and applies none.
+struct Leader {
+    machine: Keyed<State>,
+    log: Log,
+}
+
+impl Leader {
+    fn new(state: State) -> Self {
+        Self { machine: Keyed::new(state), log: Log::recover(&Recovered::fresh()) }
+    }
+
+    /// The outcome and the effects of a valid command.
+    fn execute(&mut self, command: Command) -> (Outcome, Vec<Effect>) {
+        assert_eq!(command.validate(), Ok(()));
+        let id = EntryId::new(Epoch::new(1, NodeId::new(1)), self.log.last().next());
+        let request = RequestId { client: ClientId::new(1), sequence: id.version.get() };
+        let request = CommandRequest { request, floor: 0, since: Version::ZERO, command };
+        let mutation: Mutation =
+            (self.machine.evaluate(request, &self.log, Timestamp::ZERO, &Settings::default()))
+                .expect("the state is readable");
+        let result = (mutation.completion.expect("it has a request").outcome, mutation.effects.to_vec());
+        let entry = Arc::new(Entry { id, body: Body::Write(mutation).into() });
+        self.machine.appended(&entry);
+        self.log.append(entry);
+        result
+    }
+
+    fn transact(&mut self, steps: impl Into<Vec<Step>>) -> (Outcome, Vec<Effect>) {
+        self.execute(Command::Transaction(Transaction { steps: steps.into() }))
+    }
+}
+
+fn state(keys: &[&'static str]) -> State {
+    keys.iter().map(|&key| item(key, "v")).collect()
+}
+
+fn numbered(count: usize, value: &Bytes) -> State {
+    (0..count).map(|key| item(format!("{key:05}"), value.clone())).collect()
+}
+
+fn put(key: &'static str) -> Step {
+    Step::Put { key: key.into(), value: "new".into(), lease: None }
+}
+
+fn delete(from: &'static str, to: &'static str) -> Step {
+    Step::Delete { span: Span::range(from, to) }
+}
+
+fn get(key: &'static str) -> Step {
+    Step::Get { span: Span::key(key), options: RangeOptions::default() }
+}
+
+/// A condition without tests.
+const fn branch(then: u32, otherwise: u32) -> Step {
+    Step::If { tests: Vec::new(), then, otherwise }
+}
+
+fn condition(span: Span, comparison: Comparison, operand: Operand) -> Step {
+    Step::If { tests: vec![Test { span, comparison, operand }], then: 0, otherwise: 0 }
+}
+
+const fn executed(path: u64, deleted: u32) -> Outcome {
+    Outcome::Executed { path: Path(path), deleted }
+}
+
+const fn rejected(reason: Rejection) -> (Outcome, Vec<Effect>) {
+    (Outcome::Rejected(reason), Vec::new())
+}
+
+fn validate(steps: impl Into<Vec<Step>>) -> Result<(), Rejection> {
+    Transaction { steps: steps.into() }.validate()
+}
+
+#[test]
+fn no_path_writes_a_key_twice_even_if_it_is_not_taken() {
+    let duplicate = |step| Err(Rejection::DuplicateKey { step });
+    assert_eq!(validate([put("a"), put("a")]), duplicate(1));
+    assert_eq!(validate([put("a"), Step::Delete { span: Span::key("a") }]), duplicate(0));
+    assert_eq!(validate([delete("a", "c"), put("b")]), duplicate(1));
+    assert_eq!(validate([branch(0, 2), put("a"), put("a")]), duplicate(2));
+    assert_eq!(validate([put("a"), branch(1, 0), put("a")]), duplicate(2));
+    assert_eq!(validate([branch(1, 1), put("a"), put("a")]), Ok(()));
+}
+
+#[test]
+fn steps_are_limited() {
+    assert_eq!(validate(vec![get("a"); 1024]), Ok(()));
+    assert_eq!(validate(vec![get("a"); 1025]), Err(Rejection::LimitExceeded(Limit::Steps)));
+}
+
+#[test]
+fn overlapping_deletes_delete_each_key_once() {
+    let deletes = ["b", "c", "a"].map(|key| Effect::Delete { key: key.into() });
+    let result = Leader::new(state(&["a", "b", "c", "d"])).transact([delete("b", "d"), delete("a", "c")]);
+    assert_eq!(result, (executed(0, 3), deletes.into()));
+}
+
+#[test]
+fn a_get_sees_the_steps_before_it_at_the_new_version() {
+    let steps =
+        vec![get("a"), put("a"), get("a"), delete("b", "c"), get("b"), branch(1, 1), get("c"), get("d")];
+    let (version, before) = (Version::new(5), state(&["a", "b", "c", "d"]));
+    let reads =
+        replay_gets(&Transaction { steps }, Path(0), version, &before).expect("the state is readable");
+    let updated = KeyValue { version, count: 2, ..item("a", "new") };
+    let items: Vec<_> = reads.into_iter().map(|read| read.items).collect();
+    assert_eq!(items, [vec![item("a", "v")], vec![updated], vec![], vec![item("d", "v")]]);
+}
+
+#[test]
+fn tests_see_the_state_before_the_transaction() {
+    let is_absent = condition(Span::key("a"), Comparison::Equal, Operand::Version(Version::ZERO));
+    assert_eq!(Leader::new(state(&[])).transact([put("a"), is_absent]).0, executed(1, 0));
+}
+
+fn holds(state: &State, span: Span, comparison: Comparison, operand: Operand) -> bool {
+    let transaction = Transaction { steps: vec![condition(span, comparison, operand)] };
+    query(&transaction, state, Version::new(1), true).expect("it has a result").path.held(0)
+}
+
+#[test]
+fn an_absent_key_has_zeros_and_no_value_to_compare() {
+    let state = state(&["other"]);
+    for span in [Span::key("a"), Span::prefix("a"), Span::range("z", "a")] {
+        for comparison in [Comparison::Equal, Comparison::NotEqual] {
+            assert!(!holds(&state, span.clone(), comparison, Operand::Value(Bytes::new())));
+        }
+        let zero = Version::ZERO;
+        for operand in
+            [Operand::Version(zero), Operand::Created(zero), Operand::Count(0), Operand::Lease(None)]
+        {
+            assert!(holds(&state, span.clone(), Comparison::Equal, operand.clone()));
+            assert!(!holds(&state, span.clone(), Comparison::Greater, operand));
+        }
+    }
+}
+
+#[test]
+fn a_test_of_a_range_must_hold_for_every_key() {
+    let state: State = [item("a", "v"), item("b", "w"), item("c", "v")].into_iter().collect();
+    assert!(!holds(&state, Span::ALL, Comparison::Equal, Operand::Value("v".into())));
+    assert!(holds(&state, Span::ALL, Comparison::Less, Operand::Value("x".into())));
+}
+
+#[test]
+fn a_query_does_not_write() {
+    let result = query(&Transaction { steps: vec![put("a")] }, &state(&[]), Version::ZERO, true);
+    assert_eq!(result, Err(EvaluationError::Rejected(Rejection::MalformedTransaction)));
+}
+
+#[test]
+fn an_unknown_lease_fails_the_whole_transaction_but_only_on_the_path_taken() {
+    let leased = Step::Put { key: "b".into(), value: "v".into(), lease: Some(LEASE) };
+    let mut leader = Leader::new(state(&[]));
+    assert_eq!(leader.transact([put("a"), leased.clone()]), rejected(Rejection::LeaseNotFound(LEASE)));
+    assert_eq!(leader.transact([branch(0, 1), leased.clone()]), (executed(1, 0), Vec::new()));
+    let grant = Command::Grant { lease: LEASE, ttl_ms: 1000 };
+    assert_eq!(leader.execute(grant.clone()).0, executed(0, 0));
+    assert_eq!(leader.execute(grant), rejected(Rejection::LeaseExists(LEASE)));
+    assert_eq!(leader.transact([leased]).0, executed(0, 0));
+}
+
+#[test]
+fn gets_and_compactions_need_history() {
+    let mut leader = Leader::new(state(&[]));
+    let compact = |version| Command::Compact { version: Version::new(version) };
+    assert_eq!(leader.transact([branch(1, 1), put("a"), get("a")]), rejected(Rejection::HistoryOff));
+    assert_eq!(leader.execute(compact(1)), rejected(Rejection::HistoryOff));
+    leader.execute(Command::SetHistory(Some(Retention::default())));
+    assert_eq!(leader.execute(compact(4)), rejected(Rejection::FutureVersion { newest: Version::new(3) }));
+    assert_eq!(leader.execute(compact(4)).0, executed(0, 0));
+    assert_eq!(leader.execute(compact(4)), rejected(Rejection::Compacted { oldest: Version::new(4) }));
+}
+
+#[test]
+fn a_long_key_cannot_change_while_history_is_on() {
+    let write = Command::Write(Write::Put { key: vec![b'k'; 32_001].into(), value: Bytes::new() });
+    let mut leader = Leader::new(state(&[]));
+    assert_eq!(leader.execute(write.clone()).0, Outcome::Applied);
+    leader.execute(Command::SetHistory(Some(Retention::default())));
+    assert_eq!(leader.execute(write), rejected(Rejection::LimitExceeded(Limit::TrackedKeyBytes)));
+}
+
+#[test]
+fn changed_keys_are_limited() {
+    let (all, too_many) =
+        (Step::Delete { span: Span::prefix("") }, Rejection::LimitExceeded(Limit::ChangedKeys));
+    let mut leader = Leader::new(numbered(MAX_EFFECTS, &Bytes::new()));
+    assert_eq!(leader.transact([delete("0", "a"), put("a")]), rejected(too_many));
+    assert_eq!(leader.transact(vec![all.clone(); 5]), rejected(too_many), "overlapping deletes walk too far");
+    assert_eq!(leader.transact([all.clone()]).1.len(), MAX_EFFECTS);
+    assert_eq!(Leader::new(numbered(MAX_EFFECTS + 1, &Bytes::new())).transact([all]), rejected(too_many));
+}
+
+#[test]
+fn tested_keys_and_bytes_are_limited() {
+    let exist = [condition(Span::ALL, Comparison::Greater, Operand::Version(Version::ZERO))];
+    let have_values = [condition(Span::ALL, Comparison::NotEqual, Operand::Value(Bytes::new()))];
+    let (empty, mebibyte) = (Bytes::new(), Bytes::from(vec![0; 1 << 20]));
+    for (steps, most, value, limit) in
+        [(exist, 16_384, empty, Limit::TestedKeys), (have_values, 64, mebibyte, Limit::TestedBytes)]
+    {
+        assert_eq!(Leader::new(numbered(most, &value)).transact(steps.clone()).0, executed(1, 0));
+        let result = Leader::new(numbered(most + 1, &value)).transact(steps);
+        assert_eq!(result, rejected(Rejection::LimitExceeded(limit)));
+    }
+}

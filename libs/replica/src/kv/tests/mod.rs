@@ -1,0 +1,85 @@
+//! Tests of evaluation, views and the compaction policy, on a state in memory.
+
+mod evaluation;
+mod retention;
+mod views;
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
+use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+
+use super::{KeyView, StateView, Visitor};
+use crate::effects::Record;
+use crate::machine::Unreadable;
+use crate::requests::RequestStatus;
+
+/// An applied state without leases, whose history has one byte for each version up to `history_end`.
+#[derive(Default)]
+struct State {
+    keys: BTreeMap<Bytes, KeyValue>,
+    history_end: u64,
+}
+
+fn item(key: impl Into<Bytes>, value: impl Into<Bytes>) -> KeyValue {
+    KeyMeta::default().item(key.into(), value.into(), Version::new(1))
+}
+
+impl FromIterator<KeyValue> for State {
+    fn from_iter<I: IntoIterator<Item = KeyValue>>(items: I) -> Self {
+        Self { keys: items.into_iter().map(|item| (item.key.clone(), item)).collect(), history_end: 0 }
+    }
+}
+
+impl KeyView for State {
+    type Error = Unreadable;
+
+    fn scan(&self, span: &Span, order: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
+        let mut items = self.keys.values().filter(|item| span.contains(&item.key)).cloned();
+        let _ = match order {
+            Order::Ascending => items.try_for_each(visit),
+            Order::Descending => items.rev().try_for_each(visit),
+        };
+        Ok(())
+    }
+}
+
+impl StateView for State {
+    fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
+        Ok(self.keys.get(key).map(|item| Record::new(EntryId::ZERO, item.value.clone())))
+    }
+
+    fn configuration(&self) -> Configuration {
+        Configuration::UNKNOWN
+    }
+
+    fn lookup(&self, _: RequestId, _: Version) -> RequestStatus {
+        RequestStatus::Fresh
+    }
+
+    fn settings(&self) -> ClusterSettings {
+        ClusterSettings::default()
+    }
+
+    fn lease(&self, _: LeaseId) -> Option<Lease> {
+        None
+    }
+
+    fn leases(&self) -> Vec<Lease> {
+        Vec::new()
+    }
+
+    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    fn history_start_within(&self, bytes: u64) -> Version {
+        Version::new(self.history_end.saturating_sub(bytes))
+    }
+}

@@ -1,0 +1,78 @@
+//! Transactions, leases and upgrades in scripts.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::lease::LeaseQuery;
+use quorumkv_protocol::range::Span;
+use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transaction};
+use quorumkv_protocol::{LeaseId, NodeId, Version};
+use quorumkv_replica::{Input, Settings};
+
+use super::{Asked, CLIENT_TIMEOUT, Cluster, settings};
+use crate::model::render;
+
+impl Cluster {
+    /// A cluster of the new release that checkpoints leases every two seconds, and deletes two of their keys
+    /// with each entry.
+    pub(crate) fn upgraded(count: u64) -> Self {
+        let lease_checkpoint = Duration::from_secs(2);
+        let mut cluster =
+            Self::begin(count, Settings { lease_checkpoint, lease_keys_per_entry: 2, ..settings(None) });
+        for id in cluster.members() {
+            cluster.speak(id, TRANSACTIONS);
+        }
+        cluster
+    }
+
+    /// The other nodes learn the protocol version of a node.
+    pub(crate) fn speak(&mut self, node: NodeId, protocol: u16) {
+        for peer in self.members().into_iter().filter(|&peer| peer != node) {
+            self.input(peer, Input::PeerProtocol { node, protocol });
+        }
+    }
+
+    pub(crate) fn command(&mut self, id: NodeId, command: Command) {
+        let request = self.next_request();
+        self.request(id, Asked::Write(CommandRequest { request, floor: 1, since: Version::ZERO, command }));
+    }
+
+    /// Puts all `key=value` pairs, with the lease, if none of the keys exists.
+    pub(crate) fn create(&mut self, id: NodeId, pairs: &[&str], lease: Option<LeaseId>) {
+        let (mut tests, mut puts) = (Vec::new(), Vec::new());
+        for pair in pairs {
+            let [key, value] = <[&str; 2]>::from(pair.split_once('=').expect("key=value"))
+                .map(|text| Bytes::copy_from_slice(text.as_bytes()));
+            let (comparison, operand) = (Comparison::Equal, Operand::Version(Version::ZERO));
+            tests.push(Test { span: Span::Key(key.clone()), comparison, operand });
+            puts.push(Step::Put { key, value, lease });
+        }
+        let condition = Step::If { tests, then: u32::try_from(puts.len()).expect("few keys"), otherwise: 0 };
+        let steps = [condition].into_iter().chain(puts).collect();
+        self.command(id, Command::Transaction(Transaction { steps }));
+    }
+
+    pub(crate) fn renew(&mut self, id: NodeId, lease: LeaseId) {
+        let (token, deadline) = (self.token(None), self.now + CLIENT_TIMEOUT);
+        self.input(id, Input::Lease { token, query: LeaseQuery::Renew { leases: vec![lease] }, deadline });
+    }
+
+    /// Time passes in ticks of 100 ms, and these nodes do everything there is to do. Reports what the first of
+    /// them applies and answers, and when.
+    pub(crate) fn run(&mut self, time: Duration, nodes: &[NodeId]) -> Vec<String> {
+        let shown = ["applies", "answers"].map(|verb| format!("{}: {verb} ", render::node(nodes[0])));
+        let mut lines = Vec::new();
+        for passed in (0..=time.as_millis()).step_by(100) {
+            if passed > 0 {
+                self.tick(Duration::from_millis(100));
+            }
+            self.run_until_idle(nodes);
+            let output =
+                self.output.drain(..).filter(|line| shown.iter().any(|start| line.starts_with(start)));
+            lines.extend(output.map(|line| format!("after {passed}ms, {line}")));
+        }
+        lines
+    }
+}
