@@ -35,7 +35,7 @@ use crate::write::{LeaderResponse, Operation, Proposal};
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     endpoints: Arc<[Endpoint]>,
-    timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// Options for reading a key.

@@ -61,6 +61,7 @@ mod sequences;
 mod session;
 mod shared;
 mod txn;
+mod watch;
 mod write;
 
 pub use client::builder::ClientBuilder;
@@ -87,8 +88,10 @@ pub use quorumkv_protocol::lease::LeaseStatus;
 pub use quorumkv_protocol::membership::{Change, Member, Refusal as ChangeRefusal};
 pub use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, ReadPoint, Span};
 pub use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction};
+pub use quorumkv_protocol::watch::{Event, EventKind};
 pub use quorumkv_protocol::{
     Certainty, ClusterId, Epoch, ErrorCode, LeaseId, Limit, NodeId, Rejection, Version,
 };
 pub use session::{LeaseLost, Session};
 pub use txn::{Compare, Field, IntoSpan, Op, Txn};
+pub use watch::{Changes, Watch, WatchBuilder};

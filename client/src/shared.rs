@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::pool::Pool;
 use crate::sequences::Sequences;
 use crate::session::renewer::Renewer;
+use crate::watch::Watches;
 
 /// The parts that all clones of a client share.
 #[derive(Debug)]
@@ -14,4 +15,5 @@ pub(crate) struct Shared {
     pub(crate) pool: Pool,
     pub(crate) sequences: Arc<Sequences>,
     pub(crate) renewer: Renewer,
+    pub(crate) watches: Watches,
 }
