@@ -23,7 +23,7 @@ impl Entries {
         let check_dropped = |from: Version, by: EntryId, promise: Epoch| {
             check_dropped(id, before, from, by, promise, commits);
         };
-        for record in records {
+        for (index, record) in records.iter().enumerate() {
             match record {
                 LogRecord::Promise(higher) => promise = promise.max(*higher),
                 LogRecord::Base(base) => {
@@ -37,7 +37,7 @@ impl Entries {
                         check_dropped(entry.id.version, entry.id, promise);
                     }
                     let previous = if entry.id.version <= last.version {
-                        before.id_at(entry.id.version.previous()).unwrap_or(EntryId::ZERO)
+                        id_at(entry.id.version.previous(), before, &records[..index])
                     } else {
                         last
                     };
@@ -56,6 +56,16 @@ impl Entries {
         let fits = *after == previous || *after == EntryId::ZERO || previous == EntryId::ZERO;
         assert!(fits, "{id} logs {} after {previous}, and another node after {after}", entry.id);
     }
+}
+
+/// The entry at a version of a log with these records appended. One batch may replace a version several times.
+fn id_at(version: Version, log: &Image, records: &[LogRecord]) -> EntryId {
+    let mut ids = records.iter().filter_map(|record| match record {
+        LogRecord::Entry(entry) => Some(entry.id),
+        LogRecord::Base(base) => Some(*base),
+        LogRecord::Promise(_) => None,
+    });
+    ids.rfind(|id| id.version == version).or_else(|| log.id_at(version)).unwrap_or(EntryId::ZERO)
 }
 
 /// The entries from this version on are replaced by another entry or a snapshot. None of them may have been
