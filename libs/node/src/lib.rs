@@ -5,16 +5,16 @@ pub mod address_book;
 pub mod budget;
 pub mod frames;
 pub mod handshake;
+pub mod host;
 mod keepalive;
 pub mod links;
 pub mod log;
-pub mod member;
 pub mod routes;
 
 pub use address_book::AddressBook;
 pub use handshake::PeerListener;
+pub use host::ReplicaHost;
 pub use links::{Links, PeerEvent, Peers};
 pub use log::LogWriter;
-pub use member::Member;
 pub use quorumkv_server::tasks::{self, Tasks};
 pub use routes::Routes;

@@ -9,9 +9,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorumkv_node::host::CHANGE;
 use quorumkv_node::log::LogOptions;
-use quorumkv_node::member::CHANGE;
-use quorumkv_node::{AddressBook, LogWriter, Member, PeerEvent, Peers, Routes, Tasks};
+use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, EntryId};
@@ -73,7 +73,7 @@ pub(super) enum Event {
 /// The state of the owner task.
 pub(super) struct Owner {
     core: Core,
-    member: Member<Change>,
+    host: ReplicaHost<Change>,
     log: LogWriter<Change>,
     store: Arc<Store>,
     checkpoints: Checkpoints,
@@ -162,17 +162,17 @@ impl Owner {
             brokers
         });
         let members = Arc::new(Mutex::new(state.members.clone()));
-        let member = {
+        let host = {
             // Peer links are spawned on the runtime.
             let _entered = tokio::runtime::Handle::current().enter();
-            Member::new(&recovered, members, cluster, links, closing)
+            ReplicaHost::new(&recovered, members, cluster, links, closing)
         };
         let checkpoints = Checkpoints::new(data_dir.path().to_owned(), Arc::clone(&store), state.applied);
         let origin = Instant::now();
         let core = Core::new(state, settings, now(origin));
         let owner = Self {
             core,
-            member,
+            host,
             log,
             store: Arc::clone(&store),
             checkpoints,
@@ -217,7 +217,7 @@ impl Owner {
         let cleaner = tokio::spawn(cleaner::run(Arc::clone(&self.store), cleaning.clone()));
         let ended = loop {
             self.log.push();
-            let keeps_up = self.log.keeps_up() && self.member.replica.has_capacity();
+            let keeps_up = self.log.keeps_up() && self.host.replica.has_capacity();
             tokio::select! {
                 changed = self.durable.changed() => {
                     if changed.is_err() {
@@ -229,7 +229,7 @@ impl Owner {
                 _ = inbox.recv_many(&mut events, MAX_EVENTS_PER_TURN), if keeps_up && !inbox.is_closed() => {}
                 _ = tick.tick() => self.core.handle(now(self.origin), Input::Tick),
                 _ = heartbeat.tick() => {
-                    self.member.handle(replica::Input::Tick);
+                    self.host.handle(replica::Input::Tick);
                     self.report_progress();
                 }
                 _ = maintenance.tick() => self.run_maintenance(),
@@ -243,9 +243,9 @@ impl Owner {
             let last = *self.durable.borrow_and_update();
             if last > self.persisted {
                 self.persisted = last;
-                self.member.handle(replica::Input::Persisted(last));
+                self.host.handle(replica::Input::Persisted(last));
             }
-            messages.drain(..).for_each(|message| self.member.on_peer(message));
+            messages.drain(..).for_each(|message| self.host.on_peer(message));
             if self.core.awaits_followers() {
                 self.report_progress();
             }
@@ -254,7 +254,7 @@ impl Owner {
             if let Err(error) = worked.and_then(|()| self.execute_effects()) {
                 break Err(format!("records cannot be written: {error}"));
             }
-            if (self.core.leads() || self.member.leader().is_some())
+            if (self.core.leads() || self.host.leader().is_some())
                 && let Some(ready) = ready.take()
             {
                 // The caller that started the server may have given up.
@@ -319,12 +319,12 @@ impl Owner {
                 }
             }
             self.forward_topic_creation(effects.missing);
-            self.member.propose(effects.log);
+            self.host.propose(effects.log);
             if let Some(number) = effects.read_index {
-                self.member.sync(number);
+                self.host.sync(number);
             }
-            let effects = self.member.flush();
-            self.member.peers.routes.send_all(effects.sends);
+            let effects = self.host.flush();
+            self.host.peers.routes.send_all(effects.sends);
             let bytes: usize = effects.log.iter().map(bytes_of).sum();
             self.space.logged(bytes as u64);
             if effects.persist.is_some() {
@@ -358,7 +358,7 @@ impl Owner {
         }
         if let Some(covered) = self.checkpoints.advance(self.core.state())? {
             let base = self.log.trim(covered, None, None);
-            self.member.handle(replica::Input::Trimmed(base));
+            self.host.handle(replica::Input::Trimmed(base));
         }
         Ok(())
     }
@@ -370,8 +370,8 @@ impl Owner {
         }
         let version = entry.id.version;
         self.core.handle(now(self.origin), Input::Committed(vec![entry]));
-        self.member.set_members(&self.core.state().members);
-        self.member.handle(replica::Input::Applied(version));
+        self.host.set_members(&self.core.state().members);
+        self.host.handle(replica::Input::Applied(version));
         Ok(())
     }
 
@@ -382,9 +382,9 @@ impl Owner {
             let registered = brokers.borrow();
             registered.values().filter(|other| other.id != me).filter_map(Registration::page).collect()
         });
-        let status = self.member.replica.status();
+        let status = self.host.replica.status();
         let hears_leader =
-            status.leader.is_some() && self.member.now().since(status.leader_heard) <= LEADER_SILENCE;
+            status.leader.is_some() && self.host.now().since(status.leader_heard) <= LEADER_SILENCE;
         let view = View::of(&self.core, pages.unwrap_or_default(), hears_leader && !status.restoring);
         self.view.send_if_modified(|known| {
             let is_new = **known != view;
@@ -406,11 +406,10 @@ impl Owner {
 
     fn measure_space(&mut self) {
         let free = wal::FreeSpace::of(self.data_dir.path()).map(wal::FreeSpace::usable_bytes);
-        let is_full =
-            self.space.is_full(free.unwrap_or(u64::MAX), self.member.replica.load().log_bytes as u64);
+        let is_full = self.space.is_full(free.unwrap_or(u64::MAX), self.host.replica.load().log_bytes as u64);
         // The leader refuses records when the disk of any voter is nearly full.
-        self.member.handle(replica::Input::DiskFull(is_full));
-        let refuses = self.member.replica.is_disk_full();
+        self.host.handle(replica::Input::DiskFull(is_full));
+        let refuses = self.host.replica.is_disk_full();
         match (self.core.is_disk_full(), refuses) {
             (false, true) if is_full => tracing::warn!("the disk is nearly full: records are refused"),
             (false, true) => tracing::warn!("the disk of another broker is nearly full: records are refused"),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorumkv_node::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
-use quorumkv_node::{AddressBook, Member, Peers, Routes, Tasks};
+use quorumkv_node::{AddressBook, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::PersistId;
 use tokio::sync::{mpsc, watch};
@@ -21,7 +21,7 @@ use crate::storage::{Directory, Identity, Opened, Storage};
 /// The parts of a server that has joined.
 pub(super) struct JoinedServer {
     pub(super) storage: Storage,
-    pub(super) member: Member<LoggedTxn>,
+    pub(super) host: ReplicaHost<LoggedTxn>,
     pub(super) state: State,
     pub(super) durable: watch::Receiver<PersistId>,
 }
@@ -100,14 +100,14 @@ pub(super) async fn join(
     if let Some(ensemble_config) = config.ensemble.as_ref().filter(|_| identity.has_begun) {
         warn_of_differences(ensemble_config, &state.members);
     }
-    let member = Member::new(&recovered, members, cluster, peers, closing.clone());
-    let servers = member.replica.configuration().members().count();
+    let host = ReplicaHost::new(&recovered, members, cluster, peers, closing.clone());
+    let servers = host.replica.configuration().members().count();
     if config.ensemble.is_none() && servers > 1 {
         return Err(StartError::Ensemble(format!(
             "this data directory belongs to an ensemble of {servers} servers: --id and --servers are required"
         )));
     }
-    Ok(JoinedServer { storage, member, state, durable })
+    Ok(JoinedServer { storage, host, state, durable })
 }
 
 /// Refuses the data directory of another server.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_node::Member;
+use quorumkv_node::ReplicaHost;
 use quorumkv_replica::{self as replica, PersistId};
 use quorumkv_server::logging::LogLimit;
 use tokio::sync::{mpsc, watch};
@@ -65,7 +65,7 @@ pub(super) struct Sources {
 pub(super) struct Owner {
     keeper: Keeper,
     storage: Storage,
-    member: Member<LoggedTxn>,
+    host: ReplicaHost<LoggedTxn>,
     /// The forwarding link to the leader, if that is another server.
     link: Option<ForwardingLink>,
     /// The number of forwarding links opened so far.
@@ -119,7 +119,7 @@ impl Owner {
     pub(super) fn new(
         state: State,
         storage: Storage,
-        member: Member<LoggedTxn>,
+        host: ReplicaHost<LoggedTxn>,
         settings: Settings,
         status: Status,
         outboxes: Arc<OutboxBudget>,
@@ -128,14 +128,14 @@ impl Owner {
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
         let logged = state.tree.last_zxid();
-        let settings = Settings { node: member.peers.me, ..settings };
+        let settings = Settings { node: host.peers.me, ..settings };
         let keeper = Keeper::new(state, settings, clock.now());
         let (connections, stalled) = (HashMap::new(), BTreeSet::new());
         let (turn, notices) = (ConnectionId(0), Notices::default());
         Self {
             keeper,
             storage,
-            member,
+            host,
             link: None,
             link_number: 0,
             links: HashMap::new(),
@@ -175,7 +175,7 @@ impl Owner {
             // New requests are accepted only when the log has capacity, and all committed transactions are
             // delivered.
             let has_backlog = self.keeper.has_backlog();
-            let keeps_up = self.storage.keeps_up() && self.member.replica.has_capacity() && !has_backlog;
+            let keeps_up = self.storage.keeps_up() && self.host.replica.has_capacity() && !has_backlog;
             if keeps_up && !kept_up {
                 // Events that arrived while none were accepted count as well.
                 until_tick = until_tick.map(|_| sources.events.len());
@@ -189,15 +189,15 @@ impl Owner {
                 }
                 _ = sources.peers.recv_many(&mut messages, MAX_EVENTS_PER_TURN) => {}
                 _ = self.done.1.recv_many(&mut done, MAX_EVENTS_PER_TURN) => {}
-                _ = heartbeat.tick() => self.member.handle(replica::Input::Tick),
+                _ = heartbeat.tick() => self.host.handle(replica::Input::Tick),
                 count = sources.events.recv_many(&mut events, MAX_EVENTS_PER_TURN), if keeps_up => {
                     assert!(count > 0, "the server itself holds a sender");
                 }
                 _ = tick.tick() => {
                     until_tick.get_or_insert_with(|| sources.events.len());
                     let is_full = self.storage.is_nearly_full();
-                    self.disks.report(self.member.peers.me, is_full);
-                    self.member.handle(replica::Input::DiskFull(is_full));
+                    self.disks.report(self.host.peers.me, is_full);
+                    self.host.handle(replica::Input::DiskFull(is_full));
                 }
                 // The tasks that send the events may need this thread.
                 () = tokio::task::yield_now(), if has_backlog || (more && keeps_up) => {}
@@ -266,9 +266,9 @@ impl Owner {
         }
         *is_logged = true;
         let (reached, servers) =
-            (self.member.replica.status().reachable, self.member.replica.configuration().voters.len());
+            (self.host.replica.status().reachable, self.host.replica.configuration().voters.len());
         let read_only = self.keeper.is_read_only();
-        if !self.member.has_place(&self.keeper.state().members) {
+        if !self.host.has_place(&self.keeper.state().members) {
             tracing::info!(
                 "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`"
             );
@@ -307,8 +307,8 @@ impl Owner {
             if !self.keeper.has_backlog() {
                 tokio::select! {
                     _ = sources.durable.changed() => {}
-                    Some(message) = sources.peers.recv() => self.member.on_peer(message),
-                    () = sleep(HEARTBEAT) => self.member.handle(replica::Input::Tick),
+                    Some(message) = sources.peers.recv() => self.host.on_peer(message),
+                    () = sleep(HEARTBEAT) => self.host.handle(replica::Input::Tick),
                 }
             }
             self.on_durable(&mut sources.durable);
@@ -328,12 +328,12 @@ impl Owner {
         let last = *durable.borrow_and_update();
         if last > self.persisted {
             self.persisted = last;
-            self.member.handle(replica::Input::Persisted(last));
+            self.host.handle(replica::Input::Persisted(last));
         }
         if self.keeper.has_backlog() {
             self.keeper.handle(self.clock.now(), Input::Committed(Vec::new()));
             let applied = self.keeper.state().applied.version;
-            self.member.handle(replica::Input::Applied(applied));
+            self.host.handle(replica::Input::Applied(applied));
         }
     }
 
@@ -407,27 +407,27 @@ impl Owner {
             Event::LinkClosed { link } => {
                 self.links.remove(&link);
             }
-            Event::Located(response) => self.member.locate(self.locator.record(response)),
+            Event::Located(response) => self.host.locate(self.locator.record(response)),
             Event::JoiningServer(joining) => self.on_joining_server(joining),
         }
     }
 
     /// Executes the effects of the keeper and of the replica, until there are no more.
     fn execute_effects(&mut self) {
-        if let Some(age_ms) = self.member.lease_age_ms() {
+        if let Some(age_ms) = self.host.lease_age_ms() {
             self.keeper.handle(self.clock.now(), Input::Lease(age_ms));
         }
         loop {
             let effects = self.keeper.flush();
             self.execute_keeper_effects(effects);
-            let effects = self.member.flush();
+            let effects = self.host.flush();
             if !self.execute_replica_effects(effects) {
                 break;
             }
         }
         self.follow();
         if let Some(base) = self.storage.maybe_snapshot(self.keeper.state()) {
-            self.member.handle(replica::Input::Trimmed(base));
+            self.host.handle(replica::Input::Trimmed(base));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use quorumkv_node::Peers;
 use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
-use quorumkv_node::member::Members;
+use quorumkv_node::host::Members;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::hello::{Hello, Role};
 use tokio::sync::mpsc;

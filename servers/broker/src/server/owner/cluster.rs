@@ -19,7 +19,7 @@ impl Owner {
     /// predecessor.
     pub(super) fn reconcile_members(&mut self) {
         let Some(brokers) = self.brokers.as_ref().filter(|_| self.core.leads()) else { return };
-        let (me, members) = (self.member.peers.me, &self.core.state().members);
+        let (me, members) = (self.host.peers.me, &self.core.state().members);
         let found: Vec<(u8, String, NodeId)> = brokers
             .borrow()
             .values()
@@ -31,13 +31,13 @@ impl Owner {
         let mut changes = wanted.steps(members, me);
         changes.extend(found.iter().filter_map(|(id, _, node)| wanted.change_for(members, *id, *node)));
         changes.extend(self.core.removals().map(Change::Remove));
-        changes.into_iter().for_each(|change| self.member.change(change));
+        changes.into_iter().for_each(|change| self.host.change(change));
     }
 
     /// Reports the followers' progress to a leader's core.
     pub(super) fn report_progress(&mut self) {
         if self.core.leads() {
-            self.core.handle(now(self.origin), Input::Progress(self.member.replica.progress()));
+            self.core.handle(now(self.origin), Input::Progress(self.host.replica.progress()));
         }
     }
 
@@ -62,7 +62,7 @@ impl Owner {
         if self.core.leads() {
             return;
         }
-        let status = self.member.replica.status();
+        let status = self.host.replica.status();
         let is_current =
             status.leader.is_some() && (status.lag == 0 || status.fresh >= Some(status.leader_heard));
         self.has_caught_up = !status.restoring && (self.has_caught_up || is_current);
@@ -77,9 +77,8 @@ impl Owner {
         let Some(brokers) = &self.brokers else { return };
         let registered = brokers.borrow();
         // Without a majority no successor is elected, and the replica keeps reporting the dead leader.
-        let is_heard =
-            || self.member.now().since(self.member.replica.status().leader_heard) <= LEADER_SILENCE;
-        let leader = self.member.leader().map(|leader| number(leader.node));
+        let is_heard = || self.host.now().since(self.host.replica.status().leader_heard) <= LEADER_SILENCE;
+        let leader = self.host.leader().map(|leader| number(leader.node));
         let leader = leader.filter(|id| registered.is_empty() || registered.contains_key(id) || is_heard());
         let brokers: Vec<Broker> =
             registered.values().map(crate::server::registry::Registration::broker).collect();
@@ -99,12 +98,12 @@ impl Owner {
         let registered = self.brokers.as_ref().and_then(|brokers| brokers.borrow().get(&leader.id).cloned());
         let host = registered.and_then(|it| Some(it.peers.rsplit_once(':')?.0.to_owned()));
         let leader = Broker { host: host.unwrap_or_else(|| leader.host.clone()), ..leader.clone() };
-        self.member.peers.tasks.spawn(tasks::create_topics(leader, missing));
+        self.host.peers.tasks.spawn(tasks::create_topics(leader, missing));
     }
 
     pub(super) fn start(&self, task: Task) {
         let (data_dir, log) = (self.data_dir.path().to_owned(), self.log.reader());
-        tasks::start(&self.member.peers, (data_dir, Arc::clone(&self.store)), log, task, self.done.0.clone());
+        tasks::start(&self.host.peers, (data_dir, Arc::clone(&self.store)), log, task, self.done.0.clone());
     }
 
     pub(super) fn on_done(&mut self, done: TaskResult) -> io::Result<()> {
@@ -130,13 +129,13 @@ impl Owner {
                 let Checkpoint { state, files } =
                     Checkpoint::read(self.data_dir.path())?.ok_or_else(missing)?;
                 self.store.reopen(&state, files)?;
-                self.member.set_members(&state.members);
+                self.host.set_members(&state.members);
                 self.core.replace(state);
                 tracing::info!(%snapshot, "installed a checkpoint from a peer");
                 replica::Input::Installed { snapshot }
             }
         };
-        self.member.handle(input);
+        self.host.handle(input);
         Ok(())
     }
 
@@ -156,8 +155,8 @@ impl Owner {
                 return false;
             }
             replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {
-                self.member.reconfigured();
-                let is_voter = self.member.has_place(&self.core.state().members);
+                self.host.reconfigured();
+                let is_voter = self.host.has_place(&self.core.state().members);
                 if is_voter && !self.is_voter {
                     tracing::info!("promoted to voter: this broker has everything that is committed");
                 }
@@ -168,7 +167,7 @@ impl Owner {
             replica::Notice::Degraded(replica::Degraded::DiskFull) => return false,
             replica::Notice::Degraded(_) => {
                 tracing::warn!("stepping down: the quorum or the local disk is unresponsive");
-                self.member.handle(replica::Input::StepDown);
+                self.host.handle(replica::Input::StepDown);
                 return true;
             }
             replica::Notice::Removed { .. } => {

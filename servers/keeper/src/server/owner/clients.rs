@@ -71,10 +71,10 @@ impl Owner {
         let Effects { log, forwards, leader_replies, syncs, sends, closes, waiting, notices } = effects;
         if let Some(last) = log.last() {
             self.logged = last.txn.zxid;
-            self.member.propose(log);
+            self.host.propose(log);
         }
         for number in syncs {
-            self.member.sync(number);
+            self.host.sync(number);
         }
         if let Some(link) = self.link.as_mut().filter(|_| !forwards.is_empty()) {
             link.send(forwards);

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use quorumkv_node::member::CHANGE;
+use quorumkv_node::host::CHANGE;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::PeerMessage;
@@ -25,7 +25,7 @@ impl Owner {
     pub(super) fn reconcile_members(&mut self) {
         let Some(ensemble) = &self.status.settings.ensemble else { return };
         let (server, listens_at) = (ensemble.server, ensemble.servers.0[&ensemble.server].peer_address());
-        let (me, members) = (self.member.peers.me, &self.keeper.state().members);
+        let (me, members) = (self.host.peers.me, &self.keeper.state().members);
         let Some(target) = self.keeper.target_members() else { return };
         let all_respond = self.reaches_all();
         let steps = self.keeper.steps();
@@ -35,12 +35,12 @@ impl Owner {
         {
             return;
         }
-        self.discovery.probe(&self.member.peers, self.member.cluster, (&target, server), &self.events);
+        self.discovery.probe(&self.host.peers, self.host.cluster, (&target, server), &self.events);
         // Peers are discovered at their new addresses. This server knows only where it listens.
         let is_there = is_wildcard(&listens_at) || target.servers.get(&server) == Some(&listens_at);
         let own = target.change_for(members, server, me).filter(|_| is_there);
         for change in steps.into_iter().chain(own) {
-            self.member.change(change);
+            self.host.change(change);
         }
     }
 
@@ -52,7 +52,7 @@ impl Owner {
             if let Some(change) =
                 self.keeper.target_members().and_then(|target| target.change_for(members, server, node))
             {
-                self.member.change(change);
+                self.host.change(change);
             }
             return;
         }
@@ -71,7 +71,7 @@ impl Owner {
 
     /// Whether this server has links to all voters and, if it leads, all members respond.
     fn reaches_all(&self) -> bool {
-        let replica = &self.member.replica;
+        let replica = &self.host.replica;
         replica.status().reachable >= replica.configuration().voters.len()
             && replica.progress().iter().all(|peer| peer.live)
     }
@@ -80,20 +80,20 @@ impl Owner {
     pub(super) fn locate_members(&mut self) {
         let Some(ensemble) = &self.status.settings.ensemble else { return };
         if !self.reaches_all() || !self.keeper.has_leader() {
-            self.locator.probe((ensemble, self.member.cluster), &self.member.peers.tasks, &self.events);
+            self.locator.probe((ensemble, self.host.cluster), &self.host.peers.tasks, &self.events);
         }
     }
 
     /// Refreshes the ensemble's status for the four-letter words and metrics.
     pub(super) fn refresh_status(&mut self) {
-        self.status.reachable = self.member.replica.status().reachable;
-        let (members, peers) = (&self.keeper.state().members, self.member.replica.progress());
+        self.status.reachable = self.host.replica.status().reachable;
+        let (members, peers) = (&self.keeper.state().members, self.host.replica.progress());
         self.status.observers =
             peers.iter().filter(|peer| peer.live && members.is_learner(peer.node)).count();
-        let is_own = |member: &Member| member.node == self.member.peers.me;
+        let is_own = |member: &Member| member.node == self.host.peers.me;
         self.status.is_standalone =
-            self.keeper.is_standalone() && self.member.replica.configuration().members().all(is_own);
-        self.status.is_voter = self.member.has_place(&self.keeper.state().members);
+            self.keeper.is_standalone() && self.host.replica.configuration().members().all(is_own);
+        self.status.is_voter = self.host.has_place(&self.keeper.state().members);
     }
 
     /// Passes a peer event to the replica.
@@ -106,21 +106,21 @@ impl Owner {
                 tracing::warn!(server = self.number_of(*from), "a peer's disk is nearly full");
             }
             let calls_for_leader = matches!(envelope.body, PeerMessage::Leaderless { .. });
-            if calls_for_leader && self.disks.abstains(self.member.peers.me, Instant::now()) {
+            if calls_for_leader && self.disks.abstains(self.host.peers.me, Instant::now()) {
                 return;
             }
         }
         // Heartbeats can be delayed by a long message, or by a long step of the leader.
-        if matches!(event, PeerEvent::Heard(node) if Some(node) == self.member.replica.status().leader) {
+        if matches!(event, PeerEvent::Heard(node) if Some(node) == self.host.replica.status().leader) {
             self.silence.1 = 0;
         }
-        self.member.on_peer(event);
+        self.host.on_peer(event);
     }
 
     /// Reports to the keeper how long the leader has been silent. That is counted in ticks, so that a pause
     /// of this process is not held against the leader.
     pub(super) fn measure_silence(&mut self) {
-        let (status, (heard, ticks)) = (self.member.replica.status(), self.silence);
+        let (status, (heard, ticks)) = (self.host.replica.status(), self.silence);
         let is_silent = status.leader.is_some() && status.leader_heard == heard;
         self.silence = (status.leader_heard, if is_silent { ticks.saturating_add(1) } else { 0 });
         let silence_ms = u64::try_from((self.tick * self.silence.1).as_millis()).unwrap_or(u64::MAX);
@@ -129,9 +129,9 @@ impl Owner {
 
     /// Whether this server, as the leader, refuses requests that add data.
     pub(super) fn refuses_growth(&self) -> bool {
-        let (me, peers) = (self.member.peers.me, self.member.replica.progress());
+        let (me, peers) = (self.host.peers.me, self.host.replica.progress());
         let is_live = |node| node == me || peers.iter().any(|peer| peer.node == node && peer.live);
-        self.disks.refuse_growth(self.member.replica.configuration(), is_live)
+        self.disks.refuse_growth(self.host.replica.configuration(), is_live)
     }
 
     pub(super) fn on_task_result(&mut self, done: TaskResult) {
@@ -142,27 +142,27 @@ impl Owner {
             TaskResult::Unusable(reason) => return self.storage.fail(&reason),
             TaskResult::Installed { snapshot, state, meta } => {
                 self.storage.adopt(meta);
-                self.member.set_members(&state.members);
+                self.host.set_members(&state.members);
                 self.keeper.replace(*state);
                 replica::Input::Installed { snapshot }
             }
         };
-        self.member.handle(input);
+        self.host.handle(input);
     }
 
     /// Returns whether the keeper received any input.
     pub(super) fn execute_replica_effects(&mut self, effects: replica::Effects<LoggedTxn>) -> bool {
         let now = self.clock.now();
-        self.member.peers.routes.send_all(effects.sends);
+        self.host.peers.routes.send_all(effects.sends);
         if effects.persist.is_some() {
             self.storage.submit(&effects.log, effects.persist, effects.when_durable);
         }
         let mut has_input = !effects.apply.is_empty();
         if has_input {
             self.keeper.handle(now, Input::Committed(effects.apply));
-            self.member.set_members(&self.keeper.state().members);
+            self.host.set_members(&self.keeper.state().members);
             let applied = self.keeper.state().applied.version;
-            self.member.handle(replica::Input::Applied(applied));
+            self.host.handle(replica::Input::Applied(applied));
         }
         for (token, reply) in effects.replies {
             if token == CHANGE {
@@ -198,9 +198,9 @@ impl Owner {
                 true
             }
             replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {
-                self.member.reconfigured();
+                self.host.reconfigured();
                 self.warn_of_lone_list();
-                self.keeper.handle(now, Input::MembershipChanging(self.member.is_rearranging()));
+                self.keeper.handle(now, Input::MembershipChanging(self.host.is_rearranging()));
                 true
             }
             // No other server could take over.
@@ -220,7 +220,7 @@ impl Owner {
                         tracing::warn!("stepping down: the disk is unresponsive");
                     }
                 }
-                self.member.handle(replica::Input::StepDown);
+                self.host.handle(replica::Input::StepDown);
                 true
             }
             replica::Notice::Removed { .. } => {
@@ -247,7 +247,7 @@ impl Owner {
     /// A list of one server bootstraps a new ensemble whenever the data directory is empty.
     fn warn_of_lone_list(&self) {
         let is_lone = self.status.settings.ensemble.as_ref().is_some_and(|list| list.servers.0.len() == 1);
-        if is_lone && self.member.replica.configuration().members().count() > 1 {
+        if is_lone && self.host.replica.configuration().members().count() > 1 {
             tracing::warn!(
                 "--servers lists only this server, but the ensemble has others: add them, or this server will bootstrap a second ensemble if it loses its disk"
             );
@@ -267,7 +267,7 @@ impl Owner {
     }
 
     pub(super) fn start(&self, task: Task) {
-        let (peers, done) = (&self.member.peers, self.done.0.clone());
+        let (peers, done) = (&self.host.peers, self.done.0.clone());
         match task {
             Task::ReadLog(read) => tasks::read_log(peers, self.storage.reader(), read, done),
             Task::ServeChunk { to, correlation, epoch, resume } => {
@@ -284,7 +284,7 @@ impl Owner {
 
     /// Maintains a forwarding link to the current leader.
     pub(super) fn follow(&mut self) {
-        let leader = self.member.leader();
+        let leader = self.host.leader();
         if self.link.as_ref().map(|link| link.leader.node) == leader.as_ref().map(|leader| leader.node) {
             return;
         }
@@ -293,7 +293,7 @@ impl Owner {
         }
         if let Some(leader) = leader {
             self.link_number += 1;
-            let (peers, cluster) = (&self.member.peers, self.member.cluster);
+            let (peers, cluster) = (&self.host.peers, self.host.cluster);
             self.link =
                 Some(ForwardingLink::open(peers, cluster, leader, self.link_number, self.events.clone()));
         }

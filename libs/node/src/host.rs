@@ -55,7 +55,7 @@ impl<P: Payload> Machine for Decided<P> {
 }
 
 /// The replica of this server.
-pub struct Member<P: Payload> {
+pub struct ReplicaHost<P: Payload> {
     /// The replica itself.
     pub replica: Replica<Decided<P>>,
     members: Members,
@@ -76,13 +76,13 @@ pub struct Member<P: Payload> {
     origin: Instant,
 }
 
-impl<P: Payload> std::fmt::Debug for Member<P> {
+impl<P: Payload> std::fmt::Debug for ReplicaHost<P> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Member").field("status", &self.replica.status()).finish_non_exhaustive()
+        f.debug_struct("ReplicaHost").field("status", &self.replica.status()).finish_non_exhaustive()
     }
 }
 
-impl<P: Payload> Member<P> {
+impl<P: Payload> ReplicaHost<P> {
     /// A server whose log was opened. All links end when `closing` is cancelled.
     #[must_use]
     pub fn new(
