@@ -10,6 +10,7 @@ mod keepalive;
 pub mod links;
 pub mod log;
 pub mod routes;
+pub mod snapshots;
 
 pub use address_book::AddressBook;
 pub use handshake::PeerListener;

@@ -9,6 +9,7 @@ mod applications;
 pub mod brokers;
 mod clients;
 mod clock;
+mod cluster;
 pub mod databases;
 mod disk;
 mod faults;

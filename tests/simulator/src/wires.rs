@@ -1,15 +1,12 @@
 //! Peer connections between replicas, for any kind of simulated server.
 
-use std::convert::Infallible;
-
-use fastrand::Rng;
+use quorumkv_driver::Payload;
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Input, Outgoing};
 
-use crate::links::Requests;
-use crate::network::{ConnectionId, Fate, Network, Pair, Way};
+use crate::cluster::{Cluster, ClusterEvent};
+use crate::network::{ConnectionId, Fate, Pair, Way};
 
 /// A scheduled connection event.
 pub(crate) enum Wire<P> {
@@ -18,24 +15,15 @@ pub(crate) enum Wire<P> {
     Arrival { pair: Pair, id: ConnectionId, way: Way, envelope: PeerEnvelope<P> },
 }
 
-/// A world of servers with replicas.
-pub(crate) trait Wires {
-    type Payload: Payload;
+impl<W: Cluster> Wires for W {}
 
-    fn network(&mut self) -> &mut Network;
+/// The peer connections of a cluster.
+pub(crate) trait Wires: Cluster {
+    fn wire_later(&mut self, delay: u64, wire: Wire<Payload<Self::Machine>>) {
+        self.later(delay, ClusterEvent::Wire(wire));
+    }
 
-    fn rng(&mut self) -> &mut Rng;
-
-    fn now(&self) -> u64;
-
-    fn later(&mut self, delay: u64, wire: Wire<Self::Payload>);
-
-    /// A server's unanswered inbound requests; `None` if it is down.
-    fn requests(&mut self, id: NodeId) -> Option<&mut Requests>;
-
-    fn tell_replica(&mut self, id: NodeId, input: Input<Self::Payload, Infallible>);
-
-    fn wire(&mut self, wire: Wire<Self::Payload>) {
+    fn wire(&mut self, wire: Wire<Payload<Self::Machine>>) {
         match wire {
             Wire::Connect(pair) => self.connect(pair),
             Wire::Break(pair, id) => {
@@ -48,7 +36,7 @@ pub(crate) trait Wires {
     }
 
     /// Sends a request over the server's own connection, a reply over the one that its request came on.
-    fn send(&mut self, from: NodeId, message: Outgoing<Self::Payload>) {
+    fn send(&mut self, from: NodeId, message: Outgoing<Payload<Self::Machine>>) {
         let Outgoing { to, mut envelope } = message;
         let (pair, id, way) = if envelope.body.is_reply() {
             let Some(requests) = self.requests(from) else { return };
@@ -61,16 +49,22 @@ pub(crate) trait Wires {
         };
         let (now, delay) = (self.now(), self.rng().u64(50..2_000));
         match self.network().send(pair, id, way, now + delay) {
-            Fate::Arrives(time) => self.later(time - now, Wire::Arrival { pair, id, way, envelope }),
+            Fate::Arrives(time) => self.wire_later(time - now, Wire::Arrival { pair, id, way, envelope }),
             Fate::Lost { first: true } => {
                 let noticed = self.rng().u64(20_000..800_000);
-                self.later(noticed, Wire::Break(pair, id));
+                self.wire_later(noticed, Wire::Break(pair, id));
             }
             Fate::Lost { first: false } | Fate::Unsent => {}
         }
     }
 
-    fn arrive(&mut self, pair: Pair, id: ConnectionId, way: Way, mut envelope: PeerEnvelope<Self::Payload>) {
+    fn arrive(
+        &mut self,
+        pair: Pair,
+        id: ConnectionId,
+        way: Way,
+        mut envelope: PeerEnvelope<Payload<Self::Machine>>,
+    ) {
         let now = self.now();
         if !self.network().delivers(pair, id, way, now) {
             return;
@@ -96,7 +90,7 @@ pub(crate) trait Wires {
             self.tell_replica(pair.0, Input::PeerUp(pair.1));
         } else {
             let again = self.rng().u64(10_000..100_000);
-            self.later(again, Wire::Connect(pair));
+            self.wire_later(again, Wire::Connect(pair));
         }
     }
 
@@ -110,6 +104,6 @@ pub(crate) trait Wires {
         self.network().sever(pair, now + linger);
         self.tell_replica(pair.0, Input::PeerDown(pair.1));
         let again = self.rng().u64(1_000..100_000);
-        self.later(again, Wire::Connect(pair));
+        self.wire_later(again, Wire::Connect(pair));
     }
 }

@@ -13,6 +13,7 @@ mod fetch;
 mod groups;
 mod interface;
 pub mod log;
+mod machine;
 mod meta;
 mod not_leader;
 mod offsets;

@@ -2,20 +2,20 @@
 
 mod cleaner;
 mod cluster;
+mod host;
 mod space;
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::host::CHANGE;
+use quorumkv_driver::Driver;
 use quorumkv_node::log::LogOptions;
 use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes, Tasks};
-use quorumkv_protocol::entry::{Body, Entry};
+use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{ClusterId, EntryId};
-use quorumkv_replica::{self as replica, LogRecord, PersistId, footprint};
+use quorumkv_replica::{self as replica, PersistId};
 use quorumkv_wal as wal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
@@ -73,13 +73,12 @@ pub(super) enum Event {
 /// The state of the owner task.
 pub(super) struct Owner {
     core: Core,
-    host: ReplicaHost<Change>,
+    host: ReplicaHost<Core>,
     log: LogWriter<Change>,
     store: Arc<Store>,
     checkpoints: Checkpoints,
     space: SpaceMonitor,
     durable: watch::Receiver<PersistId>,
-    persisted: PersistId,
     replies: HashMap<RequestId, oneshot::Sender<Answer>>,
     last_request_id: u64,
     origin: Instant,
@@ -161,11 +160,11 @@ impl Owner {
             links.tasks.spawn(listening.run(listener));
             brokers
         });
-        let members = Arc::new(Mutex::new(state.members.clone()));
+        let driver = Driver::new(links.me, &recovered, state.members.clone());
         let host = {
             // Peer links are spawned on the runtime.
             let _entered = tokio::runtime::Handle::current().enter();
-            ReplicaHost::new(&recovered, members, cluster, links, closing)
+            ReplicaHost::new(driver, cluster, links, closing)
         };
         let checkpoints = Checkpoints::new(data_dir.path().to_owned(), Arc::clone(&store), state.applied);
         let origin = Instant::now();
@@ -178,7 +177,6 @@ impl Owner {
             checkpoints,
             space: SpaceMonitor::default(),
             durable,
-            persisted: PersistId::default(),
             replies: HashMap::new(),
             last_request_id: 0,
             origin,
@@ -217,7 +215,7 @@ impl Owner {
         let cleaner = tokio::spawn(cleaner::run(Arc::clone(&self.store), cleaning.clone()));
         let ended = loop {
             self.log.push();
-            let keeps_up = self.log.keeps_up() && self.host.replica.has_capacity();
+            let keeps_up = self.log.keeps_up() && self.host.replica().has_capacity();
             tokio::select! {
                 changed = self.durable.changed() => {
                     if changed.is_err() {
@@ -240,11 +238,7 @@ impl Owner {
                     break Err(failed.map(|reason| reason.clone().unwrap_or_default()).unwrap_or_default());
                 }
             }
-            let last = *self.durable.borrow_and_update();
-            if last > self.persisted {
-                self.persisted = last;
-                self.host.handle(replica::Input::Persisted(last));
-            }
+            self.host.on_durable(&mut self.durable);
             messages.drain(..).for_each(|message| self.host.on_peer(message));
             if self.core.awaits_followers() {
                 self.report_progress();
@@ -310,48 +304,7 @@ impl Owner {
 
     /// Executes the effects of the core and the replica until neither produces more.
     fn execute_effects(&mut self) -> io::Result<()> {
-        loop {
-            let effects = self.core.flush();
-            for (id, answer) in effects.answers {
-                if let Some(reply) = self.replies.remove(&id) {
-                    // The client may have disconnected.
-                    let _ = reply.send(answer);
-                }
-            }
-            self.forward_topic_creation(effects.missing);
-            self.host.propose(effects.log);
-            if let Some(number) = effects.read_index {
-                self.host.sync(number);
-            }
-            let effects = self.host.flush();
-            self.host.peers.routes.send_all(effects.sends);
-            let bytes: usize = effects.log.iter().map(bytes_of).sum();
-            self.space.logged(bytes as u64);
-            if effects.persist.is_some() {
-                self.checkpoints.logged(bytes as u64);
-                self.log.submit(&effects.log, effects.persist, effects.when_durable);
-            }
-            let mut has_new_input = !effects.apply.is_empty();
-            for entry in effects.apply {
-                self.apply(entry)?;
-            }
-            for (token, reply) in effects.replies {
-                if token == CHANGE {
-                    tracing::debug!(?reply, "membership change completed");
-                } else {
-                    let is_confirmed = matches!(reply, replica::Reply::Ready);
-                    self.core.handle(now(self.origin), Input::ReadIndexResult(token.0, is_confirmed));
-                    has_new_input = true;
-                }
-            }
-            effects.tasks.into_iter().for_each(|task| self.start(task));
-            for notice in effects.notices {
-                has_new_input |= self.on_notice(&notice);
-            }
-            if !has_new_input {
-                break;
-            }
-        }
+        quorumkv_driver::run(self)?;
         self.report_brokers();
         if self.space.is_due() {
             self.measure_space();
@@ -363,18 +316,6 @@ impl Owner {
         Ok(())
     }
 
-    /// The store is updated first, since a client may fetch the records as soon as they are acknowledged.
-    fn apply(&mut self, entry: Arc<Entry<Change>>) -> io::Result<()> {
-        if let Body::Write(change) = &*entry.body {
-            self.store.apply(change, self.core.state())?;
-        }
-        let version = entry.id.version;
-        self.core.handle(now(self.origin), Input::Committed(vec![entry]));
-        self.host.set_members(&self.core.state().members);
-        self.host.handle(replica::Input::Applied(version));
-        Ok(())
-    }
-
     /// Publishes the view if it has changed.
     fn publish_view(&self) {
         let me = self.core.me().id;
@@ -382,7 +323,7 @@ impl Owner {
             let registered = brokers.borrow();
             registered.values().filter(|other| other.id != me).filter_map(Registration::page).collect()
         });
-        let status = self.host.replica.status();
+        let status = self.host.replica().status();
         let hears_leader =
             status.leader.is_some() && self.host.now().since(status.leader_heard) <= LEADER_SILENCE;
         let view = View::of(&self.core, pages.unwrap_or_default(), hears_leader && !status.restoring);
@@ -406,10 +347,11 @@ impl Owner {
 
     fn measure_space(&mut self) {
         let free = wal::FreeSpace::of(self.data_dir.path()).map(wal::FreeSpace::usable_bytes);
-        let is_full = self.space.is_full(free.unwrap_or(u64::MAX), self.host.replica.load().log_bytes as u64);
+        let is_full =
+            self.space.is_full(free.unwrap_or(u64::MAX), self.host.replica().load().log_bytes as u64);
         // The leader refuses records when the disk of any voter is nearly full.
         self.host.handle(replica::Input::DiskFull(is_full));
-        let refuses = self.host.replica.is_disk_full();
+        let refuses = self.host.replica().is_disk_full();
         match (self.core.is_disk_full(), refuses) {
             (false, true) if is_full => tracing::warn!("the disk is nearly full: records are refused"),
             (false, true) => tracing::warn!("the disk of another broker is nearly full: records are refused"),
@@ -422,13 +364,6 @@ impl Owner {
 
 /// Log bytes retained for lagging followers.
 const RETAINED_LOG_BYTES: u64 = 256 << 20;
-
-fn bytes_of(record: &LogRecord<Change>) -> usize {
-    match record {
-        LogRecord::Entry(entry) => footprint(entry),
-        LogRecord::Promise(_) | LogRecord::Base(EntryId { .. }) => 0,
-    }
-}
 
 fn now(origin: Instant) -> Now {
     Now { monotonic_ms: u64::try_from(origin.elapsed().as_millis()).unwrap_or(u64::MAX), wall_ms: now_ms() }

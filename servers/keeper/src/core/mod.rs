@@ -21,6 +21,7 @@ mod forwarder;
 mod forwarding;
 mod interface;
 mod leader;
+mod machine;
 mod metrics;
 mod read_only;
 mod reads;

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorumkv_driver::Driver;
 use quorumkv_node::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
 use quorumkv_node::{AddressBook, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
@@ -11,8 +12,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
 use super::owner::Event;
-use super::peers::{LocalServer, PeerPort};
+use super::peers::{LocalServer, Members, PeerPort};
 use super::{Config, StartError, blocking, bootstrap, fail, interfaces};
+use crate::core::Keeper;
 use crate::core::ensemble::{self, Roster};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
@@ -21,7 +23,8 @@ use crate::storage::{Directory, Identity, Opened, Storage};
 /// The parts of a server that has joined.
 pub(super) struct JoinedServer {
     pub(super) storage: Storage,
-    pub(super) host: ReplicaHost<LoggedTxn>,
+    pub(super) host: ReplicaHost<Keeper>,
+    pub(super) members: Members,
     pub(super) state: State,
     pub(super) durable: watch::Receiver<PersistId>,
 }
@@ -100,14 +103,15 @@ pub(super) async fn join(
     if let Some(ensemble_config) = config.ensemble.as_ref().filter(|_| identity.has_begun) {
         warn_of_differences(ensemble_config, &state.members);
     }
-    let host = ReplicaHost::new(&recovered, members, cluster, peers, closing.clone());
-    let servers = host.replica.configuration().members().count();
+    let driver = Driver::new(peers.me, &recovered, state.members.clone());
+    let host = ReplicaHost::new(driver, cluster, peers, closing.clone());
+    let servers = host.replica().configuration().members().count();
     if config.ensemble.is_none() && servers > 1 {
         return Err(StartError::Ensemble(format!(
             "this data directory belongs to an ensemble of {servers} servers: --id and --servers are required"
         )));
     }
-    Ok(JoinedServer { storage, host, state, durable })
+    Ok(JoinedServer { storage, host, members, state, durable })
 }
 
 /// Refuses the data directory of another server.

@@ -170,7 +170,7 @@ impl Server {
         let probed = config.ensemble.as_ref().map(|_| &config.four_letter_words);
         let joined =
             join(&config, (events_in.clone(), peers_in), tasks.clone(), (&stopping, &linked), &to_failure);
-        let JoinedServer { storage, host, state, durable } = tokio::select! {
+        let JoinedServer { storage, host, members, state, durable } = tokio::select! {
             joined = joined => joined?,
             never = startup::refuse_clients(&mut listener, probed) => match never {},
         };
@@ -216,7 +216,15 @@ impl Server {
             tracing::info!(address = %listener.address(), "listening for TLS clients");
             tasks.spawn(clients.run(listener.refusing(slots), acceptor));
         }
-        let owner = Owner::new(state, storage, host, config.settings(), status, outboxes, keep_open.clone());
+        let owner = Owner::new(
+            state,
+            storage,
+            (host, members),
+            config.settings(),
+            status,
+            outboxes,
+            keep_open.clone(),
+        );
         let sources = Sources {
             events,
             peers: peers_out,

@@ -3,14 +3,16 @@
 mod clients;
 mod ensemble;
 mod event;
+mod host;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
+use quorumkv_protocol::EntryId;
 use quorumkv_replica::{self as replica, PersistId};
 use quorumkv_server::logging::LogLimit;
 use tokio::sync::{mpsc, watch};
@@ -30,9 +32,9 @@ use super::frames::Charge;
 use super::locator::Locator;
 use super::notices::Notices;
 use super::outbox::OutboxBudget;
+use super::peers::Members;
 use super::tasks::TaskResult;
 use crate::core::state::State;
-use crate::core::txn::LoggedTxn;
 use crate::core::{ConnectionId, Input, Keeper, LeaderReply, Settings};
 use crate::storage::Storage;
 
@@ -65,20 +67,18 @@ pub(super) struct Sources {
 pub(super) struct Owner {
     keeper: Keeper,
     storage: Storage,
-    host: ReplicaHost<LoggedTxn>,
+    host: ReplicaHost<Keeper>,
+    /// The members for the peer port, and the id of that configuration.
+    members: (Members, EntryId),
     /// The forwarding link to the leader, if that is another server.
     link: Option<ForwardingLink>,
     /// The number of forwarding links opened so far.
     link_number: u64,
     /// The followers' forwarding links to this server.
     links: HashMap<u32, mpsc::Sender<Vec<LeaderReply>>>,
-    /// Failed read barriers, to be retried at the next tick.
-    unsynced: Vec<u64>,
     discovery: Discovery,
     locator: Locator,
     disks: Disks,
-    /// When the leader was last heard from, and the ticks since.
-    silence: (replica::Timestamp, u32),
     foreign: LogLimit,
     /// Since when there has been no leader, and whether that was logged.
     leaderless: Option<(Instant, bool)>,
@@ -94,8 +94,6 @@ pub(super) struct Owner {
     turn: ConnectionId,
     /// The last transaction that was handed to the replica.
     logged: i64,
-    /// The last batch of the log that is durable, as far as the replica knows.
-    persisted: PersistId,
     clock: Clock,
     tick: Duration,
     status: Status,
@@ -119,7 +117,7 @@ impl Owner {
     pub(super) fn new(
         state: State,
         storage: Storage,
-        host: ReplicaHost<LoggedTxn>,
+        (host, members): (ReplicaHost<Keeper>, Members),
         settings: Settings,
         status: Status,
         outboxes: Arc<OutboxBudget>,
@@ -127,6 +125,7 @@ impl Owner {
     ) -> Self {
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
+        let members = (members, state.members.id);
         let logged = state.tree.last_zxid();
         let settings = Settings { node: host.peers.me, ..settings };
         let keeper = Keeper::new(state, settings, clock.now());
@@ -136,14 +135,13 @@ impl Owner {
             keeper,
             storage,
             host,
+            members,
             link: None,
             link_number: 0,
             links: HashMap::new(),
-            unsynced: Vec::new(),
             discovery: Discovery::default(),
             locator: Locator::default(),
             disks: Disks::default(),
-            silence: (replica::Timestamp::ZERO, 0),
             foreign: LogLimit::default(),
             leaderless: None,
             events,
@@ -152,7 +150,6 @@ impl Owner {
             stalled,
             turn,
             logged,
-            persisted: PersistId::default(),
             clock,
             tick,
             status,
@@ -175,7 +172,7 @@ impl Owner {
             // New requests are accepted only when the log has capacity, and all committed transactions are
             // delivered.
             let has_backlog = self.keeper.has_backlog();
-            let keeps_up = self.storage.keeps_up() && self.host.replica.has_capacity() && !has_backlog;
+            let keeps_up = self.storage.keeps_up() && self.host.replica().has_capacity() && !has_backlog;
             if keeps_up && !kept_up {
                 // Events that arrived while none were accepted count as well.
                 until_tick = until_tick.map(|_| sources.events.len());
@@ -243,10 +240,10 @@ impl Owner {
                 self.keeper.handle(self.clock.now(), Input::Alive { connection: id });
             }
         }
-        for number in std::mem::take(&mut self.unsynced) {
-            self.keeper.handle(self.clock.now(), Input::Synced(number, false));
-        }
-        self.measure_silence();
+        self.host.driver.fail_barriers(self.clock.now(), &mut self.keeper);
+        let silence = self.tick * self.host.driver.count_silence();
+        let silence_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
+        self.keeper.handle(self.clock.now(), Input::LeaderSilence(silence_ms));
         self.keeper.handle(self.clock.now(), Input::Tick);
         self.locate_members();
         self.reconcile_members();
@@ -266,9 +263,9 @@ impl Owner {
         }
         *is_logged = true;
         let (reached, servers) =
-            (self.host.replica.status().reachable, self.host.replica.configuration().voters.len());
+            (self.host.replica().status().reachable, self.host.replica().configuration().voters.len());
         let read_only = self.keeper.is_read_only();
-        if !self.host.has_place(&self.keeper.state().members) {
+        if !self.host.driver.is_voter(&self.keeper.state().members) {
             tracing::info!(
                 "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`"
             );
@@ -325,15 +322,10 @@ impl Owner {
     }
 
     fn on_durable(&mut self, durable: &mut watch::Receiver<PersistId>) {
-        let last = *durable.borrow_and_update();
-        if last > self.persisted {
-            self.persisted = last;
-            self.host.handle(replica::Input::Persisted(last));
-        }
+        self.host.on_durable(durable);
         if self.keeper.has_backlog() {
             self.keeper.handle(self.clock.now(), Input::Committed(Vec::new()));
-            let applied = self.keeper.state().applied.version;
-            self.host.handle(replica::Input::Applied(applied));
+            self.host.driver.report_applied(self.host.now(), &self.keeper);
         }
     }
 
@@ -414,16 +406,14 @@ impl Owner {
 
     /// Executes the effects of the keeper and of the replica, until there are no more.
     fn execute_effects(&mut self) {
-        if let Some(age_ms) = self.host.lease_age_ms() {
+        if let Some(age_ms) = self.host.driver.lease_age_ms(self.host.now()) {
             self.keeper.handle(self.clock.now(), Input::Lease(age_ms));
         }
-        loop {
-            let effects = self.keeper.flush();
-            self.execute_keeper_effects(effects);
-            let effects = self.host.flush();
-            if !self.execute_replica_effects(effects) {
-                break;
-            }
+        let Ok(()) = quorumkv_driver::run(self);
+        let members = &self.keeper.state().members;
+        if self.members.1 != members.id {
+            self.members.1 = members.id;
+            self.members.0.lock().unwrap_or_else(PoisonError::into_inner).clone_from(members);
         }
         self.follow();
         if let Some(base) = self.storage.maybe_snapshot(self.keeper.state()) {

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use quorumkv_node::Peers;
 use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
-use quorumkv_node::host::Members;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::hello::{Hello, Role};
+use quorumkv_protocol::membership::Configuration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +19,9 @@ use super::owner::Event;
 use crate::core::ensemble::{Introduction, introduce};
 use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
+
+/// The members of the applied state, which the owner shares with the peer port.
+pub(super) type Members = Arc<Mutex<Configuration>>;
 
 /// This server as its peers see it, which changes during bootstrap.
 #[derive(Clone, Debug)]

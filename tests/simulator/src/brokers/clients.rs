@@ -9,6 +9,7 @@ use super::consumers::{Consumer, Query};
 use super::members::Member;
 use super::producers::Producer;
 use super::world::{Event, World};
+use crate::cluster::Cluster;
 
 /// How long a client waits for a response before it reconnects.
 const ANSWER_TIMEOUT: u64 = 1_500_000;
@@ -104,7 +105,7 @@ impl World {
 
     /// The leader, according to a random broker.
     pub(super) fn known_leader(&mut self) -> Option<NodeId> {
-        let node = self.any_broker();
+        let node = self.any_server();
         let number = self.servers[&node].process.as_ref()?.core.leader()?.id;
         self.machines.get(&u8::try_from(number).ok()?).copied()
     }

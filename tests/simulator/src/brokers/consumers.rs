@@ -13,6 +13,7 @@ use quorumkv_broker::wire::{ErrorCode, Request, Response};
 use super::clients::{Role, Subject};
 use super::history::TOPIC;
 use super::world::World;
+use crate::cluster::Cluster;
 
 const FETCH: i16 = 11;
 const COMMIT: i16 = 6;
@@ -63,7 +64,7 @@ impl World {
             return;
         }
         let choice = self.rng.u32(0..12);
-        let broker = if choice < 8 { Some(self.any_broker()) } else { self.known_leader() };
+        let broker = if choice < 8 { Some(self.any_server()) } else { self.known_leader() };
         if !broker.is_some_and(|broker| self.connect(name, broker)) {
             return;
         }

@@ -5,7 +5,7 @@ use quorumkv_protocol::membership::Configuration;
 
 use super::servers::Server;
 use super::world::{Event, World, identity, number};
-use crate::wires::Wires;
+use crate::cluster::Cluster;
 
 /// Maximum number of brokers.
 const MAX_BROKERS: u8 = 5;
@@ -15,7 +15,7 @@ impl World {
         if self.healed {
             return;
         }
-        let id = self.any_broker();
+        let id = self.any_server();
         match self.rng.u32(0..12) {
             0 | 1 => self.kill_for_a_while(id),
             2 | 3 => {
@@ -23,14 +23,11 @@ impl World {
                 self.kill_for_a_while(leader);
             }
             4 => self.ids().into_iter().for_each(|id| self.kill_for_a_while(id)),
-            5..=7 => self.cut_off(id),
-            8 => {
-                let pairs = self.network.pairs();
-                if !pairs.is_empty() {
-                    let pair = pairs[self.rng.usize(0..pairs.len())];
-                    self.sever(pair);
-                }
-            }
+            5..=7 => self.cut_off(id, |rng| {
+                let longest = if rng.u32(0..4) == 0 { 6_000_000 } else { 3_000_000 };
+                rng.u64(100_000..longest)
+            }),
+            8 => self.sever_any(),
             9 if self.tolerates_disk_loss() => {
                 self.summary.disks_lost += 1;
                 self.crash(id);
@@ -47,40 +44,6 @@ impl World {
         }
         let next = self.rng.u64(50_000..2_000_000);
         self.schedule(next, Event::Fault);
-    }
-
-    fn kill_for_a_while(&mut self, id: NodeId) {
-        self.crash(id);
-        let back = self.rng.u64(10_000..3_000_000);
-        self.schedule(back, Event::Start(id));
-    }
-
-    /// Partitions this broker from some others, in one direction or both. Clients still reach it.
-    fn cut_off(&mut self, id: NodeId) {
-        let mut pairs = Vec::new();
-        let both = self.rng.bool();
-        for other in self.others(id) {
-            if self.rng.u32(0..4) > 0 {
-                pairs.push((id, other));
-                if both {
-                    pairs.push((other, id));
-                }
-            }
-        }
-        self.note(|| format!("nothing gets through: {pairs:?}"));
-        self.network.blocked.extend(pairs.iter().copied());
-        let longest = if self.rng.u32(0..4) == 0 { 6_000_000 } else { 3_000_000 };
-        let end = self.rng.u64(100_000..longest);
-        self.schedule(end, Event::Unblock(pairs));
-    }
-
-    pub(super) fn heal(&mut self) {
-        self.note(|| "all is well from now on".to_owned());
-        self.healed = true;
-        self.network.blocked.clear();
-        for id in self.ids() {
-            self.start(id);
-        }
     }
 
     /// A broker with an empty disk.
@@ -101,7 +64,8 @@ impl World {
         let knows = |id: &NodeId| {
             let process = self.servers[id].process.as_ref();
             process.is_some_and(|process| {
-                bears(process.replica.configuration()) && bears(process.replica.committed_configuration())
+                bears(process.driver.replica.configuration())
+                    && bears(process.driver.replica.committed_configuration())
             })
         };
         bears(&self.history.members) && there.iter().all(knows)

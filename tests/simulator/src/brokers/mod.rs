@@ -1,6 +1,6 @@
 //! Simulates broker clusters under random faults, with producers and consumers that check every response.
 //!
-//! Each broker is a replica and a core, with the same glue between them as in the real server. Some lose
+//! Each broker is a replica and a core, with the real server's driver between them. Some lose
 //! their disks, and new ones join. The client guarantees are checked throughout: an acknowledged record is at
 //! its acknowledged offset, exactly once and in order if the producer is idempotent; consumers read exactly
 //! these records at every broker, and never have to reset; and a group resumes from its committed offset. The

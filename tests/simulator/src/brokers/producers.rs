@@ -13,6 +13,7 @@ use super::clients::{Role, Subject};
 use super::history::{PARTITIONS, TOPIC};
 use super::retention::timestamp;
 use super::world::World;
+use crate::cluster::Cluster;
 
 /// Maximum number of unacknowledged records, as in Kafka's clients.
 const MAX_IN_FLIGHT: usize = 5;

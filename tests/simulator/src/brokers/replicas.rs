@@ -15,7 +15,7 @@ impl World {
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return self.silent_since.retain(|(_, leader), _| *leader != id);
         };
-        self.input_core(id, Input::Progress(process.replica.progress()));
+        self.input_core(id, Input::Progress(process.driver.replica.progress()));
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return;
         };

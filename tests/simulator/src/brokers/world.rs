@@ -1,18 +1,13 @@
 //! One run: the event loop over brokers, clients and faults.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::io::Write;
-use std::time::Duration;
 
 use fastrand::Rng;
-use quorumkv_broker::core::Input;
-use quorumkv_broker::core::log::Change;
+use quorumkv_broker::core::{Core, Input};
 use quorumkv_broker::wire::{Request, Response};
-use quorumkv_protocol::membership::{Change as MemberChange, ChangeRequest, Configuration, Member};
-use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId};
-use quorumkv_replica::TargetMembers;
-use quorumkv_replica::{self as replica, PersistId};
+use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_replica as replica;
 
 use super::Summary;
 use super::admins::SETTINGS;
@@ -21,11 +16,10 @@ use super::consumers::Consumer;
 use super::history::{History, PARTITIONS};
 use super::members::Member as GroupMember;
 use super::producers::Producer;
-use super::servers::{CHANGE, Checkpoint, Server};
-use crate::links::Requests;
+use super::servers::{Checkpoint, Server};
+use crate::cluster::{Cluster, ClusterEvent};
 use crate::network::{Network, Pair};
 use crate::queue::Queue;
-use crate::wires::{Wire, Wires};
 
 /// Duration of the fault phase, in microseconds.
 const CHAOS: u64 = 20_000_000;
@@ -50,18 +44,11 @@ const NUMBER_SHIFT: u32 = 56;
 pub(super) enum Event {
     Tick(NodeId, u64),
     Reconcile(NodeId, u64),
-    Start(NodeId),
-    Wire(Wire<Change>),
-    Refused(NodeId, NodeId),
-    Durable(NodeId, u64, PersistId),
-    Report(NodeId, u64, Box<replica::Input<Change, Infallible>>),
-    Install(NodeId, u64, EntryId),
     ClientStep(usize),
     ToBroker(NodeId, u64, Call, i16, Box<Request>),
     ToClient(Call, Option<Box<Response>>),
     Fault,
-    Unblock(Vec<Pair>),
-    Save,
+    Cluster(ClusterEvent<Core>),
 }
 
 pub(super) struct World {
@@ -89,7 +76,7 @@ pub(super) struct World {
     /// The initial members.
     pub(super) first: Configuration,
     events: Queue<Event>,
-    trace: bool,
+    pub(super) trace: bool,
 }
 
 /// The broker id that a node id contains.
@@ -152,14 +139,15 @@ impl World {
     pub(super) fn run(&mut self) -> Summary {
         for id in self.ids() {
             let delay = self.rng.u64(0..1_000_000);
-            self.schedule(delay, Event::Start(id));
+            self.later(delay, ClusterEvent::Start(id));
         }
         for client in 0..self.clients.len() {
             self.schedule(1_000, Event::ClientStep(client));
         }
         self.schedule(500_000, Event::Fault);
-        self.schedule(100_000, Event::Save);
+        self.later(100_000, ClusterEvent::Save);
         self.run_until(CHAOS);
+        self.healed = true;
         self.heal();
         self.run_until(CHAOS + RECOVERY);
         for client in &self.clients {
@@ -195,49 +183,16 @@ impl World {
                 self.expire(id);
                 self.schedule(MEMBERSHIP_INTERVAL, Event::Reconcile(id, incarnation));
             }
-            Event::Durable(id, incarnation, batch) if self.lives(id, incarnation) => self.durable(id, batch),
-            Event::Report(id, incarnation, input) if self.lives(id, incarnation) => {
-                self.tell_replica(id, *input);
-            }
-            Event::Install(id, incarnation, snapshot) if self.lives(id, incarnation) => {
-                self.install(id, snapshot);
-            }
             Event::ToBroker(id, incarnation, call, version, request)
                 if self.lives(id, incarnation) && self.arrives(call) =>
             {
                 self.on_request(id, call, version, *request);
             }
-            Event::Tick(..)
-            | Event::Reconcile(..)
-            | Event::Durable(..)
-            | Event::Report(..)
-            | Event::Install(..)
-            | Event::ToBroker(..) => {}
-            Event::Start(id) => {
-                if self.machines.get(&number(id)) == Some(&id) {
-                    self.start(id);
-                }
-            }
-            Event::Wire(wire) => self.wire(wire),
-            Event::Refused(who, node) => {
-                if self.servers[&node].process.is_none() {
-                    self.tell_replica(who, replica::Input::PeerRefused(node));
-                }
-            }
+            Event::Tick(..) | Event::Reconcile(..) | Event::ToBroker(..) => {}
             Event::ClientStep(client) => self.client_step(client),
             Event::ToClient(call, response) => self.on_response(call, response.map(|response| *response)),
             Event::Fault => self.fault(),
-            Event::Unblock(pairs) => {
-                for pair in pairs {
-                    self.network.blocked.remove(&pair);
-                }
-            }
-            Event::Save => {
-                let id = self.any_broker();
-                self.save(id);
-                let next = self.rng.u64(20_000..400_000);
-                self.schedule(next, Event::Save);
-            }
+            Event::Cluster(event) => self.on_cluster_event(event),
         }
     }
 
@@ -258,25 +213,10 @@ impl World {
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return;
         };
-        let members = &process.core.state().members;
-        let servers = registered.iter().map(|&(number, _)| (number, address(number))).collect();
-        let wanted = TargetMembers { servers, is_exact: false };
-        let mut changes = wanted.steps(members, id);
-        changes
-            .extend(registered.iter().filter_map(|&(number, node)| wanted.change_for(members, number, node)));
-        for change in changes {
+        let found = registered.into_iter().map(|(number, node)| (number, address(number), node)).collect();
+        for change in process.core.membership_changes(id, found) {
             self.change(id, change);
         }
-    }
-
-    fn change(&mut self, id: NodeId, change: MemberChange) {
-        let request = RequestId { client: ClientId::new(self.rng.u64(..)), sequence: 1 };
-        let deadline = self.timestamp() + Duration::from_secs(10);
-        let Some(process) = &self.servers[&id].process else { return };
-        let force = matches!(&change, MemberChange::Replace { old, new } if *old == new.node);
-        let since = process.replica.status().committed;
-        let request = ChangeRequest { request, floor: 1, since, change, force };
-        self.tell_replica(id, replica::Input::Change { token: CHANGE, request, dry_run: false, deadline });
     }
 
     /// The running brokers.
@@ -285,72 +225,15 @@ impl World {
         self.machines.iter().filter(runs).map(|(&number, &id)| (number, id)).collect()
     }
 
-    pub(super) fn ids(&self) -> Vec<NodeId> {
-        self.machines.values().copied().collect()
-    }
-
-    pub(super) fn any_broker(&mut self) -> NodeId {
-        let ids = self.ids();
-        ids[self.rng.usize(0..ids.len())]
-    }
-
     pub(super) fn server(&mut self, id: NodeId) -> &mut Server {
         self.servers.get_mut(&id).expect("only brokers that there are are spoken of")
-    }
-
-    pub(super) fn others(&self, id: NodeId) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|&other| other != id).collect()
-    }
-
-    pub(super) fn lives(&self, id: NodeId, incarnation: u64) -> bool {
-        let server = &self.servers[&id];
-        server.process.is_some() && server.incarnation == incarnation
     }
 
     pub(super) fn schedule(&mut self, delay: u64, event: Event) {
         self.events.push(self.now + delay, event);
     }
-
-    pub(super) fn note(&self, line: impl FnOnce() -> String) {
-        if self.trace {
-            // The reader may have closed the pipe.
-            let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, line());
-        }
-    }
 }
 
 pub(super) const fn identity(number: u8, machine: u64) -> NodeId {
     NodeId::new(((number as u64) << NUMBER_SHIFT) | (machine + 1))
-}
-
-impl Wires for World {
-    type Payload = Change;
-
-    fn network(&mut self) -> &mut Network {
-        &mut self.network
-    }
-
-    fn rng(&mut self) -> &mut Rng {
-        &mut self.rng
-    }
-
-    fn now(&self) -> u64 {
-        self.now
-    }
-
-    fn later(&mut self, delay: u64, wire: Wire<Change>) {
-        self.schedule(delay, Event::Wire(wire));
-    }
-
-    fn requests(&mut self, id: NodeId) -> Option<&mut Requests> {
-        self.server(id).process.as_mut().map(|process| &mut process.requests)
-    }
-
-    fn tell_replica(&mut self, id: NodeId, input: replica::Input<Change, Infallible>) {
-        let now = self.timestamp();
-        if let Some(process) = &mut self.server(id).process {
-            process.replica.handle(now, input);
-            self.execute_effects(id);
-        }
-    }
 }

@@ -11,6 +11,7 @@ use super::history::{LOCK, SHARED};
 use super::operator::authentication;
 use super::servers::TICK_MS;
 use super::world::{Event, World};
+use crate::cluster::Cluster;
 
 /// The flags of znodes in requests.
 const PERSISTENT: i32 = 0;

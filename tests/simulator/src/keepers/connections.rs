@@ -5,6 +5,7 @@ use quorumkv_keeper::core::ConnectionId;
 use quorumkv_protocol::NodeId;
 
 use super::world::{Event, World};
+use crate::cluster::Cluster;
 
 /// A client's connection.
 pub(super) struct ClientConnection {

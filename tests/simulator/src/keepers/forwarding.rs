@@ -4,6 +4,7 @@ use quorumkv_keeper::core::{Forward, Input, LeaderReply};
 use quorumkv_protocol::{Epoch, NodeId};
 
 use super::world::{Event, World};
+use crate::cluster::Cluster;
 
 /// The delay before reconnecting a link.
 const RETRY: u64 = 20_000;

@@ -8,16 +8,12 @@ use std::collections::BTreeMap;
 use quorumkv_keeper::core::ensemble::{Introduction, Servers, Step, introduce};
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::storage::{Ensemble, Identity, InitialMember};
-use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration};
-use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestId};
-use quorumkv_replica::{self as replica, Token};
+use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::{ClusterId, NodeId};
 
 use super::servers::Server;
 use super::world::{Event, World};
-use crate::wires::Wires;
-
-/// The token of membership changes, as in the real server.
-pub(super) const CHANGE: Token = Token(u64::MAX);
+use crate::cluster::Cluster;
 
 /// The random part of a node id is below the server's number.
 const NUMBER_SHIFT: u32 = 56;
@@ -32,7 +28,7 @@ const NO_ADDRESS: &str = "localhost:0";
 #[derive(Default)]
 pub(super) struct Machines {
     /// The existing servers, by number.
-    at: BTreeMap<u8, NodeId>,
+    pub(super) at: BTreeMap<u8, NodeId>,
     /// The number of machines created so far.
     count: u64,
     /// The id of the only ensemble.
@@ -54,11 +50,6 @@ pub(super) fn number(node: NodeId) -> u8 {
 }
 
 impl World {
-    /// The existing servers.
-    pub(super) fn ids(&self) -> Vec<NodeId> {
-        self.machines.at.values().copied().collect()
-    }
-
     /// Starts a standalone server, without a list.
     pub(super) fn new_single(&mut self) {
         let node = NodeId::new(self.next_machine());
@@ -71,8 +62,8 @@ impl World {
         let node = NodeId::new((u64::from(number) << NUMBER_SHIFT) | self.next_machine());
         self.add_standalone(node, Some(self.list_for_new()));
         let server = self.server(node);
-        state.members = server.saved[0].members.clone();
-        server.saved = [state.clone(), state];
+        state.members = server.storage.saved[0].members.clone();
+        server.storage.saved = [state.clone(), state];
         self.start(node);
     }
 
@@ -207,17 +198,6 @@ impl World {
         }
     }
 
-    fn change(&mut self, id: NodeId, change: Change) {
-        let client = ClientId::new(self.rng.u64(..));
-        let deadline = self.timestamp() + std::time::Duration::from_secs(10);
-        let Some(process) = &self.servers[&id].process else { return };
-        let force = matches!(&change, Change::Replace { old, new } if *old == new.node);
-        let since = process.replica.status().committed;
-        let request =
-            ChangeRequest { request: RequestId { client, sequence: 1 }, floor: 1, since, change, force };
-        self.tell_replica(id, replica::Input::Change { token: CHANGE, request, dry_run: false, deadline });
-    }
-
     /// Replaces a server with one that has an empty disk, if the ensemble can tolerate that.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         if !self.can_lose(id) {
@@ -240,7 +220,7 @@ impl World {
         };
         let bearable = |id: &NodeId| match &self.servers[id] {
             Server { process: Some(it), .. } => {
-                bears(it.replica.configuration()) && bears(it.replica.committed_configuration())
+                bears(it.driver.replica.configuration()) && bears(it.driver.replica.committed_configuration())
             }
             // A server that does not run may have logged a configuration that no other knows.
             server => server.bootstrap.is_some(),

@@ -1,6 +1,6 @@
 //! Whole ensembles of keepers under random faults, with clients that check their replies.
 //!
-//! Each server is a replica and a keeper's core, with the same glue between them as in the real server. They
+//! Each server is a replica and a keeper's core, with the real server's driver between them. They
 //! bootstrap without knowing each other, lose their disks, and an operator adds and removes some. Clients
 //! write, read, hold locks and move between servers. These guarantees are checked throughout: a request is
 //! executed exactly once if it was acknowledged, and never twice; each client's requests are executed in
@@ -11,7 +11,6 @@ mod clients;
 mod connections;
 mod forwarding;
 mod history;
-mod links;
 mod members;
 mod operator;
 mod scenarios;

@@ -11,6 +11,7 @@ use quorumkv_protocol::membership::Configuration;
 use super::clients::packet;
 use super::members::{list, number};
 use super::world::{Event, World};
+use crate::cluster::Cluster;
 
 /// The super user's name and password.
 pub(super) const SUPER: &str = "super:secret";
@@ -90,7 +91,7 @@ impl World {
         let members = &process.keeper.state().members;
         numbers(members) == self.operator.target
             && members.learners.iter().map(|learner| number(learner.node)).eq(self.operator.observer)
-            && process.replica.configuration() == members
+            && process.driver.replica.configuration() == members
     }
 
     /// The list for a server with an empty disk. Servers that knew only each other would be an ensemble of

@@ -12,6 +12,7 @@ use quorumkv_protocol::entry::Body;
 
 use super::members::{list, number};
 use super::world::World;
+use crate::cluster::Cluster;
 use crate::network::Pair;
 
 const SECOND: u64 = 1_000_000;
@@ -69,7 +70,7 @@ impl World {
         self.note(|| format!("syncs take {sync}"));
         for &id in &ids {
             if all || self.rng.bool() {
-                self.server(id).slow_sync = Some(sync);
+                self.server(id).storage.slow_sync = Some(sync);
             }
         }
         if ids.len() > 2 && self.rng.bool() {
@@ -78,7 +79,7 @@ impl World {
             ids.iter().for_each(|&id| self.restart(id));
         }
         self.until(5 * SECOND + 8 * sync, "there is no leader with slow disks", Self::all_have_leader);
-        let is_fast = |id: &NodeId| self.servers[id].slow_sync.is_none();
+        let is_fast = |id: &NodeId| self.servers[id].storage.slow_sync.is_none();
         if !is_fast(&self.current_leader()) && ids.iter().filter(|id| is_fast(id)).count() > ids.len() / 2 {
             // The leader may step down, since a quorum is faster without it.
             self.run_until(self.now + 3 * sync);
@@ -86,7 +87,7 @@ impl World {
             self.expect_no_election(3 * sync, "the leader changes because of slow disks");
         }
         for &id in &ids {
-            self.server(id).slow_sync = None;
+            self.server(id).storage.slow_sync = None;
             self.start(id);
         }
         self.run_until(self.now + 2 * sync);
@@ -214,8 +215,8 @@ impl World {
         self.send_clients_away();
         self.ids().into_iter().for_each(|id| self.abandon(id));
         let server = self.server(survivor);
-        let mut state = server.saved[1].clone();
-        for entry in server.disk.recover(state.applied).unapplied {
+        let mut state = server.storage.saved[1].clone();
+        for entry in server.storage.disk.recover(state.applied).unapplied {
             if let Body::Write(logged) = &*entry.body {
                 state.tree.apply(&logged.txn);
             }
@@ -263,8 +264,9 @@ impl World {
             let server = &self.servers[&id];
             let process = server.process.as_ref();
             server.bootstrap.is_none()
-                && process
-                    .is_none_or(|it| it.keeper.has_leader() && it.replica.status().leader == self.leader())
+                && process.is_none_or(|it| {
+                    it.keeper.has_leader() && it.driver.replica.status().leader == self.leader()
+                })
         };
         self.leader().is_some() && self.ids().iter().all(follows)
     }

@@ -1,59 +1,34 @@
-//! The servers: what survives their crashes, and the glue between replica and keeper, as in the real server.
+//! The servers: what survives their crashes, and the IO around the driver and the keeper.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use fastrand::Rng;
+use quorumkv_driver::Driver;
 use quorumkv_keeper::core::acl::digest;
 use quorumkv_keeper::core::ensemble::{Bootstrap, Servers};
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_keeper::core::{ConnectionId, Effects, Input, Keeper, Notice, Now, Settings};
 use quorumkv_keeper::storage::Identity;
+use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, NodeId, Version};
-use quorumkv_replica::{
-    self as replica, Election, Log, Machine, Outgoing, PersistId, Replica, Reply, Task, Timestamp, Token,
-    Unreadable,
-};
+use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_replica as replica;
 
-use super::members::CHANGE;
 use super::operator::SUPER;
 use super::world::{Event, TICK, World};
+use crate::cluster::{Cluster, ClusterEvent, Storage};
 use crate::links::Requests;
-use crate::model::disk::Disk;
-use crate::wires::{Wire, Wires};
+use crate::network::Network;
 
 /// The offset between the wall clocks of two servers.
 const DATES_APART_MS: i64 = 5 * 60 * 60 * 1000;
 
 /// The unit of session timeouts, in milliseconds.
 pub(super) const TICK_MS: u32 = 400;
-
-/// The replica's view of a keeper.
-pub(super) struct KeeperMachine(Arc<Mutex<Configuration>>);
-
-impl Machine for KeeperMachine {
-    type Payload = LoggedTxn;
-    type Request = Infallible;
-
-    fn configuration(&self) -> Configuration {
-        self.0.lock().expect("nobody panics").clone()
-    }
-
-    fn evaluate(
-        &mut self,
-        request: Infallible,
-        _: &Log<LoggedTxn>,
-        _: Timestamp,
-        _: &quorumkv_replica::Settings,
-    ) -> Result<LoggedTxn, Unreadable> {
-        match request {}
-    }
-}
 
 /// One server.
 pub(super) struct Server {
@@ -64,21 +39,14 @@ pub(super) struct Server {
     pub(super) list: Option<Servers>,
     /// Its bootstrap state, until it belongs to an ensemble.
     pub(super) bootstrap: Option<Bootstrap>,
-    pub(super) disk: Disk<LoggedTxn>,
-    /// Its snapshots, older first.
-    pub(super) saved: [State; 2],
+    pub(super) storage: Storage<Keeper, State>,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
-    /// When the last sync that was begun or queued ends.
-    last_sync: u64,
-    /// How long each sync takes while the disk is slow.
-    pub(super) slow_sync: Option<u64>,
 }
 
 /// A running server.
 pub(super) struct Process {
-    pub(super) replica: Replica<KeeperMachine>,
-    members: Arc<Mutex<Configuration>>,
+    pub(super) driver: Driver<Keeper>,
     pub(super) keeper: Keeper,
     /// Outstanding requests of peers.
     pub(super) requests: Requests,
@@ -88,28 +56,14 @@ pub(super) struct Process {
     pub(super) links: BTreeMap<u32, u64>,
     /// Client packets that are held back.
     held: BTreeMap<ConnectionId, VecDeque<Bytes>>,
-    unsynced: Vec<u64>,
-    /// When the leader was last heard from, and the ticks since.
-    silence: (Timestamp, u64),
 }
 
 impl Server {
     pub(super) fn new(number: u8, identity: Identity, list: Option<Servers>) -> Self {
         let first =
             identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, |ensemble| ensemble.configuration());
-        let saved = [State::first(first.clone()), State::first(first)];
-        Self {
-            number,
-            identity,
-            list,
-            bootstrap: None,
-            disk: Disk::new(),
-            saved,
-            process: None,
-            incarnation: 0,
-            last_sync: 0,
-            slow_sync: None,
-        }
+        let storage = Storage::new(State::first(first));
+        Self { number, identity, list, bootstrap: None, storage, process: None, incarnation: 0 }
     }
 
     /// Joins the ensemble of this identity.
@@ -120,101 +74,22 @@ impl Server {
 }
 
 impl World {
-    /// The clocks of a server. Wall clocks differ by hours.
-    fn clock(&self, id: NodeId) -> Now {
-        let wall_ms = 1_700_000_000_000 + i64::from(self.servers[&id].number % 5) * DATES_APART_MS;
-        Now { monotonic_ms: self.now / 1000, steady_ms: self.now / 1000, wall_ms }
-    }
-
-    pub(super) const fn timestamp(&self) -> Timestamp {
-        Timestamp::from_micros(self.now)
-    }
-
-    /// Starts a server with what it has on disk.
-    pub(super) fn start(&mut self, id: NodeId) {
-        let now = self.clock(id);
-        let read_only_mode = self.read_only_mode;
-        if self.history.members.is_some() && !self.servers[&id].identity.has_begun {
-            // Its old list may name only servers that have since been removed.
-            self.server(id).list = Some(self.list_for_new());
-        }
-        let server = self.server(id);
-        if server.process.is_some() || server.bootstrap.is_some() {
-            return;
-        }
-        server.incarnation += 1;
-        let incarnation = server.incarnation;
-        if let Some(list) = server.list.as_ref().filter(|_| !server.identity.has_begun) {
-            let bootstrap = Bootstrap::new(server.number, list.addresses(), server.identity.clone());
-            server.bootstrap = Some(bootstrap.with_observers(list.observers()));
-            return self.schedule(0, Event::Introduce(id, incarnation));
-        }
-        let state = server.saved[1].clone();
-        let recovered = server.disk.recover(state.applied);
-        let members = Arc::new(Mutex::new(state.members.clone()));
-        let settings = replica::Settings {
-            election: Election::BuiltIn,
-            compare: std::time::Duration::from_secs(1_000_000),
-            ..replica::Settings::default()
-        };
-        let keeper = Settings {
-            server: server.list.as_ref().map_or(0, |_| server.number),
-            configuration: server.list.as_ref().map(|list| format!("{list}version=0").into()),
-            super_digest: Some(digest(SUPER)),
-            reconfig_enabled: true,
-            read_only_mode,
-            node: id,
-            ..Settings::with_tick(TICK_MS)
-        };
-        let keeper = Keeper::new(state, keeper, now);
-        server.process = Some(Process {
-            replica: Replica::new(id, &recovered, KeeperMachine(Arc::clone(&members)), settings),
-            members,
-            keeper,
-            requests: Requests::default(),
-            leader: None,
-            links: BTreeMap::new(),
-            held: BTreeMap::new(),
-            unsynced: Vec::new(),
-            silence: (Timestamp::ZERO, 0),
-        });
-        self.note(|| format!("{id} starts"));
-        self.schedule(0, Event::Heartbeat(id, incarnation));
-        self.schedule(0, Event::Tick(id, incarnation));
-        for other in self.others(id) {
-            for pair in [(id, other), (other, id)] {
-                let delay = self.rng.u64(100..20_000);
-                self.later(delay, Wire::Connect(pair));
-            }
-        }
-    }
-
-    /// Kills a server.
-    pub(super) fn crash(&mut self, id: NodeId) {
-        let survivors = self.rng.usize(0..4);
-        let server = self.server(id);
-        if server.process.take().is_none() && server.bootstrap.take().is_none() {
-            return;
-        }
-        server.disk.crash(survivors);
-        server.last_sync = 0;
-        self.note(|| format!("{id} is killed"));
-        self.summary.crashes += 1;
-        self.close_connections(id);
-        self.break_links(id);
-        for other in self.others(id) {
-            self.sever((id, other));
-            self.sever((other, id));
-            let delay = self.rng.u64(500..30_000);
-            self.schedule(delay, Event::Refused(other, id));
-        }
-    }
-
     pub(super) fn handle_keeper_input(&mut self, id: NodeId, input: Input) {
         let now = self.clock(id);
-        if let Some(process) = &mut self.server(id).process {
-            process.keeper.handle(now, input);
-            self.execute_effects(id);
+        self.with_driver(id, |_, keeper, _| keeper.handle(now, input));
+    }
+
+    fn is_busy(&self, id: NodeId) -> bool {
+        self.busy.is_some_and(|(busy, until)| busy == id && self.now < until)
+    }
+
+    /// Ticks the replica of a server, or sends its keepalives if it is busy.
+    pub(super) fn heartbeat(&mut self, id: NodeId) {
+        if !self.is_busy(id) {
+            return self.tell_replica(id, replica::Input::Tick);
+        }
+        for other in self.others(id) {
+            self.tell_replica(other, replica::Input::PeerHeard(id));
         }
     }
 
@@ -224,12 +99,8 @@ impl World {
         }
         let now = self.clock(id);
         let Some(process) = &mut self.server(id).process else { return };
-        for number in std::mem::take(&mut process.unsynced) {
-            process.keeper.handle(now, Input::Synced(number, false));
-        }
-        let (status, (heard, ticks)) = (process.replica.status(), process.silence);
-        let ticks = if status.leader.is_some() && status.leader_heard == heard { ticks + 1 } else { 0 };
-        process.silence = (status.leader_heard, ticks);
+        process.driver.fail_barriers(now, &mut process.keeper);
+        let ticks = u64::from(process.driver.count_silence());
         process.keeper.handle(now, Input::LeaderSilence(ticks * TICK / 1000));
         process.keeper.handle(now, Input::Tick);
         self.execute_effects(id);
@@ -238,227 +109,10 @@ impl World {
         }
     }
 
-    /// Executes the effects of keeper and replica, until there are no more.
-    pub(super) fn execute_effects(&mut self, id: NodeId) {
-        let (now, at) = (self.clock(id), self.timestamp());
-        loop {
-            let entropy = self.rng.u64(..);
-            let Some(process) = &mut self.server(id).process else { return };
-            if let Some(lease) = process.replica.lease() {
-                let age = u64::try_from(at.since(lease).as_millis()).expect("it is short");
-                process.keeper.handle(now, Input::Lease(age));
-            }
-            if process.keeper.has_backlog() {
-                process.keeper.handle(now, Input::Committed(Vec::new()));
-            }
-            let effects = process.keeper.flush();
-            self.execute_keeper_effects(id, effects);
-            let Some(process) = &mut self.server(id).process else { return };
-            let effects = process.replica.flush(entropy);
-            let has_input = self.execute_replica_effects(id, effects);
-            let has_backlog =
-                self.server(id).process.as_ref().is_some_and(|process| process.keeper.has_backlog());
-            if !has_input && !has_backlog {
-                break;
-            }
-        }
-        self.follow(id);
-    }
-
-    fn execute_keeper_effects(&mut self, id: NodeId, effects: Effects) {
-        let at = self.timestamp();
-        let deadline = at + std::time::Duration::from_secs(2);
-        let Some(process) = &mut self.server(id).process else { return };
-        for logged in effects.log {
-            // A deposed leader drops the proposal.
-            let _ = process.replica.propose(at, logged);
-        }
-        for number in effects.syncs {
-            process.replica.handle(at, replica::Input::Barrier { token: Token(number), deadline });
-        }
-        let links = process.links.clone();
-        self.forward(id, effects.forwards);
-        for (number, reply) in effects.leader_replies {
-            if let Some(&link) = links.get(&number) {
-                self.reply(link, reply);
-            }
-        }
-        for (connection, bytes) in effects.sends {
-            self.answer_client(id, connection, bytes);
-        }
-        for connection in effects.closes {
-            self.summary.closed += 1;
-            self.close_client(connection);
-        }
-        let now = self.clock(id);
-        for connection in effects.waiting {
-            if let Some(process) = &mut self.server(id).process {
-                process.keeper.resume(connection);
-                process.keeper.handle(now, Input::Committed(Vec::new()));
-            }
-        }
-        for notice in effects.notices {
-            self.summary.expired += u64::from(matches!(notice, Notice::SessionExpired { .. }));
-            self.note(|| format!("{id}: {notice:?}"));
-        }
-    }
-
-    fn execute_replica_effects(&mut self, id: NodeId, effects: replica::Effects<LoggedTxn>) -> bool {
-        let (now, at) = (self.clock(id), self.timestamp());
-        let incarnation = self.server(id).incarnation;
-        for message in effects.sends {
-            self.send(id, message);
-        }
-        if let Some(batch) = effects.persist {
-            let pause = self.rng.u64(50..4_000);
-            let time = self.now;
-            let server = self.server(id);
-            server.last_sync = match server.slow_sync.filter(|_| !effects.log.is_empty()) {
-                // The batch joins a group that is queued, or waits for the sync in progress.
-                Some(sync) if server.last_sync > time + sync => server.last_sync,
-                Some(sync) => server.last_sync.max(time) + sync,
-                None => server.last_sync.max(time + pause),
-            };
-            server.disk.write(batch, effects.log, effects.when_durable);
-            let delay = server.last_sync - time;
-            self.schedule(delay, Event::Durable(id, incarnation, batch));
-        }
-        let mut has_input = !effects.apply.is_empty();
-        if has_input {
-            self.committed(id, &effects.apply);
-            let Some(process) = &mut self.server(id).process else { return false };
-            process.keeper.handle(now, Input::Committed(effects.apply));
-            let state = process.keeper.state();
-            process.members.lock().expect("nobody panics").clone_from(&state.members);
-            let applied = state.applied.version;
-            process.replica.handle(at, replica::Input::Applied(applied));
-        }
-        for (token, reply) in effects.replies {
-            let Some(process) = &mut self.server(id).process else { return false };
-            if token == CHANGE {
-                self.note(|| format!("{id}: the change of the members is answered: {reply:?}"));
-            } else if matches!(reply, Reply::Ready) {
-                process.keeper.handle(now, Input::Synced(token.0, true));
-                has_input = true;
-            } else {
-                process.unsynced.push(token.0);
-            }
-        }
-        for task in effects.tasks {
-            self.perform(id, task);
-        }
-        for notice in effects.notices {
-            self.note(|| format!("{id}: {notice:?}"));
-            let Some(process) = &mut self.server(id).process else { return false };
-            match notice {
-                replica::Notice::Established { epoch, .. } => {
-                    process.keeper.handle(now, Input::Elected(epoch));
-                    self.summary.leaders += 1;
-                    has_input = true;
-                }
-                replica::Notice::SteppedDown { .. } => {
-                    let links = std::mem::take(&mut process.links);
-                    process.keeper.handle(now, Input::SteppedDown);
-                    has_input = true;
-                    links.into_values().for_each(|link| self.break_link(link));
-                }
-                replica::Notice::Degraded(_) => {
-                    process.replica.handle(at, replica::Input::StepDown);
-                    has_input = true;
-                }
-                replica::Notice::Reconfigured { .. } | replica::Notice::ConfigurationCommitted { .. } => {
-                    let replica = &process.replica;
-                    let is_rearranging = replica.configuration().id != replica.committed_configuration().id;
-                    process.keeper.handle(now, Input::MembershipChanging(is_rearranging));
-                    has_input = true;
-                }
-                replica::Notice::Removed { .. } => {
-                    self.removed(id);
-                    return false;
-                }
-                replica::Notice::ProtocolViolation { node, what } => panic!("{id} says of {node}: {what}"),
-                _ => {}
-            }
-        }
-        has_input
-    }
-
-    pub(super) fn durable(&mut self, id: NodeId, upto: PersistId) {
-        while let Some((batch, messages)) = self.server(id).disk.sync() {
-            self.tell_replica(id, replica::Input::Persisted(batch));
-            for message in messages {
-                self.send(id, message);
-            }
-            if batch == upto {
-                break;
-            }
-        }
-    }
-
-    fn perform(&mut self, id: NodeId, task: Task) {
-        let incarnation = self.server(id).incarnation;
-        let delay = self.rng.u64(100..10_000);
-        match task {
-            Task::ReadLog(read) => {
-                let entries = self.server(id).disk.written.read(read.from, read.max_bytes);
-                let input = replica::Input::LogRead { read, entries };
-                self.schedule(delay, Event::Report(id, incarnation, Box::new(input)));
-            }
-            Task::ServeChunk { to, correlation, epoch, .. } => {
-                let saved = self.server(id).saved[1].clone();
-                let body = if saved.applied == EntryId::ZERO {
-                    PropagateReply::Unavailable { epoch }
-                } else {
-                    let snapshot = saved.applied;
-                    self.snapshots.insert(snapshot, saved);
-                    let position = SnapshotPosition { snapshot, cursor: Bytes::new() };
-                    let chunk = SnapshotChunk { position, next: None, data: Bytes::new(), checksum: 0 };
-                    PropagateReply::Chunk { epoch, chunk }
-                };
-                self.send(id, Outgoing { to, envelope: PeerEnvelope { correlation, body: body.into() } });
-            }
-            Task::WriteChunk(chunk) => {
-                let input =
-                    replica::Input::ChunkWritten { snapshot: chunk.position.snapshot, next: chunk.next };
-                self.schedule(delay, Event::Report(id, incarnation, Box::new(input)));
-            }
-            Task::Install { snapshot } => self.schedule(delay, Event::Install(id, incarnation, snapshot)),
-        }
-    }
-
-    /// Replaces the state with a peer's snapshot.
-    pub(super) fn install(&mut self, id: NodeId, snapshot: EntryId) {
-        let state = self.snapshots[&snapshot].clone();
-        self.summary.snapshots += 1;
-        let server = self.server(id);
-        server.saved = [state.clone(), state.clone()];
-        if let Some(process) = &mut server.process {
-            process.members.lock().expect("nobody panics").clone_from(&state.members);
-            process.keeper.replace(state);
-        }
-        self.tell_replica(id, replica::Input::Installed { snapshot });
-    }
-
-    /// Takes a snapshot, and trims the log up to the previous one.
-    pub(super) fn save(&mut self, id: NodeId) {
-        let server = self.server(id);
-        let Some(process) = &server.process else { return };
-        let state = process.keeper.state().clone();
-        if !server.disk.synced.holds(state.applied) || state.applied == server.saved[1].applied {
-            return;
-        }
-        server.saved.rotate_left(1);
-        server.saved[1] = state;
-        let base = server.saved[0].applied;
-        if base.version > Version::ZERO && server.disk.trim(base) {
-            self.tell_replica(id, replica::Input::Trimmed(base));
-        }
-    }
-
     /// Maintains a forwarding link to the current leader.
     fn follow(&mut self, id: NodeId) {
         let Some(process) = &mut self.server(id).process else { return };
-        let leader = process.replica.status().leader.filter(|&leader| leader != id);
+        let leader = process.driver.leader();
         if process.leader == leader {
             return;
         }
@@ -506,5 +160,192 @@ impl World {
             process.held.remove(&connection);
             self.handle_keeper_input(id, Input::Closed { connection });
         }
+    }
+}
+
+impl Cluster for World {
+    type Machine = Keeper;
+    type Snapshot = State;
+
+    fn network(&mut self) -> &mut Network {
+        &mut self.network
+    }
+
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
+    }
+
+    fn now(&self) -> u64 {
+        self.now
+    }
+
+    fn is_traced(&self) -> bool {
+        self.is_traced
+    }
+
+    fn later(&mut self, delay: u64, event: ClusterEvent<Keeper>) {
+        self.schedule(delay, Event::Cluster(event));
+    }
+
+    fn offered(&mut self) -> &mut BTreeMap<EntryId, State> {
+        &mut self.snapshots
+    }
+
+    fn storage(&mut self, id: NodeId) -> &mut Storage<Keeper, State> {
+        &mut self.server(id).storage
+    }
+
+    fn incarnation(&self, id: NodeId) -> Option<u64> {
+        let server = &self.servers[&id];
+        server.process.as_ref().map(|_| server.incarnation)
+    }
+
+    fn parts(&mut self, id: NodeId) -> Option<(&mut Driver<Keeper>, &mut Keeper)> {
+        self.server(id).process.as_mut().map(|process| (&mut process.driver, &mut process.keeper))
+    }
+
+    fn requests(&mut self, id: NodeId) -> Option<&mut Requests> {
+        self.server(id).process.as_mut().map(|process| &mut process.requests)
+    }
+
+    fn ids(&self) -> Vec<NodeId> {
+        self.machines.at.values().copied().collect()
+    }
+
+    /// Wall clocks differ by hours.
+    fn clock(&self, id: NodeId) -> Now {
+        let wall_ms = 1_700_000_000_000 + i64::from(self.servers[&id].number % 5) * DATES_APART_MS;
+        Now { monotonic_ms: self.now / 1000, steady_ms: self.now / 1000, wall_ms }
+    }
+
+    fn start(&mut self, id: NodeId) {
+        let now = self.clock(id);
+        let read_only_mode = self.read_only_mode;
+        if self.history.members.is_some() && !self.servers[&id].identity.has_begun {
+            // Its old list may name only servers that have since been removed.
+            self.server(id).list = Some(self.list_for_new());
+        }
+        let server = self.server(id);
+        if server.process.is_some() || server.bootstrap.is_some() {
+            return;
+        }
+        server.incarnation += 1;
+        let incarnation = server.incarnation;
+        if let Some(list) = server.list.as_ref().filter(|_| !server.identity.has_begun) {
+            let bootstrap = Bootstrap::new(server.number, list.addresses(), server.identity.clone());
+            server.bootstrap = Some(bootstrap.with_observers(list.observers()));
+            return self.schedule(0, Event::Introduce(id, incarnation));
+        }
+        let state = server.storage.saved[1].clone();
+        let recovered = server.storage.disk.recover(state.applied);
+        let driver = Driver::new(id, &recovered, state.members.clone());
+        let keeper = Settings {
+            server: server.list.as_ref().map_or(0, |_| server.number),
+            configuration: server.list.as_ref().map(|list| format!("{list}version=0").into()),
+            super_digest: Some(digest(SUPER)),
+            reconfig_enabled: true,
+            read_only_mode,
+            node: id,
+            ..Settings::with_tick(TICK_MS)
+        };
+        let keeper = Keeper::new(state, keeper, now);
+        server.process = Some(Process {
+            driver,
+            keeper,
+            requests: Requests::default(),
+            leader: None,
+            links: BTreeMap::new(),
+            held: BTreeMap::new(),
+        });
+        self.schedule(0, Event::Heartbeat(id, incarnation));
+        self.schedule(0, Event::Tick(id, incarnation));
+        self.connect_all(id);
+    }
+
+    fn execute(&mut self, id: NodeId, effects: Effects) -> bool {
+        let Some(process) = &self.servers[&id].process else { return false };
+        let links = process.links.clone();
+        self.forward(id, effects.forwards);
+        for (number, reply) in effects.leader_replies {
+            if let Some(&link) = links.get(&number) {
+                self.reply(link, reply);
+            }
+        }
+        for (connection, bytes) in effects.sends {
+            self.answer_client(id, connection, bytes);
+        }
+        for connection in effects.closes {
+            self.summary.closed += 1;
+            self.close_client(connection);
+        }
+        let now = self.clock(id);
+        for connection in effects.waiting {
+            if let Some(process) = &mut self.server(id).process {
+                process.keeper.resume(connection);
+                process.keeper.handle(now, Input::Committed(Vec::new()));
+            }
+        }
+        for notice in effects.notices {
+            self.summary.expired += u64::from(matches!(notice, Notice::SessionExpired { .. }));
+            self.note(|| format!("{id}: {notice:?}"));
+        }
+        false
+    }
+
+    fn snapshot(&self, id: NodeId) -> Option<State> {
+        self.servers[&id].process.as_ref().map(|process| process.keeper.state().clone())
+    }
+
+    fn covered(state: &State) -> EntryId {
+        state.applied
+    }
+
+    fn restore(&mut self, id: NodeId, state: State) {
+        self.summary.snapshots += 1;
+        self.parts(id).expect("it runs").1.replace(state);
+    }
+
+    fn kill(&mut self, id: NodeId) -> bool {
+        let server = self.server(id);
+        let ran = server.process.take().is_some() || server.bootstrap.take().is_some();
+        if ran {
+            self.summary.crashes += 1;
+            self.close_connections(id);
+            self.break_links(id);
+        }
+        ran
+    }
+
+    fn execute_effects(&mut self, id: NodeId) {
+        let (now, at) = (self.clock(id), self.timestamp());
+        while let Some((driver, keeper)) = self.parts(id) {
+            if keeper.has_backlog() {
+                keeper.handle(now, Input::Committed(Vec::new()));
+                driver.report_applied(at, keeper);
+            }
+            if let Some(age_ms) = driver.lease_age_ms(at) {
+                keeper.handle(now, Input::Lease(age_ms));
+            }
+            self.drive(id);
+            if !self.parts(id).is_some_and(|(_, keeper)| keeper.has_backlog()) {
+                break;
+            }
+        }
+        self.follow(id);
+    }
+
+    fn before_apply(&mut self, id: NodeId, entries: &[Arc<Entry<LoggedTxn>>]) {
+        self.committed(id, entries);
+    }
+
+    fn on_notice(&mut self, id: NodeId, notice: &replica::Notice) {
+        self.summary.leaders += u64::from(matches!(notice, replica::Notice::Established { .. }));
+        if let (replica::Notice::SteppedDown { .. }, Some(process)) = (notice, &mut self.server(id).process) {
+            std::mem::take(&mut process.links).into_values().for_each(|link| self.break_link(link));
+        }
+    }
+
+    fn on_removed(&mut self, id: NodeId) {
+        self.removed(id);
     }
 }

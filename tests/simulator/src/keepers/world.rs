@@ -1,17 +1,15 @@
 //! One run: servers, clients and faults, in event order.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quorumkv_keeper::core::ConnectionId;
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::core::txn::LoggedTxn;
+use quorumkv_keeper::core::{ConnectionId, Keeper};
 use quorumkv_protocol::membership::Replacement;
 use quorumkv_protocol::{EntryId, NodeId};
-use quorumkv_replica::{self as replica, PersistId};
 
 use super::Summary;
 use super::clients::{Client, Role};
@@ -21,10 +19,10 @@ use super::history::History;
 use super::members::{Machines, list, number};
 use super::operator::Operator;
 use super::servers::Server;
+use crate::cluster::{Cluster, ClusterEvent};
 use crate::model::render;
-use crate::network::{Network, Pair};
+use crate::network::Network;
 use crate::queue::Queue;
-use crate::wires::{Wire, Wires};
 
 /// The duration of the faults, in microseconds.
 const CHAOS: u64 = 20_000_000;
@@ -49,7 +47,6 @@ pub(super) const TICK: u64 = 100_000;
 pub(super) enum Event {
     Heartbeat(NodeId, u64),
     Tick(NodeId, u64),
-    Start(NodeId),
     /// The operator restarts a server, so that it reads its new list.
     Restart(NodeId),
     SwitchOff(NodeId),
@@ -57,11 +54,6 @@ pub(super) enum Event {
     Introduce(NodeId, u64),
     /// The leader discovers a server at a target address.
     Found(NodeId, u64, NodeId),
-    Wire(Wire<LoggedTxn>),
-    Refused(NodeId, NodeId),
-    Durable(NodeId, u64, PersistId),
-    Report(NodeId, u64, Box<replica::Input<LoggedTxn, std::convert::Infallible>>),
-    Install(NodeId, u64, EntryId),
     /// A message arrives over a forwarding link.
     LinkMessage(u64, LinkMessage),
     /// A server retries opening a link to this leader.
@@ -77,8 +69,7 @@ pub(super) enum Event {
     ClientGone(ConnectionId),
     FeedPackets(NodeId, u64, ConnectionId),
     Fault,
-    Unblock(Vec<Pair>),
-    Save,
+    Cluster(ClusterEvent<Keeper>),
 }
 
 pub(super) struct World {
@@ -113,7 +104,7 @@ pub(super) struct World {
     /// connection.
     pub(super) is_calm: bool,
     events: Queue<Event>,
-    is_traced: bool,
+    pub(super) is_traced: bool,
 }
 
 impl World {
@@ -163,15 +154,16 @@ impl World {
             for &number in &first {
                 let id = self.add_machine(number, list(&first));
                 let delay = self.rng.u64(0..longest);
-                self.schedule(delay, Event::Start(id));
+                self.later(delay, ClusterEvent::Start(id));
             }
         }
         for client in 0..self.clients.len() {
             self.schedule(1_000, Event::ClientStep(client));
         }
         self.schedule(500_000, Event::Fault);
-        self.schedule(100_000, Event::Save);
+        self.later(100_000, ClusterEvent::Save);
         self.run_until(CHAOS);
+        self.healed = true;
         self.heal();
         self.run_until(CHAOS + RECOVERY / 2);
         while !self.operator.is_served || !self.is_target_reached() {
@@ -211,26 +203,17 @@ impl World {
 
     fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Heartbeat(id, incarnation) => {
-                if self.lives(id, incarnation) {
-                    self.heartbeat(id);
-                    self.schedule(HEARTBEAT, Event::Heartbeat(id, incarnation));
-                }
+            Event::Heartbeat(id, incarnation) if self.lives(id, incarnation) => {
+                self.heartbeat(id);
+                self.schedule(HEARTBEAT, Event::Heartbeat(id, incarnation));
             }
-            Event::Tick(id, incarnation) => {
-                if self.lives(id, incarnation) {
-                    self.tick(id);
-                    self.schedule(TICK, Event::Tick(id, incarnation));
-                }
-            }
-            Event::Start(id) => {
-                if self.ids().contains(&id) {
-                    self.start(id);
-                }
+            Event::Tick(id, incarnation) if self.lives(id, incarnation) => {
+                self.tick(id);
+                self.schedule(TICK, Event::Tick(id, incarnation));
             }
             Event::Restart(id) => {
                 self.crash(id);
-                self.schedule(10_000, Event::Start(id));
+                self.later(10_000, ClusterEvent::Start(id));
             }
             Event::SwitchOff(id) => self.switch_off(id),
             Event::Introduce(id, incarnation) => {
@@ -239,31 +222,8 @@ impl World {
                     self.introduce(id);
                 }
             }
-            Event::Found(id, incarnation, found) => {
-                if self.lives(id, incarnation) {
-                    self.found(id, found);
-                }
-            }
-            Event::Wire(wire) => self.wire(wire),
-            Event::Refused(who, node) => {
-                if self.servers[&node].process.is_none() {
-                    self.tell_replica(who, replica::Input::PeerRefused(node));
-                }
-            }
-            Event::Durable(id, incarnation, batch) => {
-                if self.lives(id, incarnation) {
-                    self.durable(id, batch);
-                }
-            }
-            Event::Report(id, incarnation, input) => {
-                if self.lives(id, incarnation) {
-                    self.tell_replica(id, *input);
-                }
-            }
-            Event::Install(id, incarnation, snapshot) => {
-                if self.lives(id, incarnation) {
-                    self.install(id, snapshot);
-                }
+            Event::Found(id, incarnation, found) if self.lives(id, incarnation) => {
+                self.found(id, found);
             }
             Event::LinkMessage(link, message) => self.on_link_message(link, message),
             Event::RetryLink(id, incarnation, leader) => {
@@ -273,33 +233,24 @@ impl World {
                     self.open_link(id, leader);
                 }
             }
-            Event::LinkClosed(id, incarnation, link) => {
-                if self.lives(id, incarnation) {
-                    self.on_link_closed(id, link);
-                }
+            Event::LinkClosed(id, incarnation, link) if self.lives(id, incarnation) => {
+                self.on_link_closed(id, link);
             }
             Event::ClientStep(client) => self.client_step(client),
             Event::ToServer(connection, packet) => self.packet_arrives(connection, packet),
             Event::ToClient(connection, packets) => self.answers_arrive(connection, &packets),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection),
             Event::ClientGone(connection) => self.client_gone(connection),
-            Event::FeedPackets(id, incarnation, connection) => {
-                if self.lives(id, incarnation) {
-                    self.feed_packets(id, connection);
-                }
+            Event::FeedPackets(id, incarnation, connection) if self.lives(id, incarnation) => {
+                self.feed_packets(id, connection);
             }
+            Event::Heartbeat(..)
+            | Event::Tick(..)
+            | Event::Found(..)
+            | Event::LinkClosed(..)
+            | Event::FeedPackets(..) => {}
             Event::Fault => self.fault(),
-            Event::Unblock(pairs) => {
-                for pair in pairs {
-                    self.network.blocked.remove(&pair);
-                }
-            }
-            Event::Save => {
-                let id = self.any_server();
-                self.save(id);
-                let next = self.rng.u64(20_000..400_000);
-                self.schedule(next, Event::Save);
-            }
+            Event::Cluster(event) => self.on_cluster_event(event),
         }
     }
 
@@ -315,14 +266,8 @@ impl World {
                 self.kill_for_a_while(leader);
             }
             4 => self.ids().into_iter().for_each(|id| self.kill_for_a_while(id)),
-            5 | 6 => self.cut_off(id),
-            7 => {
-                let pairs = self.network.pairs();
-                if !pairs.is_empty() {
-                    let pair = pairs[self.rng.usize(0..pairs.len())];
-                    self.sever(pair);
-                }
-            }
+            5 | 6 => self.cut_off(id, |rng| rng.u64(100_000..3_000_000)),
+            7 => self.sever_any(),
             8 => {
                 let links: Vec<u64> = self.links.keys().copied().collect();
                 if let Some(&link) = links.last() {
@@ -343,72 +288,18 @@ impl World {
         self.schedule(next, Event::Fault);
     }
 
-    fn kill_for_a_while(&mut self, id: NodeId) {
-        self.crash(id);
-        let back = self.rng.u64(10_000..3_000_000);
-        self.schedule(back, Event::Start(id));
-    }
-
-    /// Partitions this server from some others, in one direction or both.
-    fn cut_off(&mut self, id: NodeId) {
-        let mut pairs = Vec::new();
-        let both = self.rng.bool();
-        for other in self.others(id) {
-            if self.rng.u32(0..4) > 0 {
-                pairs.push((id, other));
-                if both {
-                    pairs.push((other, id));
-                }
-            }
-        }
-        self.note(|| format!("nothing gets through: {pairs:?}"));
-        self.network.blocked.extend(pairs.iter().copied());
-        let end = self.rng.u64(100_000..3_000_000);
-        self.schedule(end, Event::Unblock(pairs));
-    }
-
-    fn heal(&mut self) {
-        self.note(|| "all is well from now on".to_owned());
-        self.healed = true;
-        self.network.blocked.clear();
-        for id in self.ids() {
-            self.start(id);
-        }
-    }
-
     pub(super) fn leader(&self) -> Option<NodeId> {
         let is_leader =
             |server: &Server| server.process.as_ref().is_some_and(|process| process.keeper.is_leader());
         self.servers.iter().find(|(_, server)| is_leader(server)).map(|(&id, _)| id)
     }
 
-    fn any_server(&mut self) -> NodeId {
-        let ids = self.ids();
-        ids[self.rng.usize(0..ids.len())]
-    }
-
     pub(super) fn server(&mut self, id: NodeId) -> &mut Server {
         self.servers.get_mut(&id).expect("only servers that there are are spoken of")
     }
 
-    pub(super) fn others(&self, id: NodeId) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|&other| other != id).collect()
-    }
-
-    pub(super) fn lives(&self, id: NodeId, incarnation: u64) -> bool {
-        let server = &self.servers[&id];
-        server.process.is_some() && server.incarnation == incarnation
-    }
-
     pub(super) fn schedule(&mut self, delay: u64, event: Event) {
         self.events.push(self.now + delay, event);
-    }
-
-    pub(super) fn note(&self, message: impl FnOnce() -> String) {
-        if self.is_traced {
-            // The reader may have closed the pipe.
-            let _ = writeln!(std::io::stdout(), "{:>9} {}", self.now, message());
-        }
     }
 
     /// Records entries that a server has learned to be committed.

@@ -68,14 +68,7 @@ impl Owner {
     }
 
     pub(super) fn execute_keeper_effects(&mut self, effects: Effects) {
-        let Effects { log, forwards, leader_replies, syncs, sends, closes, waiting, notices } = effects;
-        if let Some(last) = log.last() {
-            self.logged = last.txn.zxid;
-            self.host.propose(log);
-        }
-        for number in syncs {
-            self.host.sync(number);
-        }
+        let Effects { forwards, leader_replies, sends, closes, waiting, notices, .. } = effects;
         if let Some(link) = self.link.as_mut().filter(|_| !forwards.is_empty()) {
             link.send(forwards);
         }

@@ -1,0 +1,95 @@
+//! The replica's background tasks: log reads, and snapshot transfers in both directions.
+
+use std::convert::Infallible;
+use std::io;
+
+use bytes::Bytes;
+use quorumkv_protocol::entry::Payload;
+use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_replica::{Input, Outgoing, Task};
+use quorumkv_wal as wal;
+
+use crate::log::read_entries;
+use crate::routes::Routes;
+
+/// A server's snapshot files. All methods block.
+pub trait Snapshots: Send + 'static {
+    /// What the owner needs to adopt an installed snapshot.
+    type Installed: Send + 'static;
+
+    /// Reads a chunk of the newest snapshot for a peer.
+    ///
+    /// # Errors
+    /// There is none to send.
+    fn read_chunk(&self, to: NodeId, resume: Option<&SnapshotPosition>)
+    -> Result<SnapshotChunk, Unavailable>;
+
+    /// Stores a chunk of a peer's snapshot. Returns the cursor of the next one.
+    ///
+    /// # Errors
+    /// It cannot be written, or is out of order.
+    fn write_chunk(&self, chunk: SnapshotChunk) -> io::Result<Option<Bytes>>;
+
+    /// Makes a completely received snapshot durable.
+    ///
+    /// # Errors
+    /// Why it is unusable.
+    fn install(&self, snapshot: EntryId) -> Result<Self::Installed, String>;
+}
+
+/// Why no chunk can be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unavailable {
+    /// A new snapshot has to be taken first.
+    NeedsSnapshot,
+    /// The peer has to restart the transfer.
+    Interrupted,
+}
+
+/// The result of a task.
+#[derive(Debug)]
+pub enum TaskResult<P: Payload, I> {
+    /// An input for the replica.
+    Input(Input<P, Infallible>),
+    /// A peer's request for a chunk was answered.
+    Served(Result<(), Unavailable>),
+    /// The result of [`Snapshots::install`].
+    Installed(EntryId, Result<I, String>),
+}
+
+pub(crate) fn perform<P: Payload, T: Snapshots>(
+    task: Task,
+    log: &wal::Reader,
+    snapshots: &T,
+    routes: &Routes<P>,
+) -> TaskResult<P, T::Installed> {
+    match task {
+        Task::ReadLog(read) => {
+            let entries = read_entries(log, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
+                tracing::debug!(to = %read.to, "cannot read entries from the log: {error}");
+                Vec::new()
+            });
+            TaskResult::Input(Input::LogRead { read, entries })
+        }
+        Task::ServeChunk { to, correlation, epoch, resume } => {
+            let (reply, served) = match snapshots.read_chunk(to, resume.as_ref()) {
+                Ok(chunk) => (PropagateReply::Chunk { epoch, chunk }, Ok(())),
+                Err(cause) => (PropagateReply::Unavailable { epoch }, Err(cause)),
+            };
+            routes.send(Outgoing { to, envelope: PeerEnvelope { correlation, body: reply.into() } });
+            TaskResult::Served(served)
+        }
+        Task::WriteChunk(chunk) => {
+            let snapshot = chunk.position.snapshot;
+            TaskResult::Input(match snapshots.write_chunk(chunk) {
+                Ok(next) => Input::ChunkWritten { snapshot, next },
+                Err(error) => {
+                    tracing::error!("cannot store a peer's snapshot: {error}");
+                    Input::ChunkRejected { snapshot }
+                }
+            })
+        }
+        Task::Install { snapshot } => TaskResult::Installed(snapshot, snapshots.install(snapshot)),
+    }
+}

@@ -1,0 +1,100 @@
+//! The owner as the driver's host.
+
+use std::convert::Infallible;
+
+use quorumkv_driver::{Driver, Host};
+use quorumkv_node::host::log_step_down;
+use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
+
+use super::Owner;
+use crate::core::txn::LoggedTxn;
+use crate::core::{Effects, Keeper, Now};
+use crate::server::tasks::{TaskResult, Transfer};
+
+impl Host<Keeper> for Owner {
+    type Error = Infallible;
+
+    fn parts(&mut self) -> (&mut Driver<Keeper>, &mut Keeper) {
+        (&mut self.host.driver, &mut self.keeper)
+    }
+
+    fn timestamp(&self) -> Timestamp {
+        self.host.now()
+    }
+
+    fn now(&mut self) -> Now {
+        self.clock.now()
+    }
+
+    fn entropy(&mut self) -> u64 {
+        rand::random()
+    }
+
+    fn send(&mut self, messages: Vec<Outgoing<LoggedTxn>>) {
+        self.host.send(messages);
+    }
+
+    fn execute(&mut self, effects: Effects, proposals: &[LoggedTxn]) {
+        self.logged = proposals.last().map_or(self.logged, |last| last.txn.zxid);
+        self.execute_keeper_effects(effects);
+    }
+
+    fn persist(
+        &mut self,
+        batch: Option<PersistId>,
+        log: Vec<LogRecord<LoggedTxn>>,
+        held: Vec<Outgoing<LoggedTxn>>,
+    ) {
+        if batch.is_some() {
+            self.storage.submit(&log, batch, held);
+        }
+    }
+
+    fn start(&mut self, task: Task) {
+        let source = if matches!(task, Task::ServeChunk { .. }) { self.storage.source() } else { None };
+        let transfer = Transfer(source, self.storage.incoming());
+        self.host.start(task, self.storage.reader(), transfer, self.done.0.clone());
+    }
+
+    fn on_notice(&mut self, notice: &Notice) {
+        self.host.on_notice(notice);
+        match notice {
+            Notice::SteppedDown { .. } => self.links.clear(),
+            Notice::Reconfigured { .. } | Notice::ConfigurationCommitted { .. } => self.warn_of_lone_list(),
+            Notice::Removed { .. } => self.storage.fail(
+                "this server was removed from its ensemble: to add it again, start it with an empty --data-dir",
+            ),
+            Notice::Following { epoch } => {
+                tracing::info!(server = self.number_of(epoch.node()), %epoch, "following leader");
+            }
+            _ => {}
+        }
+    }
+
+    fn on_step_down(&mut self, cause: Degraded) {
+        log_step_down(cause);
+        if cause == Degraded::DiskFull {
+            self.disks.stepped_down();
+        }
+    }
+
+    fn has_successor_with_space(&self) -> bool {
+        !self.refuses_growth()
+    }
+}
+
+impl Owner {
+    pub(super) fn on_task_result(&mut self, result: TaskResult) {
+        match result {
+            TaskResult::Input(input) => self.host.handle(input),
+            TaskResult::Served(_) => {}
+            TaskResult::Installed(_, Err(reason)) => self.storage.fail(&reason),
+            TaskResult::Installed(snapshot, Ok(installed)) => {
+                let (state, meta) = *installed;
+                self.storage.adopt(meta);
+                self.keeper.replace(state);
+                self.host.driver.report_installed(self.host.now(), snapshot, &self.keeper);
+            }
+        }
+    }
+}
