@@ -6,7 +6,7 @@
 //! the controller and the coordinator of every group. ZooKeeper is used only for discovery.
 //!
 //! ```text
-//! client ─► server::connection ─► server::owner ─► core ─► proposal ─► replica ─► log, followers
+//! client ─► server::connection ─► server::owner ─► core ─►  driver  ─► replica ─► log, followers
 //!    ▲        decodes, validates     one task        ▲                               │ committed
 //!    └──────── response ◄────────────────────────────┴──── storage (segments) ◄──────┘
 //! ```
@@ -26,7 +26,7 @@
 //! | Module | Role |
 //! |---|---|
 //! | [`wire`] | Kafka's protocol: messages, codec, record batches |
-//! | [`core`] | the state machine, without IO; the simulator runs it too |
+//! | [`core`] | the state machine, without IO; `quorumkv_driver` runs it, in the simulator too |
 //! | [`storage`] | data directory, segments, compaction, checkpoints and their transfer |
 //! | [`console`] | web console, readiness and metrics |
 //! | [`server`] | connections, the owner task, discovery, repair |

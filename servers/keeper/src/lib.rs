@@ -8,7 +8,7 @@
 //! 2. A follower forwards it to the leader over a *forwarding link* ([`core::Forward`]).
 //! 3. The leader evaluates it against the tree and all uncommitted changes ([`core::prepare`]). The resulting
 //!    transaction records the outcome, so applying it cannot fail.
-//! 4. `quorumkv-replica` commits the transaction once a quorum has synced it.
+//! 4. `quorumkv-driver` hands the transaction to the replica, which commits it once a quorum has synced it.
 //! 5. Every server applies it to its [tree](core::tree) and notifies its watchers. The server that received
 //!    the request recognizes it by its [origin](core::txn::Origin), and replies.
 //!
