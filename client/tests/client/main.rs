@@ -1,5 +1,6 @@
 //! The client against fake nodes.
 
+mod commands;
 mod connections;
 mod fake;
 mod keepalive;

@@ -10,8 +10,11 @@ use quorumkv_protocol::client::{
     Failure, Got, Request, RequestEnvelope, Response, ResponseEnvelope, Versioned, WriteRequest, Written,
 };
 use quorumkv_protocol::entry::Outcome;
+use quorumkv_protocol::extension::{
+    AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest,
+};
 use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
-use quorumkv_protocol::hello::{Hello, HelloReply, Limits, Welcome};
+use quorumkv_protocol::hello::{Hello, HelloReply, Limits, TRANSACTIONS, Welcome};
 use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,6 +37,9 @@ pub(crate) enum Action {
 
 type Script = Box<dyn FnMut(&RequestEnvelope) -> Action + Send>;
 
+/// Answers an extension, or closes the connection with `None`.
+type ExtensionScript = Box<dyn FnMut(ExtensionRequest) -> Option<AnyResponse> + Send>;
+
 /// A node that answers by a script until it is dropped.
 pub(crate) struct FakeNode {
     pub(crate) address: String,
@@ -44,6 +50,7 @@ pub(crate) struct FakeNode {
 struct NodeState {
     hello: Mutex<Option<HelloReply>>,
     script: Mutex<Script>,
+    extensions: Mutex<ExtensionScript>,
     seen: Mutex<Vec<RequestEnvelope>>,
     hellos: Mutex<Vec<Hello>>,
     open: AtomicUsize,
@@ -56,6 +63,19 @@ impl FakeNode {
         Self::start_with(Some(HelloReply::Welcome(welcome())), script).await
     }
 
+    /// A node with transactions that answers extensions by `script`.
+    pub(crate) async fn extended(
+        script: impl FnMut(ExtensionRequest) -> Option<AnyResponse> + Send + 'static,
+    ) -> Self {
+        let node = Self::start_with(
+            Some(HelloReply::Welcome(Welcome { version: TRANSACTIONS, ..welcome() })),
+            alone,
+        )
+        .await;
+        *node.shared.extensions.lock().unwrap() = Box::new(script);
+        node
+    }
+
     /// A node that answers Hello with `hello`, or not at all.
     pub(crate) async fn start_with(
         hello: Option<HelloReply>,
@@ -66,6 +86,7 @@ impl FakeNode {
         let shared = Arc::new(NodeState {
             hello: Mutex::new(hello),
             script: Mutex::new(Box::new(script)),
+            extensions: Mutex::new(Box::new(|request| panic!("{request:?} is not in this protocol version"))),
             seen: Mutex::default(),
             hellos: Mutex::default(),
             open: AtomicUsize::new(0),
@@ -149,9 +170,7 @@ async fn serve(mut stream: TcpStream, node: &NodeState) {
         stream.write_all(&out).await.unwrap();
     }
     while let Some(body) = next_frame(&mut stream, &mut inbox).await {
-        let envelope: RequestEnvelope = frame::decode(&body).unwrap();
-        node.seen.lock().unwrap().push(envelope.clone());
-        let action = (node.script.lock().unwrap())(&envelope);
+        let action = react(node, frame::decode(&body).unwrap());
         node.changed.notify_waiters();
         let mut out = BytesMut::new();
         let action = match action {
@@ -173,6 +192,26 @@ async fn serve(mut stream: TcpStream, node: &NodeState) {
         }
         if stream.write_all(&out).await.is_err() {
             return;
+        }
+    }
+}
+
+fn react(
+    node: &NodeState,
+    AnyRequestEnvelope { correlation, timeout_ms, body }: AnyRequestEnvelope,
+) -> Action {
+    match body {
+        AnyRequest::Base(body) => {
+            let envelope = RequestEnvelope { correlation, timeout_ms, body };
+            node.seen.lock().unwrap().push(envelope.clone());
+            (node.script.lock().unwrap())(&envelope)
+        }
+        AnyRequest::Extension(request) => {
+            (node.extensions.lock().unwrap())(request).map_or(Action::Close, |body| {
+                let mut out = BytesMut::new();
+                frame::encode(&AnyResponseEnvelope { correlation, body }, &mut out);
+                Action::Raw(out.to_vec())
+            })
         }
     }
 }
