@@ -35,6 +35,17 @@
 //! Writes go to the leader as soon as it is known; any node forwards them until then. Reads go to all
 //! endpoints round-robin. Both are retried elsewhere until their deadline ([`ClientBuilder::timeout`]).
 //!
+//! # Building blocks
+//!
+//! | For | Start at |
+//! |---|---|
+//! | atomic changes of several keys | [`Txn`], [`Client::txn`] |
+//! | several keys at one version | [`Client::get_many`], [`Client::range`] |
+//! | changes as they happen | [`Client::watch`] |
+//! | keys that end with their owner | [`Session`], [`Client::put_with_ttl`] |
+//! | mutual exclusion | [`Lock`], [`Election`] |
+//! | old versions | [`Client::enable_history`], [`ReadPoint::At`] |
+//!
 //! # Three outcomes of a write
 //!
 //! A write is *applied* (`Ok`), *not applied*, or *unknown*: it was sent, and no response determined its
@@ -56,6 +67,7 @@ mod link;
 mod pool;
 mod progress;
 mod read;
+mod recipes;
 mod route;
 mod sequences;
 mod session;
@@ -92,6 +104,9 @@ pub use quorumkv_protocol::watch::{Event, EventKind};
 pub use quorumkv_protocol::{
     Certainty, ClusterId, Epoch, ErrorCode, LeaseId, Limit, NodeId, Rejection, Version,
 };
+pub use recipes::LockError;
+pub use recipes::election::{Election, Leader, Leadership, Observer};
+pub use recipes::lock::Lock;
 pub use session::{LeaseLost, Session};
 pub use txn::{Compare, Field, IntoSpan, Op, Txn};
 pub use watch::{Changes, Watch, WatchBuilder};

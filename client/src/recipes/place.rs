@@ -1,0 +1,217 @@
+//! A contender's place in the queue of a lock or an election.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorumkv_protocol::range::{KeyValue, ReadPoint};
+use quorumkv_protocol::transaction::Test;
+use quorumkv_protocol::{ErrorCode, Rejection, Version};
+use tokio::runtime::Handle;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::LockError;
+use super::queue::{Queue, proclamation_key};
+use crate::client::request::RequestError;
+use crate::session::Session;
+use crate::txn::{Compare, Op, Txn};
+
+/// The pause before a request is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A contender's key. When this is dropped, the key is deleted in the background.
+#[derive(Debug)]
+pub(super) struct Place {
+    contender: Arc<Contender>,
+    has_left: bool,
+}
+
+#[derive(Debug)]
+struct Contender {
+    session: Session,
+    queue: Queue,
+    key: Bytes,
+    value: Bytes,
+    /// The version of the key, once its put is answered.
+    version: OnceLock<Version>,
+    /// Excludes other users of the session, who would have the same key, until the key is deleted.
+    _claim: OwnedMutexGuard<()>,
+}
+
+impl Place {
+    /// Joins the queue, and waits until no contender is ahead.
+    pub(super) async fn acquire(session: &Session, queue: Queue, value: Bytes) -> Result<Self, LockError> {
+        let claim =
+            while_alive(session, async { Ok(session.claim(&queue.key(session.lease())).lock_owned().await) });
+        let claim = claim.await?;
+        let place = Self::new(session, queue, value, claim);
+        while let Some(predecessor) = place.contender.predecessor().await? {
+            place.contender.changed(&predecessor.key, predecessor.version).await?;
+        }
+        Ok(place)
+    }
+
+    /// Joins the queue, and leaves it again if a contender is ahead.
+    pub(super) async fn try_acquire(session: &Session, queue: Queue) -> Result<Option<Self>, LockError> {
+        let Ok(claim) = session.claim(&queue.key(session.lease())).try_lock_owned() else { return Ok(None) };
+        let place = Self::new(session, queue, Bytes::new(), claim);
+        match place.contender.predecessor().await? {
+            None => Ok(Some(place)),
+            Some(_) => place.leave().await.map(|()| None),
+        }
+    }
+
+    fn new(session: &Session, queue: Queue, value: Bytes, claim: OwnedMutexGuard<()>) -> Self {
+        let (session, key) = (session.clone(), queue.key(session.lease()));
+        let contender = Contender { session, queue, key, value, version: OnceLock::new(), _claim: claim };
+        Self { contender: Arc::new(contender), has_left: false }
+    }
+
+    pub(super) fn session(&self) -> &Session {
+        &self.contender.session
+    }
+
+    pub(super) fn key(&self) -> &Bytes {
+        &self.contender.key
+    }
+
+    pub(super) fn version(&self) -> Version {
+        *self.contender.version.get().expect("an acquired place has its key")
+    }
+
+    pub(super) fn test(&self) -> Test {
+        Compare::version(self.key()).equals(self.version())
+    }
+
+    pub(super) async fn lost(&self) -> LockError {
+        self.contender.changed(self.key(), self.version()).await.err().unwrap_or(LockError::KeyDeleted)
+    }
+
+    pub(super) async fn leave(mut self) -> Result<(), LockError> {
+        let result = self.contender.leave().await;
+        self.has_left = true;
+        result
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        // Without a runtime nothing renews the lease either.
+        let (false, Ok(runtime)) = (self.has_left, Handle::try_current()) else { return };
+        let (contender, context) = (Arc::clone(&self.contender), &self.session().client().shared.context);
+        let leave = async move { contender.leave().await };
+        context.tasks.spawn_on(context.closing.clone().run_until_cancelled_owned(leave), &runtime);
+    }
+}
+
+impl Contender {
+    /// Writes the key unless it exists, and returns its version.
+    async fn join(&self) -> Result<Version, LockError> {
+        if let Some(version) = self.version.get() {
+            return Ok(*version);
+        }
+        let put = Op::put_with_lease(self.key.clone(), self.value.clone(), self.session.lease());
+        let txn = Txn::new().when([Compare::absent(&self.key)]).then([put]);
+        let response = self.retry(|| self.session.client().txn(txn.clone())).await?;
+        let version = if response.succeeded {
+            response.version
+        } else {
+            // An earlier attempt, whose outcome was unknown, has written it.
+            let read = || self.session.client().get_at(self.key.clone(), ReadPoint::Quorum);
+            self.retry(read).await?.ok_or(LockError::KeyDeleted)?.version
+        };
+        Ok(*self.version.get_or_init(|| version))
+    }
+
+    /// The contender directly ahead. The same read proves that this one is still in the queue.
+    async fn predecessor(&self) -> Result<Option<KeyValue>, LockError> {
+        let version = self.join().await?;
+        let keys =
+            self.retry(|| self.session.client().range(self.queue.span()).keys_only().fetch()).await?.items;
+        if !keys.iter().any(|item| item.key == self.key && item.version == version) {
+            return Err(LockError::KeyDeleted);
+        }
+        let ahead = keys.into_iter().filter(|item| item.version < version && self.queue.is_contender(item));
+        Ok(ahead.max_by_key(|item| item.version))
+    }
+
+    /// Waits until a key no longer has this version.
+    async fn changed(&self, key: &Bytes, version: Version) -> Result<(), LockError> {
+        let client = self.session.client();
+        self.retry(|| async {
+            // The watch starts before the read, so it needs no history.
+            let mut watch = client.watch(key).start().await?;
+            if client
+                .get_at(key.clone(), ReadPoint::Quorum)
+                .await?
+                .is_some_and(|item| item.version == version)
+            {
+                while watch.next().await?.events().iter().all(|event| event.item.version <= version) {}
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Deletes the key. The delete names its version, so a delayed one cannot remove the session's next key.
+    async fn leave(&self) -> Result<(), LockError> {
+        // After a cancelled put, only another put settles whether the key exists.
+        let result = async {
+            let is_own = Compare::version(&self.key).equals(self.join().await?);
+            let txn = Txn::new()
+                .when([is_own])
+                .then([Op::delete(&self.key), Op::delete(proclamation_key(&self.key))]);
+            self.retry(|| self.session.client().txn(txn.clone())).await
+        };
+        match result.await {
+            // The key ends with a lease that is no longer renewed.
+            Ok(_) | Err(LockError::LeaseLost(_) | LockError::KeyDeleted) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Repeats an idempotent request after transient failures, for as long as the session lives.
+    async fn retry<T, F>(&self, request: impl Fn() -> F) -> Result<T, LockError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let closing = &self.session.client().shared.context.closing;
+        while_alive(&self.session, async {
+            loop {
+                match request().await {
+                    Err(error) if is_transient(&error) && !closing.is_cancelled() => {
+                        debug!(%error, "retrying a request of a lock");
+                        sleep(RETRY_DELAY).await;
+                    }
+                    result => return Ok(result?),
+                }
+            }
+        })
+        .await
+    }
+}
+
+async fn while_alive<T>(
+    session: &Session,
+    work: impl Future<Output = Result<T, LockError>>,
+) -> Result<T, LockError> {
+    tokio::select! {
+        biased;
+        lost = session.lost() => Err(lost.into()),
+        result = work => result,
+    }
+}
+
+fn is_transient(error: &RequestError) -> bool {
+    use ErrorCode::{NoQuorum, OutcomeUnknown, ReadTimedOut, RequestExpired};
+    match (error.rejection(), error.code()) {
+        (Some(reason), _) => matches!(reason, Rejection::Compacted { .. }),
+        (None, Some(code)) => {
+            code.is_worth_retrying()
+                || matches!(code, NoQuorum | OutcomeUnknown | ReadTimedOut | RequestExpired)
+        }
+        (None, None) => true,
+    }
+}
