@@ -1,6 +1,7 @@
 //! The command-line syntax. [`Invocation`](crate::invocation::Invocation) is the validated form.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -10,13 +11,19 @@ use crate::commands::backup::{self, BackupArguments, RestoreArguments};
 use crate::commands::bench::arguments::{BenchArguments, BenchCommand};
 use crate::commands::count::CountArguments;
 use crate::commands::export::ExportArguments;
+use crate::commands::get::GetArguments;
+use crate::commands::history::{self, HistoryArguments};
 use crate::commands::import::ImportArguments;
+use crate::commands::lease::{self, AttachArguments, LeaseCommand};
+use crate::commands::lock::{self, ElectArguments, LockArguments};
 use crate::commands::member::arguments::MemberCommand;
 use crate::commands::recover::RecoverArguments;
 use crate::commands::scan::ScanArguments;
+use crate::commands::txn::{self, TxnArguments};
 use crate::commands::value_source::ValueArguments;
 use crate::commands::verify::{self, VerifyArguments};
-use crate::options::{ConsistencyLevel, parse_timeout};
+use crate::commands::watch::{self, WatchArguments};
+use crate::options::parse_timeout;
 use crate::output::Format;
 
 /// The default endpoints: the local cluster of the quick start.
@@ -69,11 +76,25 @@ pub(crate) struct Arguments {
     )]
     pub(crate) output: Option<Format>,
 
+    /// Short for --output json
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    pub(crate) json: bool,
+
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 impl Arguments {
+    /// The chosen format, or the one that suits stdout.
+    pub(crate) fn format(&self) -> Format {
+        match self.output {
+            _ if self.json => Format::Json,
+            Some(format) => format,
+            None if io::stdout().is_terminal() => Format::Table,
+            None => Format::Raw,
+        }
+    }
+
     /// Parses the command line and the environment. An empty variable counts as unset, because Compose passes
     /// unset variables that way.
     pub(crate) fn from_process() -> Result<Self, clap::Error> {
@@ -92,31 +113,23 @@ pub(crate) enum Command {
     #[command(
         alias = "set",
         override_usage = "kvctl put [OPTIONS] <KEY> <VALUE|->\n       kvctl put [OPTIONS] <KEY> --file <FILE>",
-        after_help = "Examples:\n  kvctl put greeting hello\n  kvctl put photo --file cat.jpg\n  date | kvctl put now -"
+        after_help = "Examples:\n  kvctl put greeting hello\n  kvctl put photo --file cat.jpg\n  date | kvctl put now -\n  \
+        kvctl put session/42 anna --ttl 10min"
     )]
     Put {
         /// The key
         key: OsString,
         #[command(flatten)]
         value: ValueArguments,
+        #[command(flatten)]
+        attach: AttachArguments,
     },
-    /// Read a key
+    /// Read a key, or several at one version
     #[command(
-        after_help = "Examples:\n  kvctl get greeting\n  kvctl get photo >cat.jpg\n  kvctl get greeting --evidence"
+        after_help = "Examples:\n  kvctl get greeting\n  kvctl get photo >cat.jpg\n  kvctl get greeting --evidence\n  \
+        kvctl get account/a account/b --meta\n  kvctl get greeting --at 42"
     )]
-    Get {
-        /// The key
-        key: OsString,
-        /// The read consistency level
-        #[arg(long, value_enum, default_value = "quorum", value_name = "HOW")]
-        consistency: ConsistencyLevel,
-        /// Show the sampled members and their responses
-        #[arg(long)]
-        evidence: bool,
-        /// Accepted for etcdctl users; fails with a hint to use `scan`
-        #[arg(long, hide = true)]
-        prefix: bool,
-    },
+    Get(GetArguments),
     /// Delete keys
     #[command(
         aliases = ["rm", "delete"],
@@ -152,13 +165,34 @@ pub(crate) enum Command {
         #[command(flatten)]
         value: ValueArguments,
     },
-    /// List the keys with a prefix, in order
+    /// List the keys with a prefix or in a range, in order
     #[command(aliases = ["ls", "list"], after_help = "Examples:\n  kvctl scan user/\n  kvctl scan '' --limit 10 -o json\n  \
-        kvctl scan user/ --keys-only -o raw")]
+        kvctl scan user/ --keys-only -o raw\n  kvctl scan log/ --reverse --limit 10\n  kvctl scan --from a --to n --at 42")]
     Scan(ScanArguments),
-    /// Count the keys with a prefix, without reading their values
+    /// Count the keys with a prefix or in a range, without reading their values
     #[command(after_help = "Examples:\n  kvctl count user/\n  kvctl count -o json")]
     Count(CountArguments),
+    /// Test, read and change several keys atomically
+    #[command(after_help = txn::EXAMPLES)]
+    Txn(TxnArguments),
+    /// Print the changes of keys as they happen, or run a command for each
+    #[command(after_help = watch::EXAMPLES)]
+    Watch(WatchArguments),
+    /// List the past changes of a key, or control the history
+    #[command(
+        override_usage = "kvctl history [OPTIONS] <KEY>\n       kvctl history [OPTIONS] <COMMAND>",
+        after_help = history::EXAMPLES
+    )]
+    History(HistoryArguments),
+    /// Manage leases, whose keys are deleted unless the lease is renewed
+    #[command(subcommand, after_help = lease::EXAMPLES)]
+    Lease(LeaseCommand),
+    /// Acquire a lock, and hold it while a command runs
+    #[command(after_help = lock::LOCK_EXAMPLES)]
+    Lock(LockArguments),
+    /// Campaign in an election, or observe its leaders
+    #[command(after_help = lock::ELECT_EXAMPLES)]
+    Elect(ElectArguments),
     /// Show the status of every endpoint and every member
     #[command(
         after_help = "Example:\n  kvctl status\n\nExits with status 10 unless all endpoints and members respond and are ready, and there is a leader."

@@ -6,7 +6,8 @@ use tokio::runtime::{Builder, Runtime};
 use crate::args::Arguments;
 use crate::commands::backup::BackupArguments;
 use crate::commands::{
-    backup, bench, cluster, count, delete, export, import, member, recover, scan, status, values, verify,
+    backup, bench, cluster, count, delete, export, get, history, import, lease, lock, member, recover, scan,
+    status, txn, values, verify, watch,
 };
 use crate::exit::Failure;
 use crate::invocation::{Invocation, Task};
@@ -46,8 +47,8 @@ fn dispatch(invocation: Invocation, output: &mut Output) -> Result<(), Failure> 
 async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failure> {
     let client = &invocation.options.client(1)?;
     match invocation.task {
-        Task::Put { key, value } => values::put(client, key, value, output).await,
-        Task::Get { key, options } => values::get(client, key, options, output).await,
+        Task::Put { key, value, attach } => values::put(client, key, value, attach, output).await,
+        Task::Get(get) => get::run(client, get, output).await,
         Task::Delete { key } => values::delete(client, key, output).await,
         Task::DeleteAll { selection, dry_run } => {
             delete::run(client, selection, dry_run, invocation.options.timeout, output).await
@@ -56,7 +57,12 @@ async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failu
             values::compare_and_set(client, key, expected, value, output).await
         }
         Task::Scan(scan) => scan::run(client, scan, output).await,
-        Task::Count { prefix, consistency } => count::run(client, prefix, consistency, output).await,
+        Task::Count(count) => count::run(client, count, output).await,
+        Task::Txn(transaction) => txn::run(client, transaction, output).await,
+        Task::Watch(watch) => watch::run(client, watch, output).await,
+        Task::History(task) => history::run(client, task, output).await,
+        Task::Lease(command) => lease::run(client, command, output).await,
+        Task::Lock(task) => lock::run(client, task, output).await,
         Task::Backup(BackupArguments { file, .. }) => {
             backup::run(client, file, invocation.options.timeout, output).await
         }

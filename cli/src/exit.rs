@@ -100,6 +100,8 @@ pub(crate) enum Failure {
     BrokenPipe,
     /// Another program has already reported the problem on stderr.
     AlreadyReported(Code),
+    /// The user's command failed with this status, which becomes that of kvctl.
+    CommandStatus(u8),
     /// A problem to report.
     Report(Box<Report>),
 }
@@ -155,7 +157,7 @@ impl Failure {
     /// The code, if there is anything to report.
     pub(crate) fn code(&self) -> Option<Code> {
         match self {
-            Self::BrokenPipe => None,
+            Self::BrokenPipe | Self::CommandStatus(_) => None,
             Self::AlreadyReported(code) => Some(*code),
             Self::Report(report) => Some(report.code),
         }

@@ -1,8 +1,9 @@
-//! Arbitrary bytes as import input and as checkpoints.
+//! Arbitrary bytes as import input, as checkpoints and as transactions.
 
 use quorumkv_fuzzing::{Case, fuzz};
 
 use crate::checkpoint::Mark;
+use crate::commands::txn::parser;
 use crate::formats::records::{Lines, format};
 use crate::formats::{self, Options};
 use crate::output::{printable, to_json};
@@ -78,5 +79,23 @@ fn checkpoint() {
 fn bytes_as_text() {
     fuzz!(texts(&["gr\u{fc}n\n\"\\\0", "\u{1b}[2J", "\u{9b}"]), |case: &mut Case| {
         assert!(!printable(&case.bytes).contains(char::is_control));
+    });
+}
+
+/// Any text is a valid transaction, or is refused with a position and a harmless message.
+#[test]
+fn transaction_text() {
+    let samples = texts(&[
+        "if version(a) = 3 and value(\"a\\x00\\u{e9}\") != 'x' then\n put a 1 --lease=ab # c\nelse get --prefix p --limit 2\nend",
+        "if absent(--from a --to b) then if lease(“k”) = none then del --all end; get k",
+        "mod(\"k\") > \"0\"\r\n\r\nput k v\r\n\r\nget a c\r\n",
+        "p\0u\0t\0 \0a\0 \0b\0",
+    ]);
+    fuzz!(samples, |case: &mut Case| match parser::parse(&case.bytes) {
+        Ok(transaction) => assert_eq!(transaction.validate(), Ok(())),
+        Err(error) => {
+            assert!(error.line + error.column <= case.bytes.len() + 2, "{error}");
+            assert!(!error.message.contains(char::is_control), "{error}");
+        }
     });
 }

@@ -3,15 +3,14 @@
 /// Names of commands in etcdctl, redis-cli, ZooKeeper's shell and Consul, each with its kvctl equivalent.
 const COMMAND_HINTS: &[(&[&str], &str)] = &[
     (
-        &["watch", "subscribe", "psubscribe", "addwatch"],
-        "kvd has no watches yet; read again with `kvctl get KEY` or `kvctl scan PREFIX`",
+        &["subscribe", "psubscribe", "addwatch"],
+        "`kvctl watch KEY` and `kvctl watch --prefix PREFIX` print changes",
     ),
+    (&["multi", "exec", "mset"], "`kvctl txn 'put a 1; put b 2'` changes several keys atomically"),
     (
-        &["txn", "multi", "exec"],
-        "kvd has no transactions yet; `kvctl cas KEY --expect-version V VALUE` changes one key under a condition",
+        &["expire", "ttl", "setex", "persist"],
+        "`kvctl put KEY VALUE --ttl 10s` sets a key that expires, and `kvctl lease` manages its lease",
     ),
-    (&["lease", "expire", "ttl", "setex", "persist"], "kvd has no leases and no keys that expire yet"),
-    (&["lock", "elect"], "kvctl has no locks; clients of ZooKeeper have them, with keeperd as their server"),
     (&["create", "setnx"], "`kvctl cas KEY --expect-version 0 VALUE` sets a key that does not exist yet"),
     (
         &["snapshot", "save", "bgsave"],
@@ -21,7 +20,7 @@ const COMMAND_HINTS: &[(&[&str], &str)] = &[
     (&["deleteall", "rmr"], "`kvctl del --prefix PREFIX` deletes all keys that begin with it"),
     (&["members"], "`kvctl member list` shows them"),
     (&["version"], "`kvctl --version` prints it, and `kvctl status` that of each node"),
-    (&["mget", "exists"], "`kvctl get KEY` reads one key, and `kvctl scan PREFIX` several"),
+    (&["mget", "exists"], "`kvctl get KEY...` reads keys, and `kvctl scan PREFIX` those with a prefix"),
     (&["dbsize"], "`kvctl count` counts all keys, and `kvctl count PREFIX` those with a prefix"),
     (
         &["kvctl has no interactive mode; run each command from the shell", "exit", "shell"],
@@ -38,7 +37,7 @@ const COMMAND_HINTS: &[(&[&str], &str)] = &[
     ),
     (
         &["compact", "defrag", "compaction"],
-        "kvd needs no such maintenance; it keeps only the latest value of a key",
+        "kvd needs no such maintenance; `kvctl history compact VERSION` discards history early",
     ),
     (&["auth", "user", "role", "acl"], "kvd has no users and no passwords yet"),
     (

@@ -1,12 +1,11 @@
 //! The validated command line. Later code does not read the flags again.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap_complete::Shell;
-use quorumkv_client::{Consistency, Endpoint, GetOptions, Version};
+use quorumkv_client::{Endpoint, Transaction, Version};
 
 use crate::args::{Arguments, Command};
 use crate::commands::backup::{BackupArguments, RestoreArguments};
@@ -14,15 +13,19 @@ use crate::commands::bench::arguments::{BenchArguments, BenchCommand, ElectionAr
 use crate::commands::count::CountArguments;
 use crate::commands::delete::Selection;
 use crate::commands::export::Export;
+use crate::commands::get::Get;
+use crate::commands::history::HistoryTask;
 use crate::commands::import::Import;
+use crate::commands::lease::{AttachArguments, LeaseCommand};
+use crate::commands::lock::LockTask;
 use crate::commands::member::arguments::MemberTask;
 use crate::commands::recover::Recovery;
-use crate::commands::scan::Scan;
-use crate::commands::transfer;
+use crate::commands::scan::ScanArguments;
 use crate::commands::value_source::Source;
 use crate::commands::verify::VerifyArguments;
+use crate::commands::watch::Watch;
 use crate::exit::Failure;
-use crate::options::{ClientOptions, ConsistencyLevel, bytes_of, key_of, usage};
+use crate::options::{ClientOptions, bytes_of, key_of, usage};
 use crate::output::Format;
 
 /// The default deadline of an operation.
@@ -45,13 +48,18 @@ pub(crate) struct Invocation {
 /// The command.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Put { key: Bytes, value: Source },
-    Get { key: Bytes, options: GetOptions },
+    Put { key: Bytes, value: Source, attach: AttachArguments },
+    Get(Get),
     Delete { key: Bytes },
     DeleteAll { selection: Selection, dry_run: bool },
     CompareAndSet { key: Bytes, expected: Version, value: Source },
-    Scan(Scan),
-    Count { prefix: Bytes, consistency: Consistency },
+    Scan(ScanArguments),
+    Count(CountArguments),
+    Txn(Transaction),
+    Watch(Watch),
+    History(HistoryTask),
+    Lease(LeaseCommand),
+    Lock(LockTask),
     Status,
     Leader,
     KillLeader { at_once: bool },
@@ -75,14 +83,10 @@ impl TryFrom<Arguments> for Invocation {
     fn try_from(arguments: Arguments) -> Result<Self, Failure> {
         let endpoints = endpoints(&arguments.endpoints)?;
         let timeout = arguments.timeout.unwrap_or_else(|| default_timeout(&arguments.command));
-        let task = task(arguments.command, timeout)?;
-        Ok(Self { options: ClientOptions { endpoints, timeout }, format: format(arguments.output), task })
+        let format = arguments.format();
+        let task = task(arguments.command, timeout, arguments.timeout)?;
+        Ok(Self { options: ClientOptions { endpoints, timeout }, format, task })
     }
-}
-
-/// The chosen format, or the one that suits stdout.
-pub(crate) fn format(chosen: Option<Format>) -> Format {
-    chosen.unwrap_or_else(|| if io::stdout().is_terminal() { Format::Table } else { Format::Raw })
 }
 
 fn endpoints(texts: &[String]) -> Result<Vec<Endpoint>, Failure> {
@@ -112,11 +116,17 @@ const fn default_timeout(command: &Command) -> Duration {
         | Command::Del { all: true, .. } => TRANSFER_TIMEOUT,
         Command::Status | Command::Leader | Command::KillLeader { .. } | Command::Kill { .. } => NODE_TIMEOUT,
         Command::Put { .. }
-        | Command::Get { .. }
+        | Command::Get(_)
         | Command::Del { .. }
         | Command::Cas { .. }
         | Command::Scan(_)
         | Command::Count(_)
+        | Command::Txn(_)
+        | Command::Watch(_)
+        | Command::History(_)
+        | Command::Lease(_)
+        | Command::Lock(_)
+        | Command::Elect(_)
         | Command::Member(_)
         | Command::Drain { .. }
         | Command::Recover(_)
@@ -126,32 +136,24 @@ const fn default_timeout(command: &Command) -> Duration {
     }
 }
 
-fn task(command: Command, timeout: Duration) -> Result<Task, Failure> {
+fn task(command: Command, timeout: Duration, given_timeout: Option<Duration>) -> Result<Task, Failure> {
     Ok(match command {
-        Command::Put { key, value } => Task::Put { key: key_of(key)?, value: value.into() },
-        Command::Get { key, prefix: true, .. } => {
-            return Err(usage("get reads one key").advise(format!(
-                "to list the keys that begin with it: kvctl scan {}",
-                transfer::quoted(&key.to_string_lossy())
-            )));
-        }
-        Command::Get { key, consistency, evidence, prefix: false } => {
-            if evidence && matches!(consistency, ConsistencyLevel::Local) {
-                return Err(usage("--evidence shows how members agreed, and a local read samples none"));
-            }
-            let options = GetOptions { consistency: consistency.into(), evidence };
-            Task::Get { key: key_of(key)?, options }
-        }
+        Command::Put { key, value, attach } => Task::Put { key: key_of(key)?, value: value.into(), attach },
+        Command::Get(arguments) => Task::Get(arguments.check()?),
         Command::Del { keys, prefix, all, dry_run } => deletion(keys, prefix, all, dry_run)?,
         Command::Cas { key, expect_version, value } => Task::CompareAndSet {
             key: key_of(key)?,
             expected: Version::new(expect_version),
             value: value.into(),
         },
-        Command::Scan(arguments) => Task::Scan(arguments.into()),
-        Command::Count(CountArguments { prefix, consistency }) => {
-            Task::Count { prefix: bytes_of(prefix), consistency: consistency.into() }
-        }
+        Command::Scan(arguments) => Task::Scan(arguments),
+        Command::Count(arguments) => Task::Count(arguments),
+        Command::Txn(arguments) => Task::Txn(arguments.read()?),
+        Command::Watch(arguments) => Task::Watch(arguments.check()?),
+        Command::History(arguments) => Task::History(arguments.check()?),
+        Command::Lease(command) => Task::Lease(command),
+        Command::Lock(arguments) => Task::Lock(arguments.check(given_timeout)?),
+        Command::Elect(arguments) => Task::Lock(arguments.check(given_timeout)?),
         Command::Status => Task::Status,
         Command::Leader => Task::Leader,
         Command::KillLeader { at_once } => Task::KillLeader { at_once },

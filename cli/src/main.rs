@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return report_parse_error(&error),
     };
-    let format = invocation::format(arguments.output);
+    let format = arguments.format();
     if format == Format::Json {
         warnings::collect();
     }
@@ -95,7 +95,7 @@ fn usage_failure(error: &clap::Error) -> Failure {
         && usage.split_whitespace().nth(1) == Some("get")
         && let Some(instead) = hints::for_get_option(option)
     {
-        return Failure::new(Code::Usage, format!("get reads one key, and has no option {option}"))
+        return Failure::new(Code::Usage, format!("get reads single keys, and has no option {option}"))
             .advise(instead);
     }
     // Each form of the command is on a separate line.
@@ -109,7 +109,7 @@ fn is_json_requested() -> bool {
     let words: Vec<_> = std::env::args_os().collect();
     let separate =
         |pair: &[std::ffi::OsString]| FLAGS.iter().any(|flag| pair[0] == *flag) && pair[1] == "json";
-    let together = ["-ojson", "-o=json", "--output=json", "-wjson", "-w=json", "--write-out=json"];
+    let together = ["--json", "-ojson", "-o=json", "--output=json", "-wjson", "-w=json", "--write-out=json"];
     words.windows(2).any(separate) || words.iter().any(|word| together.iter().any(|flag| word == flag))
 }
 
@@ -117,6 +117,7 @@ fn report(failure: &Failure, format: Format) -> ExitCode {
     let report = match failure {
         Failure::BrokenPipe => return ExitCode::SUCCESS,
         Failure::AlreadyReported(code) => return ExitCode::from(*code as u8),
+        Failure::CommandStatus(status) => return ExitCode::from(*status),
         Failure::Report(report) => report,
     };
     let line = if format == Format::Json { report.json() } else { report.line() };
@@ -145,7 +146,7 @@ mod tests {
                 &["kvctl", "put"][..],
                 &["<KEY>", "usage: kvctl put", "<VALUE|->, or kvctl put", "--file <FILE>"][..],
             ),
-            (&["kvctl", "watch", "k"], &["no command watch; kvd has no watches yet"]),
+            (&["kvctl", "subscribe", "k"], &["no command subscribe; `kvctl watch KEY`"]),
             (&["kvctl", "get", "p", "--prefix", "--limit", "1"], &["no option --limit", "kvctl scan PREFIX"]),
             (&["kvctl", "get", "--count-only", "p"], &["kvctl count PREFIX"]),
             (&["kvctl", "get", "p", "--keys-only"], &["kvctl scan PREFIX --keys-only"]),

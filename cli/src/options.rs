@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use quorumkv_client::{Client, Consistency, Endpoint};
+use quorumkv_client::{Client, Consistency, Endpoint, LeaseId};
 
 use crate::exit::{Code, Failure};
 
@@ -53,13 +53,29 @@ impl From<ConsistencyLevel> for Consistency {
     }
 }
 
-pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(text) {
         Ok(time) if time.is_zero() => Err("it must be longer than zero".to_owned()),
-        Ok(time) if time > Duration::from_secs(24 * 3600) => Err("the maximum timeout is one day".to_owned()),
         Ok(time) => Ok(time),
         Err(error) => Err(format!("{error} (expected something like 500ms, 10s or 2min)")),
     }
+}
+
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    match parse_duration(text)? {
+        time if time > Duration::from_secs(24 * 3600) => Err("the maximum timeout is one day".to_owned()),
+        time => Ok(time),
+    }
+}
+
+/// A number without a unit is in seconds, as in etcdctl.
+pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
+    text.parse().map(Duration::from_secs).or_else(|_| parse_duration(text))
+}
+
+pub(crate) fn parse_lease(text: &str) -> Result<LeaseId, String> {
+    text.parse()
+        .map_err(|_| "expected up to 16 hexadecimal digits, as `kvctl lease grant` prints them".to_owned())
 }
 
 pub(crate) fn key_of(key: OsString) -> Result<Bytes, Failure> {

@@ -1,6 +1,7 @@
 //! Output on stdout: tables for humans, JSON for scripts, and raw bytes for pipes.
 
 use std::io::{self, BufWriter, StdoutLock, Write};
+use std::os::fd::AsFd;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +9,8 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use serde::Serialize;
+use tokio::io::{Interest, Ready};
+use tokio::net::unix::pipe;
 
 use crate::exit::Failure;
 
@@ -83,6 +86,23 @@ impl Output {
             }
             written => written,
         }
+    }
+}
+
+/// Waits until the reader of stdout has exited. A command that prints rarely would otherwise outlive its pipeline.
+pub(crate) async fn reader_gone() {
+    // Unchecked, so that stdout stays blocking. This fails for a regular file, which has no reader.
+    let stdout = io::stdout().as_fd().try_clone_to_owned().and_then(pipe::Sender::from_owned_fd_unchecked);
+    if !matches!(&stdout, Ok(stdout) if stdout.ready(Interest::ERROR).await.is_ok_and(Ready::is_error)) {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// A member of a JSON object with these bytes: `NAME` if they are UTF-8, else `NAME_base64`.
+pub(crate) fn bytes_member(name: &str, bytes: &[u8]) -> (String, String) {
+    match text_or_base64(bytes) {
+        (Some(text), _) => (name.to_owned(), text.to_owned()),
+        (None, base64) => (format!("{name}_base64"), base64.unwrap_or_default()),
     }
 }
 

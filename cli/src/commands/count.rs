@@ -1,25 +1,20 @@
-//! Counts the keys with a prefix.
+//! Counts the keys with a prefix, or in a range.
 
-use std::ffi::OsString;
-
-use bytes::Bytes;
 use clap::Args;
-use quorumkv_client::{Client, Consistency, SnapshotError};
+use quorumkv_client::{Client, SnapshotError};
 use serde::Serialize;
 
+use crate::commands::selection::{SpanArguments, StateArguments};
 use crate::exit::{Code, Failure};
-use crate::options::ConsistencyLevel;
 use crate::output::{Format, Output};
 
 /// The keys to count.
 #[derive(Args, Debug)]
 pub(crate) struct CountArguments {
-    /// Key prefix; omit for all keys
-    #[arg(default_value = "", hide_default_value = true)]
-    pub(crate) prefix: OsString,
-    /// The read consistency level
-    #[arg(long, value_enum, default_value = "quorum", value_name = "HOW")]
-    pub(crate) consistency: ConsistencyLevel,
+    #[command(flatten)]
+    keys: SpanArguments,
+    #[command(flatten)]
+    state: StateArguments,
 }
 
 /// The number of keys.
@@ -32,15 +27,19 @@ struct CountJson {
 
 pub(crate) async fn run(
     client: &Client,
-    prefix: Bytes,
-    consistency: Consistency,
+    arguments: CountArguments,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let count = client.count(prefix, consistency).await.map_err(|error| match error {
-        SnapshotError::Read(error) => Failure::from(error),
-        SnapshotError::Gone(_) => Failure::new(Code::Other, format!("the count did not finish: {error}"))
-            .advise("check `kvctl status`, and retry"),
-    })?;
+    let CountArguments { keys, state } = arguments;
+    let count = if keys.has_bounds() || state.has_version() {
+        client.range(keys.span()).at(state.read_point()).count().await?
+    } else {
+        client.count(keys.prefix(), state.consistency.into()).await.map_err(|error| match error {
+            SnapshotError::Read(error) => Failure::from(error),
+            SnapshotError::Gone(_) => Failure::new(Code::Other, format!("the count did not finish: {error}"))
+                .advise("check `kvctl status`, and retry"),
+        })?
+    };
     match output.format {
         Format::Table | Format::Raw => output.line(&count.keys.to_string()),
         Format::Json => output

@@ -3,11 +3,12 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use quorumkv_client::{Client, Consistency, GetOptions, Got, Outcome, Version, Written};
+use quorumkv_client::{Client, Consistency, GetOptions, Got, LeaseId, Outcome, Version, Written};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::commands::evidence::{self, EvidenceJson};
+use crate::commands::lease::AttachArguments;
 use crate::commands::value_source::Source;
 use crate::exit::{Code, Failure};
 use crate::output::{Format, Output, number, shortened, text, text_or_base64, to_json};
@@ -19,10 +20,16 @@ pub(crate) async fn put(
     client: &Client,
     key: Bytes,
     value: Source,
+    attach: AttachArguments,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let written = client.put(key.clone(), value.value()?).await?;
-    show_written(&key, &written, "put", output)
+    let value = value.value()?;
+    let (version, lease) = match (attach.ttl, attach.lease) {
+        (Some(ttl), _) => client.put_with_ttl(key.clone(), value, ttl).await?,
+        (None, Some(lease)) => (client.put_with_lease(key.clone(), value, lease).await?, lease),
+        (None, None) => return show_written(&key, &client.put(key.clone(), value).await?, "put", output),
+    };
+    show_applied(&key, version, Some(lease), "put", output)
 }
 
 pub(crate) async fn delete(client: &Client, key: Bytes, output: &mut Output) -> Result<(), Failure> {
@@ -69,26 +76,39 @@ struct WrittenJson<'a> {
     key_base64: Option<String>,
     outcome: &'a str,
     version: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
 }
 
 fn show_written(key: &[u8], written: &Written, done: &str, output: &mut Output) -> Result<(), Failure> {
     if written.outcome == Outcome::NotFound {
         return Err(not_found(key));
     }
-    let version = written.version.to_string();
+    show_applied(key, written.version, None, done, output)
+}
+
+fn show_applied(
+    key: &[u8],
+    version: Version,
+    lease: Option<LeaseId>,
+    done: &str,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let (version, lease) = (version.to_string(), lease.map(|lease| lease.to_string()));
     match output.format {
         Format::Table => {
-            output.line(&format!("{done} {} at version {version}", shortened(key, MAX_SHOWN_BYTES)))
+            let lease = lease.map(|lease| format!(" with lease {lease}")).unwrap_or_default();
+            output.line(&format!("{done} {} at version {version}{lease}", shortened(key, MAX_SHOWN_BYTES)))
         }
         Format::Raw => output.line(&version),
         Format::Json => {
             let (key, key_base64) = text_or_base64(key);
-            output.json(&WrittenJson { key, key_base64, outcome: "applied", version })
+            output.json(&WrittenJson { key, key_base64, outcome: "applied", version, lease })
         }
     }
 }
 
-fn not_found(key: &[u8]) -> Failure {
+pub(super) fn not_found(key: &[u8]) -> Failure {
     Failure::new(Code::NotFound, format!("no key {}", shortened(key, MAX_SHOWN_BYTES)))
 }
 

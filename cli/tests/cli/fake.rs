@@ -38,6 +38,8 @@ pub(crate) struct FakeNode {
 struct State {
     status: NodeStatus,
     script: Script,
+    /// The response to every extension, instead of that of the store.
+    canned: Option<ExtensionResponse>,
     store: BTreeMap<Bytes, Versioned>,
     /// The requested snapshots, by number.
     snapshots: Vec<(Version, BTreeMap<Bytes, Versioned>)>,
@@ -69,7 +71,15 @@ impl FakeNode {
         let address = listener.local_addr().expect("it is bound").to_string();
         let status = status(NodeId::new(id), &address);
         let (store, snapshots) = (BTreeMap::new(), Vec::new());
-        let state = State { status, script: Box::new(script), store, snapshots, version: 41, stopped: false };
+        let state = State {
+            status,
+            script: Box::new(script),
+            canned: None,
+            store,
+            snapshots,
+            version: 41,
+            stopped: false,
+        };
         let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);
         std::thread::spawn(move || {
@@ -79,6 +89,11 @@ impl FakeNode {
             }
         });
         Self { address, state }
+    }
+
+    /// Answers every extension with this response from now on.
+    pub(crate) fn answer_with(&self, response: ExtensionResponse) {
+        self.state.lock().unwrap().canned = Some(response);
     }
 
     /// Changes its status.
@@ -170,6 +185,9 @@ impl State {
     }
 
     fn answer_extension(&self, request: ExtensionRequest) -> ExtensionResponse {
+        if let Some(response) = &self.canned {
+            return response.clone();
+        }
         let at = Version::new(self.version);
         match request {
             ExtensionRequest::ScanKeys { prefix, after, limit, .. } => {

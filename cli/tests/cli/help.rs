@@ -4,13 +4,19 @@ use expect_test::expect_file;
 
 use crate::run::kvctl;
 
-const COMMANDS: [&str; 17] = [
+const COMMANDS: [&str; 23] = [
     "put",
     "get",
     "del",
     "cas",
     "scan",
     "count",
+    "txn",
+    "watch",
+    "history",
+    "lease",
+    "lock",
+    "elect",
     "status",
     "leader",
     "kill-leader",
@@ -48,7 +54,18 @@ fn a_wrong_command_line_exits_with_2_and_says_why() {
         (&["get", ""], "at least one byte"),
         (&["get", "user/", "--prefix"], "kvctl scan user/"),
         (&["get", "k", "-e", "https://127.0.0.1:5000"], "scheme"),
-        (&["watch", "k"], "no watches yet"),
+        (&["subscribe", "k"], "kvctl watch KEY"),
+        (&["watch", ""], "at least one byte"),
+        (&["watch", "k", "--count", "0"], "--count"),
+        (&["put", "k", "v", "--ttl", "5s", "--lease", "ab"], "cannot be used with"),
+        (&["put", "k", "v", "--lease", "mine"], "hexadecimal"),
+        (&["get", "k", "--at", "3", "--since", "2"], "cannot be used with"),
+        (&["get", "a", "b", "--evidence"], "one key"),
+        (&["history", "k", "on"], "kvctl history -- on"),
+        (&["txn", "put a 1; putt b 2"], "line 1, column 10"),
+        (&["txn"], "found the end of the input"),
+        (&["lock", ""], "at least one byte"),
+        (&["elect", "e", "me", "--observe"], "cannot be used with"),
         (&["get", "k", "--timeout", "soon"], "expected something like"),
         (&["get", "k", "-e", "nowhere"], "host:port"),
         (&["kill", "zebra"], "neither an endpoint"),
@@ -71,7 +88,7 @@ fn a_wrong_command_line_exits_with_2_and_says_why() {
 
 #[test]
 fn usage_errors_are_json_where_json_is_asked_for() {
-    for format in [&["-o", "json"][..], &["--output", "json"], &["-ojson"], &["--output=json"]] {
+    for format in [&["-o", "json"][..], &["--output", "json"], &["-ojson"], &["--json"], &["--output=json"]] {
         let arguments = [&["put", "k"], format].concat();
         let ran = kvctl(&arguments);
         let error: serde_json::Value = serde_json::from_str(&ran.stderr).expect(&ran.stderr);

@@ -13,5 +13,6 @@ mod pipes;
 mod resume;
 mod run;
 mod transfer;
+mod txn;
 mod values;
 mod verify;

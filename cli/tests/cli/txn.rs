@@ -1,0 +1,73 @@
+//! Transactions, and the other requests of protocol version 4: their output and their exit codes.
+
+use expect_test::expect;
+use quorumkv_protocol::command::CommandResult;
+use quorumkv_protocol::extension::ExtensionResponse;
+use quorumkv_protocol::hello::LISTS_KEYS;
+use quorumkv_protocol::range::{KeyValue, RangeResult};
+use quorumkv_protocol::transaction::Path;
+use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
+
+use crate::fake::FakeNode;
+use crate::run::{kvctl_at, kvctl_with};
+
+const TEXT: &str = "if absent(k)\nthen put k new\nelse get k\nend\n";
+
+fn executed(path: u64, reads: Vec<RangeResult>, reads_lost: bool) -> ExtensionResponse {
+    let (version, path) = (Version::new(42), Path(path));
+    ExtensionResponse::Executed(CommandResult { version, path, deleted: 0, reads, reads_lost, leader: None })
+}
+
+#[test]
+fn a_failed_condition_prints_its_reads_and_exits_with_4() {
+    let (node, version) = (FakeNode::start(), Version::new(7));
+    let item =
+        KeyValue { key: "k".into(), value: "old".into(), version, created: version, count: 1, lease: None };
+    node.answer_with(executed(0, vec![RangeResult { items: vec![item], count: 1, more: false }], false));
+    let run = |format| kvctl_with(&node, &["txn", "-o", format], TEXT.as_bytes()).all();
+    expect![[r#""#]].assert_eq(&["table", "raw", "json"].map(run).concat());
+    node.answer_with(executed(1, Vec::new(), false));
+    assert_eq!(kvctl_at(&[&node], &["txn", TEXT]).all(), "exit 0\n42\n");
+}
+
+#[test]
+fn lost_reads_are_reported_as_a_committed_transaction() {
+    let node = FakeNode::start();
+    node.answer_with(executed(0, Vec::new(), true));
+    let ran = kvctl_at(&[&node], &["txn", TEXT]);
+    assert!(ran.code == 1 && ran.stderr.contains("committed at version 42"), "{}", ran.all());
+}
+
+#[test]
+fn every_rejection_has_its_exit_code_and_its_reason() {
+    let node = FakeNode::start();
+    for (reason, code) in [
+        (Rejection::LeaseNotFound(LeaseId::new(1)), 3),
+        (Rejection::HistoryOff, 4),
+        (Rejection::Compacted { oldest: Version::new(9) }, 4),
+        (Rejection::LimitExceeded(Limit::ChangedKeys), 9),
+    ] {
+        node.answer_with(reason.into());
+        let ran = kvctl_at(&[&node], &["txn", TEXT, "--json"]);
+        let error: serde_json::Value = serde_json::from_str(&ran.stderr).expect(&ran.stderr);
+        assert_eq!((ran.code, &error["error"]["reason"]), (code, &reason.name().into()));
+    }
+}
+
+#[test]
+fn an_older_node_is_named_by_the_commands_that_it_lacks() {
+    let node = FakeNode::of_version(LISTS_KEYS, 1, |_| None);
+    for arguments in [
+        &["txn", TEXT][..],
+        &["get", "a", "b"],
+        &["scan", "--reverse"],
+        &["count", "--from", "a"],
+        &["put", "k", "v", "--ttl", "5"],
+        &["history", "--", "on"],
+        &["lease", "list"],
+        &["lock", "name"],
+    ] {
+        let ran = kvctl_at(&[&node], arguments);
+        assert!(ran.code == 1 && ran.stderr.contains("upgrade kvd"), "{arguments:?}: {}", ran.all());
+    }
+}
