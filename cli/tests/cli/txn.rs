@@ -25,7 +25,21 @@ fn a_failed_condition_prints_its_reads_and_exits_with_4() {
         KeyValue { key: "k".into(), value: "old".into(), version, created: version, count: 1, lease: None };
     node.answer_with(executed(0, vec![RangeResult { items: vec![item], count: 1, more: false }], false));
     let run = |format| kvctl_with(&node, &["txn", "-o", format], TEXT.as_bytes()).all();
-    expect![[r#""#]].assert_eq(&["table", "raw", "json"].map(run).concat());
+    expect![[r#"
+        exit 4
+        evaluated at version 42
+
+        KEY  VERSION  VALUE
+        k          7  old
+        kvctl: the condition failed; nothing changed
+        exit 4
+        42
+        k	old
+        kvctl: the condition failed; nothing changed
+        exit 4
+        {"succeeded":false,"version":"42","deleted":0,"reads":[{"items":[{"key":"k","value":"old","version":"7","created":"7","count":"1","lease":null}],"count":"1","more":false}]}
+        {"error":{"code":"precondition_failed","exit_code":4,"message":"the condition failed; nothing changed"}}
+    "#]].assert_eq(&["table", "raw", "json"].map(run).concat());
     node.answer_with(executed(1, Vec::new(), false));
     assert_eq!(kvctl_at(&[&node], &["txn", TEXT]).all(), "exit 0\n42\n");
 }

@@ -94,5 +94,26 @@ fn errors_name_the_line_the_column_and_the_cause() {
         long.as_bytes(),
     ];
     let errors: String = texts.iter().map(|text| format!("{}\n", parse(text).unwrap_err())).collect();
-    expect![[r#""#]].assert_eq(&errors);
+    expect![[r#"
+        line 1, column 1: expected put, del, get or if, found the end of the input
+        line 1, column 6: expected a key and a value (quote one that is a keyword), found the end of the input
+        line 1, column 13: too many arguments: quote text with spaces, and separate operations with `;`
+        line 2, column 1: expected put, del, get or if, found `putt`
+        line 1, column 7: this quote is not closed in its line
+        line 1, column 10: invalid escape: use \\, \", \n, \r, \t, \xHH, \uHHHH or \u{H…}, or single quotes
+        line 1, column 7: this is not text in UTF-8: save the file as UTF-8, and write other bytes as "\xHH"
+        line 1, column 17: --limit does not apply here, or is repeated
+        line 1, column 9: unknown option: quote a key or value that begins with --
+        line 1, column 5: a key has 1 to 65535 bytes
+        line 1, column 1: another operation on the same path also puts or deletes this key
+        line 1, column 5: this matches all keys: to delete them all, use --all
+        line 1, column 15: expected =, !=, < or >, found `>=`
+        line 1, column 17: expected a number from 0 to 2^64 - 1
+        line 1, column 14: expected `and` or `then`, found `or`
+        line 1, column 1: this `if` has no `end`
+        line 1, column 7: expected put, del, get or if, found `end`
+        line 1, column 1: after an empty first line, etcdctl would skip the last paragraph: remove one of the two
+        line 1, column 289: conditions are nested at most 16 deep
+        line 1025, column 1: a transaction has at most 1024 steps
+    "#]].assert_eq(&errors);
 }
