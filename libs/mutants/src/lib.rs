@@ -258,6 +258,24 @@ mutants! {
     /// The history is not compacted when it exceeds its size.
     HistorySizeIgnored,
 
+    // Watches (docs/design/watches.md).
+    /// The ring does not advance over entries without events, so progress never reaches them.
+    RingSkipsEmptyEntries,
+    /// Watches continue after a snapshot as if it had changed no key.
+    SnapshotSkipsEvents,
+    /// A watch whose next events are gone continues with later ones.
+    WatchSkipsCompacted,
+    /// An event is sent without the previous value that was requested.
+    PreviousOmitted,
+    /// Progress is reported beyond events that have not been sent.
+    ProgressOvertakesEvents,
+    /// The cursor of a watch without events does not advance.
+    IdleWatchStalls,
+    /// The first part of a large version is sent as if it were all of it.
+    FragmentCompletesVersion,
+    /// A watch from a future version gets the events before it.
+    FutureWatchStartsNow,
+
     // Members (docs/design/membership.md).
     /// Votes of learners count.
     LearnersCount,

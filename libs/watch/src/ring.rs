@@ -1,0 +1,152 @@
+//! The most recent events of a node, in bounded memory.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use quorumkv_mutants::mutant;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::{Rejection, Version};
+
+use crate::page::Page;
+
+/// The number of events after which an excerpt takes no further page. It bounds the time for which the ring is
+/// locked, and the work of one step.
+const EXCERPT_EVENTS: usize = 1024;
+
+/// The most recent events. It is fed on every node, also while nobody watches there: without history, a watch can
+/// only resume at a node that has kept its events.
+#[derive(Debug)]
+pub struct Ring {
+    /// The pages that have events.
+    pages: VecDeque<Arc<Page>>,
+    memory: usize,
+    bounds: Bounds,
+}
+
+/// The versions for which a node has events.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// The ring has all events after this version, up to `applied`.
+    pub(crate) start: Version,
+    pub(crate) applied: Version,
+    settings: ClusterSettings,
+    /// The mark of the last compaction. Turning history on sets a mark as well, but ends no watch.
+    compacted: Version,
+}
+
+/// Consecutive events of the ring. They stay readable when the ring evicts them.
+#[derive(Debug)]
+pub struct Excerpt {
+    /// It has all events after this version, up to `upto`.
+    pub(crate) after: Version,
+    pub(crate) upto: Version,
+    pub(crate) pages: Vec<Arc<Page>>,
+}
+
+impl Ring {
+    /// An empty ring for a state that has applied this version, and has these settings.
+    #[must_use]
+    pub const fn new(applied: Version, settings: ClusterSettings) -> Self {
+        let bounds = Bounds { start: applied, applied, settings, compacted: Version::ZERO };
+        Self { pages: VecDeque::new(), memory: 0, bounds }
+    }
+
+    /// Appends entries that the state already has, so that a read that follows an event is never behind it. Older
+    /// pages are evicted until the ring has at most `capacity` bytes, or only one page.
+    ///
+    /// # Panics
+    /// If the entries do not follow the last ones. Those without events count too, because a read may report their
+    /// version, and a client may then wait for its watch to reach it.
+    pub fn append(&mut self, page: Page, capacity: usize) {
+        let bounds = &mut self.bounds;
+        mutant!(RingSkipsEmptyEntries => bounds.applied = page.after);
+        assert_eq!(page.after, bounds.applied, "the ring gets every entry, in order");
+        bounds.applied =
+            mutant!(RingSkipsEmptyEntries => page.last_change().unwrap_or(page.after), else page.upto);
+        for &settings in &page.settings {
+            let was_on = bounds.settings.history.is_some();
+            if was_on && settings.history.is_some() && settings.compacted > bounds.settings.compacted {
+                bounds.compacted = settings.compacted;
+            }
+            bounds.settings = settings;
+        }
+        if page.len() > 0 {
+            self.memory += page.memory;
+            self.pages.push_back(Arc::new(page));
+        }
+        while self.memory > capacity
+            && self.pages.len() > 1
+            && let Some(evicted) = self.pages.pop_front()
+        {
+            self.memory -= evicted.memory;
+            bounds.start = evicted.last_change().unwrap_or(bounds.start);
+        }
+    }
+
+    /// A snapshot has replaced the state. Watches continue from the history, or end.
+    pub fn reset(&mut self, applied: Version, settings: ClusterSettings) {
+        let start = mutant!(SnapshotSkipsEvents => self.bounds.start, else applied);
+        if applied != self.bounds.applied {
+            *self = Self::new(applied, settings);
+            self.bounds.start = start;
+        }
+    }
+
+    /// The last version that was appended.
+    #[must_use]
+    pub const fn applied(&self) -> Version {
+        self.bounds.applied
+    }
+
+    /// The versions for which the node has events.
+    #[must_use]
+    pub const fn bounds(&self) -> Bounds {
+        self.bounds
+    }
+
+    /// The bytes that the events take.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.memory
+    }
+
+    /// The first events after a version, or after the ring's start if that is later.
+    #[must_use]
+    pub fn read_after(&self, after: Version) -> Excerpt {
+        self.read(after, self.bounds.applied)
+    }
+
+    pub(crate) fn read(&self, after: Version, mut upto: Version) -> Excerpt {
+        let first = self.pages.partition_point(|page| page.upto <= after);
+        let (mut pages, mut events) = (Vec::new(), 0);
+        for page in self.pages.range(first..) {
+            if events >= EXCERPT_EVENTS || page.after >= upto {
+                upto = upto.min(page.after);
+                break;
+            }
+            events += page.len();
+            pages.push(Arc::clone(page));
+        }
+        Excerpt { after: after.max(self.bounds.start), upto, pages }
+    }
+}
+
+impl Bounds {
+    /// Checks that a watch can begin after a version. One that a compaction has passed is rejected even while the
+    /// ring has its events, so that all nodes give the same answer.
+    pub(crate) fn admit(&self, after: Version, previous: bool) -> Result<(), Rejection> {
+        let in_ring = self.start.max(self.compacted.previous());
+        let floor = match (history_start(&self.settings), previous) {
+            (Some(in_history), true) => in_history,
+            (Some(in_history), false) => in_history.min(in_ring),
+            (None, true) => return Err(Rejection::HistoryOff),
+            (None, false) => in_ring,
+        };
+        if after < floor { Err(Rejection::Compacted { oldest: floor.next() }) } else { Ok(()) }
+    }
+}
+
+/// The version after which the history has all events, with their previous values; `None` if it is off.
+pub(crate) fn history_start(settings: &ClusterSettings) -> Option<Version> {
+    settings.history.map(|_| settings.compacted.previous())
+}
