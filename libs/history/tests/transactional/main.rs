@@ -174,7 +174,7 @@ fn each_guarantee_of_watches_is_checked() {
         (Guarantee::WatchReliable, |[batch, _]| batch.events.retain(is_expiry)),
         (Guarantee::WatchAtomic, |[batch, _]| drop(batch.events.pop())),
         (Guarantee::WatchAtomic, |[batch, next]| {
-            next.events.insert(0, batch.events.pop().expect("an event"))
+            next.events.insert(0, batch.events.pop().expect("an event"));
         }),
         (Guarantee::WatchBookmarkable, |[batch, next]| {
             next.events.clear();
