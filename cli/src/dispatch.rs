@@ -31,6 +31,9 @@ fn dispatch(invocation: Invocation, output: &mut Output) -> Result<(), Failure> 
     if let Task::BenchElection(arguments) = &invocation.task {
         return run_on(1, bench::election::run(&invocation.options, arguments, output));
     }
+    if let Task::BenchApi(arguments) = &invocation.task {
+        return run_on(1, bench::api::run(&invocation.options, arguments, output));
+    }
     if let Task::Verify(arguments) = &invocation.task {
         return run_on(1, verify::run(&invocation.options, arguments, output));
     }
@@ -79,6 +82,7 @@ async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failu
         Task::Export(export) => export::run(client, export, invocation.options.timeout, output).await,
         Task::Bench(_)
         | Task::BenchElection(_)
+        | Task::BenchApi(_)
         | Task::Verify(_)
         | Task::Completions(_)
         | Task::Recover(_) => {

@@ -9,6 +9,7 @@ use quorumkv_client::{Endpoint, Transaction, Version};
 
 use crate::args::{Arguments, Command};
 use crate::commands::backup::{BackupArguments, RestoreArguments};
+use crate::commands::bench::api::ApiArguments;
 use crate::commands::bench::arguments::{BenchArguments, BenchCommand, ElectionArguments};
 use crate::commands::count::CountArguments;
 use crate::commands::delete::Selection;
@@ -73,6 +74,7 @@ pub(crate) enum Task {
     Restore(RestoreArguments),
     Bench(BenchArguments),
     BenchElection(ElectionArguments),
+    BenchApi(ApiArguments),
     Verify(VerifyArguments),
     Completions(Shell),
 }
@@ -168,6 +170,7 @@ fn task(command: Command, timeout: Duration, given_timeout: Option<Duration>) ->
         Command::Bench { command: Some(BenchCommand::Election(arguments)), .. } => {
             Task::BenchElection(arguments)
         }
+        Command::Bench { command: Some(BenchCommand::Api(arguments)), .. } => Task::BenchApi(arguments),
         Command::Bench { command: None, load } => Task::Bench(load.check()?),
         Command::Verify(arguments) => Task::Verify(arguments.check()?),
         Command::Completions { shell } => Task::Completions(shell),

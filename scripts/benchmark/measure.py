@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from systems import TARGET, Cluster
+from systems import Cluster
 
 TICKS = os.sysconf("SC_CLK_TCK")
 
@@ -61,8 +61,8 @@ def load(
     cluster: Cluster, op: str, clients: int, seconds: int, *arguments: str, fails_quietly: bool = False
 ) -> dict[str, Any]:
     """Loads a prefilled cluster, and returns kvctl's results and the resource usage."""
-    command = [str(TARGET / "kvctl"), "bench", *cluster.load_arguments(), "--op", op, "--clients", str(clients)]
-    command += ["--seconds", str(seconds), "--filled", "-o", "json", *arguments]
+    command = [str(cluster.kvctl_program), "bench", *cluster.load_arguments(), "--op", op]
+    command += ["--clients", str(clients), "--seconds", str(seconds), "--filled", "-o", "json", *arguments]
     watch = Watch(cluster.servers())
     watch.start()
     before = os.times()
@@ -92,8 +92,8 @@ def load(
 
 def fill(cluster: Cluster, *arguments: str) -> None:
     """Writes all keys once."""
-    command = [str(TARGET / "kvctl"), "bench", *cluster.load_arguments(), "--op", "get", "--clients", "64"]
-    command += ["--seconds", "0.2", "--timeout", "60s", "-o", "json", *arguments]
+    command = [str(cluster.kvctl_program), "bench", *cluster.load_arguments(), "--op", "get"]
+    command += ["--clients", "64", "--seconds", "0.2", "--timeout", "60s", "-o", "json", *arguments]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"bench: {' '.join(map(str, command))}: {done.stdout}{done.stderr}")

@@ -52,6 +52,13 @@ def count(text: str) -> int:
     return int(text)
 
 
+def build() -> None:
+    """Builds kvd, kvctl and keeperd."""
+    command = ["cargo", "build", "--profile=dist", "--locked", "--quiet", "-p", "kvd", "-p", "kvctl"]
+    command += ["-p", "quorumkv-keeper", "--bin", "kvd", "--bin", "kvctl", "--bin", "keeperd"]
+    subprocess.run(command, cwd=ROOT, check=True)
+
+
 def measure(
     parser: argparse.ArgumentParser, arguments: argparse.Namespace, parts: list[Callable[[Run], None]]
 ) -> None:
@@ -60,10 +67,8 @@ def measure(
         parser.error(f"{arguments.out} holds the results of another run: delete it, or name another file")
     # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    build = ["cargo", "build", "--profile=dist", "--locked", "--quiet", "-p", "kvd", "-p", "kvctl"]
-    build += ["-p", "quorumkv-keeper", "--bin", "kvd", "--bin", "kvctl", "--bin", "keeperd"]
     try:
-        subprocess.run(build, cwd=ROOT, check=True)
+        build()
         with tempfile.TemporaryDirectory(prefix="kvd-bench-") as data:
             run = Run(arguments, data)
             for part in parts:

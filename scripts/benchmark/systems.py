@@ -26,6 +26,8 @@ class Cluster:
 
     name = "?"
     base = 0
+    stop_signal = signal.SIGTERM
+    kvctl_program = TARGET / "kvctl"
 
     def __init__(self, data: str, nodes: int = 3) -> None:
         self.directory = Path(data) / self.name
@@ -40,7 +42,7 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         for process in self.processes.values():
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(self.stop_signal)
             # It may be paused.
             process.send_signal(signal.SIGCONT)
         for process in self.processes.values():
@@ -122,7 +124,7 @@ class Kvd(Cluster):
         self.run(str(port), [*wrapper, *command])
 
     def kvctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command: list[str | Path] = [TARGET / "kvctl", "-e", self.endpoints(), *arguments]
+        command: list[str | Path] = [self.kvctl_program, "-e", self.endpoints(), *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
     def wait_until_well(self, seconds: float = 60) -> None:
@@ -250,6 +252,8 @@ class Quorum(Cluster):
 class Etcd(Cluster):
     name = "etcd"
     base = 26200
+    # A leader that is stopped gracefully waits seconds for a successor.
+    stop_signal = signal.SIGKILL
 
     def start(self) -> None:
         def peer(port: int) -> str:

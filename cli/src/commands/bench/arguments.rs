@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::api::ApiArguments;
 use super::peers::Peer;
 use crate::exit::{Code, Failure};
 use crate::formats::MAX_VALUE_BYTES;
@@ -78,6 +79,13 @@ pub(crate) enum BenchCommand {
         client has found it), ZooKeeper has elected it, a quorum has promised to follow it, it has caught up,\n\
         and its first write is committed.")]
     Election(ElectionArguments),
+    /// Measure transactions, watches and leases, of kvd or of etcd
+    #[command(
+        after_help = "Examples:\n  kvctl bench api txn --count 256\n  kvctl bench api fan-out --etcd 127.0.0.1:2379\n\n\
+        Use it only on a test cluster. It leaves keys under bench/ and leases of one hour. Transactions and leases enable\n\
+        protocol version 4, after which the cluster cannot return to an older release."
+    )]
+    Api(ApiArguments),
 }
 
 /// How to measure elections

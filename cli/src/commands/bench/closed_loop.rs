@@ -13,7 +13,7 @@ use super::system::{Load, System, Target};
 use super::work::{Random, Work};
 use crate::exit::{Code, Failure};
 
-const WARM_UP: Duration = Duration::from_secs(1);
+pub(super) const WARM_UP: Duration = Duration::from_secs(1);
 
 /// A request in flight at the end has its own timeout. If it takes this much longer, it counts as an error.
 const ANSWER_GRACE: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ impl LatencyBuffer {
     }
 }
 
-fn histogram() -> Histogram<u64> {
+pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, MAX_LATENCY_US, 3).expect("the bounds are valid")
 }
 

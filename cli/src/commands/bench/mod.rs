@@ -1,5 +1,6 @@
 //! A benchmark of kvd, and of other systems with the same load.
 
+pub(crate) mod api;
 pub(crate) mod arguments;
 mod closed_loop;
 pub(crate) mod election;

@@ -29,7 +29,7 @@ pub(super) struct Work {
 }
 
 /// Incompressible bytes; otherwise large values would be free for systems that compress.
-fn noise(length: usize) -> Vec<u8> {
+pub(super) fn noise(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     fastrand::fill(&mut bytes);
     bytes

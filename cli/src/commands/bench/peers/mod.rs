@@ -4,7 +4,7 @@
 //! several sessions with many requests in flight; Redis over as many connections, or over one for each client
 //! where `WAIT` blocks the connection. The connections are spread over the endpoints.
 
-mod etcd;
+pub(super) mod etcd;
 mod plain;
 mod redis;
 mod session;

@@ -3,6 +3,10 @@
 //! The few necessary messages are defined here, so that building kvctl needs no code generator. Decoders skip
 //! the missing fields.
 
+mod api;
+
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use prost::Message;
@@ -53,6 +57,8 @@ struct RangeResponse {
 struct KeyValue {
     #[prost(bytes = "bytes", tag = "1")]
     key: Bytes,
+    #[prost(uint64, tag = "3")]
+    mod_revision: u64,
     #[prost(bytes = "bytes", tag = "5")]
     value: Bytes,
 }
@@ -93,16 +99,19 @@ pub(super) struct Etcd {
 
 /// A connection to one member.
 #[derive(Clone)]
-pub(super) struct Kv {
+pub(in crate::commands::bench) struct Kv {
     endpoint: Endpoint,
     grpc: Grpc<Channel>,
 }
 
 impl Kv {
-    async fn connect(endpoint: &Endpoint, load: &Load) -> Result<Self, Failure> {
+    pub(in crate::commands::bench) async fn connect(
+        endpoint: &Endpoint,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
         let address = Address::from_shared(format!("http://{endpoint}"));
         let address = address.map_err(|error| wrong_system(Etcd::NAME, endpoint, &causes(&error)))?;
-        let address = address.connect_timeout(load.timeout.min(CONNECT_TIMEOUT));
+        let address = address.connect_timeout(timeout.min(CONNECT_TIMEOUT));
         let channel = address.connect().await;
         let channel = channel.map_err(|error| unreachable(Etcd::NAME, endpoint, &causes(&error)))?;
         Ok(Self { endpoint: endpoint.clone(), grpc: Grpc::new(channel) })
@@ -160,14 +169,14 @@ impl Connect for Etcd {
     async fn connect(endpoints: &[Endpoint], load: &Load) -> Result<Self, Failure> {
         let mut members = Vec::new();
         for endpoint in endpoints {
-            let mut kv = Kv::connect(endpoint, load).await?;
+            let mut kv = Kv::connect(endpoint, load.timeout).await?;
             let version =
                 within(load.timeout.min(CONNECT_TIMEOUT), Self::NAME, endpoint, kv.version()).await?;
             members.push((kv, version));
         }
         let mut shared = Vec::new();
         for endpoint in endpoints.iter().cycle().take(load.shared_connections()) {
-            shared.push(Kv::connect(endpoint, load).await?);
+            shared.push(Kv::connect(endpoint, load.timeout).await?);
         }
         Ok(Self { members, shared, before: Vec::new() })
     }
@@ -283,11 +292,11 @@ mod tests {
         assert_eq!(put.encode_to_vec(), b"\x0a\x01k\x12\x02vv");
         let range = RangeRequest { key: "k".into(), serializable: true };
         assert_eq!(range.encode_to_vec(), b"\x0a\x01k\x38\x01");
-        // A header (field 1), a key-value with revisions (fields 2 to 4), and the count (field 4) are
+        // A header (field 1), the creation and count of a key (its fields 2 and 4), and the count (field 4) are
         // skipped.
         let answer = b"\x0a\x02\x08\x01\x12\x0d\x0a\x01k\x10\x02\x18\x02\x20\x01\x2a\x02vv\x20\x01";
         let RangeResponse { kvs } = RangeResponse::decode(&answer[..]).expect("it is well formed");
-        assert_eq!(kvs, [KeyValue { key: "k".into(), value: "vv".into() }]);
+        assert_eq!(kvs, [KeyValue { key: "k".into(), mod_revision: 2, value: "vv".into() }]);
         let members = b"\x12\x02\x08\x05\x12\x04\x08\x06\x28\x01";
         let MemberListResponse { members } =
             MemberListResponse::decode(&members[..]).expect("it is well formed");
