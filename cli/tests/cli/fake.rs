@@ -18,6 +18,7 @@ use quorumkv_protocol::extension::{
 };
 use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
+use quorumkv_protocol::history::HistoryStatus;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, NodeId, Version};
 
@@ -198,6 +199,9 @@ impl State {
                     more: page.more,
                     at,
                 })
+            }
+            ExtensionRequest::HistoryStatus => {
+                ExtensionResponse::HistoryStatus(HistoryStatus { settings: Default::default(), at, bytes: 0 })
             }
             ExtensionRequest::Count { prefix, cursor, .. } => {
                 let after = cursor.map(|cursor| cursor.after);

@@ -50,6 +50,24 @@ fn a_correct_node_passes_and_is_cleaned_up() {
 }
 
 #[test]
+fn transactions_are_left_out_where_they_would_prevent_a_rollback_or_are_unknown() {
+    let place = tempfile::tempdir().expect("a directory");
+    let html = place.path().join("v.html");
+    // Either fake node would panic on a transaction.
+    let released = FakeNode::of_version(3, 1, |_| None);
+    for (node, reason) in
+        [(&FakeNode::start(), "rules out a rollback"), (&released, "speaks protocol version 3")]
+    {
+        let ran = verify(node, &html, &["-o", "json"]);
+        let json = json(&ran);
+        assert_eq!((ran.code, &json["transactional"]["verdict"]), (0, &"skipped".into()), "{}", ran.all());
+        assert!(json["transactional"]["left_out"].as_str().is_some_and(|why| why.contains(reason)), "{json}");
+    }
+    let ran = verify(&released, &html, &["--workload", "full"]);
+    assert!(ran.code != 0 && ran.stderr.contains("cannot run --workload full"), "{}", ran.all());
+}
+
+#[test]
 fn lost_keys_are_detected_and_shown_on_a_page() {
     let (node, place) = (liar(|_| None), tempfile::tempdir().expect("a directory"));
     let html = place.path().join("v.html");

@@ -3,6 +3,7 @@
 //!
 //! [`testbed`] provides processes, network, clocks, and each node's [`disk`]. [`cluster`] supervises the
 //! nodes, as an operator would; [`faults`] injects faults on a schedule; [`clients`] generates load,
+//! beside the transactions, watches and leases of `quorumkv_workload`;
 //! [`recorder`] records the history, and [`run`] ties them together. `docs/testing/chaos.md` describes its
 //! use.
 
@@ -15,4 +16,5 @@ pub mod recorder;
 pub mod report;
 pub mod run;
 pub mod testbed;
+mod transactional;
 mod verdict;

@@ -41,6 +41,9 @@ struct CommandLine {
     /// Number of nodes in the cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=9))]
     nodes: u8,
+    /// Whether the cluster keeps history, with a small retention [default: true for odd seeds]
+    #[arg(long, value_name = "BOOL")]
+    keep_history: Option<bool>,
     /// Output format of the summary
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -67,9 +70,11 @@ async fn main() -> Result<ExitCode> {
     let line = CommandLine::parse();
     let minutes = line.minutes.or(line.hours.map(|hours| hours * 60.0));
     let duration = minutes.map(|minutes| Duration::try_from_secs_f64(minutes * 60.0)).transpose()?;
+    let seed = line.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
     let options = Options {
         nodes: usize::from(line.nodes),
-        seed: line.seed.unwrap_or_else(|| fastrand::u64(..1 << 32)),
+        seed,
+        keeps_history: line.keep_history.unwrap_or(seed % 2 == 1),
         faults: line.faults.or(duration.is_none().then_some(FAULTS)),
         duration,
         history: line.history,

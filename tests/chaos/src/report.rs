@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
+use quorumkv_history::transactional::Coverage;
 use quorumkv_history::{Checked, Operation};
 use serde::Serialize;
 
@@ -42,6 +43,10 @@ pub struct Report {
     pub losses: BTreeMap<String, u64>,
     /// The result of checking the history.
     pub checked: Option<Checked>,
+    /// Whether the cluster kept history.
+    pub keeps_history: bool,
+    /// What the check of transactions, watches, leases and the lock has covered, if it passed.
+    pub transactional: Option<Coverage>,
     /// The contradiction in the history, if any.
     pub violation: Option<String>,
     /// The other problems.
@@ -89,6 +94,8 @@ impl Report {
             ends: BTreeMap::new(),
             losses: BTreeMap::new(),
             checked: None,
+            keeps_history: false,
+            transactional: None,
             violation: None,
             problems: Vec::new(),
         }
@@ -219,6 +226,16 @@ impl Display for Report {
             "{} faults in {} s (seed {}, {} nodes); {times} quiet periods: all nodes served after {median_ms} ms (median), {longest_ms} ms (longest)",
             self.faults, self.took_s, self.seed, self.nodes
         )?;
+        if let Some(Coverage { transactions, recovered, reads, events, leases, expiries, locks, .. }) =
+            self.transactional
+        {
+            writeln!(
+                f,
+                "strictly serializable, history {}: {transactions} transactions ({recovered} unanswered), {reads} reads, \
+                 {events} events, {leases} leases ({expiries} expired), {locks} locks",
+                if self.keeps_history { "on" } else { "off" }
+            )?;
+        }
         for problem in &self.problems {
             writeln!(f, "WRONG: {problem}")?;
         }

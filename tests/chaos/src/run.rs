@@ -19,7 +19,7 @@ use crate::faults::{Context, FaultOutcome, Kind, Log, Plan, Schedule};
 use crate::recorder::Recorder;
 use crate::report::{Report, Skipped};
 use crate::testbed::Testbed;
-use crate::verdict;
+use crate::{transactional, verdict};
 
 /// Spare nodes that can become members.
 const SPARES: usize = 2;
@@ -54,6 +54,8 @@ pub struct Options {
     pub faults: Option<u64>,
     /// Stops after this time.
     pub duration: Option<Duration>,
+    /// Whether the cluster keeps history, with a retention so small that it is compacted all the time.
+    pub keeps_history: bool,
     /// The file for the history, as JSON lines.
     pub history: Option<PathBuf>,
     /// The file for the HTML timeline of a violation.
@@ -91,10 +93,12 @@ async fn run_with(options: &Options, cluster: &Arc<Cluster>) -> Result<Report> {
     serves(cluster, FORMATION_TIMEOUT).await.context("the cluster did not form")?;
     let recorder = Arc::new(Recorder::new(options.history.as_deref())?);
     let clients = Clients::start(cluster, &recorder, options.seed)?;
+    let workload = transactional::start(cluster, options).await?;
     let mut storm = Scheduler::new(options, cluster, &recorder);
     let begun = Instant::now();
     let interrupted = storm.inject_faults(options).await?;
-    let keys = clients.stop().await?;
+    let (keys, second) = tokio::join!(clients.stop(), transactional::finish(workload, &options.page));
+    let (keys, second) = (keys?, second?);
     let mut problems = std::mem::take(&mut storm.problems);
     problems.extend(verdict::read_everything(cluster, &recorder, &keys).await?);
     problems.extend(verdict::panics(cluster));
@@ -114,6 +118,11 @@ async fn run_with(options: &Options, cluster: &Arc<Cluster>) -> Result<Report> {
     report.count_faults(&storm.log.all(), &storm.skipped);
     report.problems = problems;
     report.count_operations(&operations, checked?);
+    report.keeps_history = options.keeps_history;
+    match second {
+        Ok(coverage) => report.transactional = Some(coverage),
+        Err(problem) => report.problems.push(problem),
+    }
     report.recoveries(&storm.recoveries);
     report.ends = cluster.ends();
     report.losses = losses.reasons;

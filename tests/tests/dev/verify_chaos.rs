@@ -23,6 +23,7 @@ async fn answers_are_linearizable_while_nodes_are_paused_and_killed() -> Result<
     let faults = ["pauses", "kills"].map(|kind| json["chaos"][kind].as_u64().unwrap_or_default());
     ensure!(faults.iter().sum::<u64>() > 0, "{json}");
     ensure!(json["verdict"] == "holds" && json["cleaned_up"] == true, "{json}");
+    ensure!(json["transactional"]["verdict"] == "holds", "a dev cluster gets the full workload: {json}");
     dev.until("stopped injecting faults").await?;
     ensure!(processes_in(&dev.directory()?)?.len() == 3, "all nodes run again");
     let scan = run_kvctl(&ports, &["scan", "kvctl-verify/"]).await?;

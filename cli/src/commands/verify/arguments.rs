@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::exit::{Code, Failure};
 use crate::options::ConsistencyLevel;
@@ -13,7 +13,7 @@ pub(crate) const EXAMPLES: &str = "Examples:\n  kvctl verify\n  kvctl verify --s
     Reads, writes, deletes and compares-and-sets keys under a unique prefix, records every request and response, and\n\
     checks that the history is linearizable. Pass all nodes with -e: reads go to all of them. Other keys are not touched, and its own\n\
     are deleted at the end. Exits with status 10 on a violation, which the --html page shows, and with 7 if too many\n\
-    writes have an unknown outcome to decide.";
+    writes have an unknown outcome to decide. Transactions, watches, leases and a lock are checked too: see --workload.";
 
 /// How to verify
 #[derive(Args, Clone, Debug)]
@@ -30,6 +30,9 @@ pub(crate) struct VerifyArguments {
     /// Number of active keys; a few of them get most operations, and the set rotates over time
     #[arg(long, value_name = "N", default_value_t = 12)]
     pub(crate) keys: usize,
+    /// Whether to also run transactions, watches, leases and a lock
+    #[arg(long, value_enum, default_value = "auto", value_name = "WHICH")]
+    pub(crate) workload: WorkloadChoice,
     /// Pause and kill a minority of the nodes at a time; only for a local `kvd dev` cluster
     #[arg(long)]
     pub(crate) chaos: bool,
@@ -39,6 +42,20 @@ pub(crate) struct VerifyArguments {
     /// Output file for all requests and responses, as JSON lines
     #[arg(long, value_name = "FILE")]
     pub(crate) history: Option<PathBuf>,
+    /// Output file for the history of transactions, watches, leases and the lock, as one JSON object
+    #[arg(long, value_name = "FILE")]
+    pub(crate) transactional_history: Option<PathBuf>,
+}
+
+/// The workloads of a run
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum WorkloadChoice {
+    /// Full if the cluster has enabled protocol version 4 or is run by `kvd dev`; otherwise basic
+    Auto,
+    /// Only get, put, delete and compare-and-set
+    Basic,
+    /// Everything. This enables protocol version 4, after which the cluster cannot return to an older release
+    Full,
 }
 
 impl VerifyArguments {

@@ -62,12 +62,7 @@ pub(super) struct DevCluster {
 impl DevCluster {
     /// Finds the cluster to which these endpoints belong.
     pub(super) fn find(endpoints: &[Endpoint]) -> Result<Self, Failure> {
-        let found = process_files(&std::env::temp_dir());
-        let has = |content: &ProcessFile, endpoint: &Endpoint| {
-            content.nodes.iter().any(|node| node.endpoint == endpoint.as_str())
-        };
-        let fits = |content: &ProcessFile| endpoints.iter().all(|endpoint| has(content, endpoint));
-        let Some((file, content)) = found.into_iter().find(|(_, content)| fits(content)) else {
+        let Some((file, content)) = process_file_of(endpoints) else {
             let named: Vec<&str> = endpoints.iter().map(Endpoint::as_str).collect();
             let message = format!(
                 "--chaos is only for a cluster that this user runs with kvd dev on this machine, and {} is not one",
@@ -105,6 +100,19 @@ impl DevCluster {
         let process = process.ok_or(io::ErrorKind::NotFound)?;
         Ok(kill_process(process, signal)?)
     }
+}
+
+/// Whether this user runs the cluster with `kvd dev` on this machine.
+pub(super) fn is_dev_cluster(endpoints: &[Endpoint]) -> bool {
+    process_file_of(endpoints).is_some()
+}
+
+fn process_file_of(endpoints: &[Endpoint]) -> Option<(PathBuf, ProcessFile)> {
+    let has = |content: &ProcessFile, endpoint: &Endpoint| {
+        content.nodes.iter().any(|node| node.endpoint == endpoint.as_str())
+    };
+    let fits = |content: &ProcessFile| endpoints.iter().all(|endpoint| has(content, endpoint));
+    process_files(&std::env::temp_dir()).into_iter().find(|(_, content)| fits(content))
 }
 
 fn not_running(endpoint: &str) -> Failure {

@@ -6,6 +6,7 @@ mod chaos;
 mod cleanup;
 mod dev;
 mod report;
+mod transactional;
 mod workload;
 
 use std::fs::File;
@@ -27,6 +28,7 @@ use chaos::Chaos;
 use cleanup::Leftovers;
 use dev::DevCluster;
 use report::{Report, RunMetrics};
+use transactional::{Summary, Transactional};
 use workload::{Run, Shared, lock};
 
 use crate::commands::transfer;
@@ -60,13 +62,15 @@ pub(crate) async fn run(
     };
     check_writable(&arguments.html)?;
     let history_file = arguments.history.as_deref().map(open).transpose()?;
+    let transactional_file = arguments.transactional_history.as_deref().map(open).transpose()?;
     client.ready().await?;
     if chaos.is_none() {
         warn_of_unresponsive_nodes(options, &client, output.format).await;
     }
     let consistency = Consistency::from(arguments.consistency);
     let run = Arc::new(Run::new(arguments.keys, arguments.clients, arguments.seconds, consistency));
-    let recorded = record(options, arguments, &run, chaos.as_mut()).await?;
+    let second = Transactional::start(options, arguments, &client, &run.prefix).await?;
+    let recorded = record(options, arguments, &run, &second, chaos.as_mut()).await?;
     let restored = match &mut chaos {
         Some(chaos) => tokio::select! {
             restored = chaos.restore() => restored,
@@ -75,14 +79,25 @@ pub(crate) async fn run(
         },
         None => Ok(()),
     };
-    let left = clean_up(&client, &run.prefix, &recorded.operations, output.format).await;
+    let has_second = second.is_running();
+    let (summary, history) = tokio::select! {
+        biased;
+        finished = second.finish(recorded.grace) => finished,
+        _ = transfer::interrupted() => (Summary::undecided("the final requests were interrupted".to_owned()), None),
+    };
+    let left = clean_up(&client, &run.prefix, &recorded.operations, has_second, output.format).await;
     let written = match (&arguments.history, history_file) {
         (Some(path), Some(file)) => {
             write_history(&file, &recorded.operations).map_err(|error| (path.display(), error))
         }
         _ => Ok(()),
     };
-    let verdict = judge(arguments, &run, &recorded, chaos.as_ref(), &left, output);
+    let written = written.and(match (&arguments.transactional_history, transactional_file) {
+        (Some(path), Some(file)) => overwrite(&file, |writer| writeln!(writer, "{}", to_json(&history)))
+            .map_err(|error| (path.display(), error)),
+        _ => Ok(()),
+    });
+    let verdict = judge(arguments, &run, &recorded, summary, chaos.as_ref(), &left, output);
     output.show_now()?;
     // The worst result comes first: a violation is reported even if there were other errors.
     let undecided = verdict.map_err(|violation| match &written {
@@ -107,6 +122,8 @@ struct Recording {
     operations: Vec<Operation>,
     time: Duration,
     interrupted: bool,
+    /// How long to wait for a request after the end.
+    grace: Duration,
     /// Why the run ended early, or why it is invalid.
     ended: Result<(), Failure>,
 }
@@ -116,6 +133,7 @@ async fn record(
     options: &ClientOptions,
     arguments: &VerifyArguments,
     run: &Arc<Run>,
+    second: &Transactional,
     mut chaos: Option<&mut Chaos>,
 ) -> Result<Recording, Failure> {
     let mut records = Vec::new();
@@ -143,14 +161,15 @@ async fn record(
         }
     }
     run.stop();
+    second.stop();
     let time = begun.elapsed();
     bar.finish_and_clear();
     if let Some(chaos) = chaos {
         // Requests in flight may wait for these nodes.
         chaos.resume_all();
     }
-    let max_wait = if interrupted { INTERRUPTED_GRACE } else { options.timeout + ANSWER_GRACE };
-    let drained = timeout(max_wait, async {
+    let grace = if interrupted { INTERRUPTED_GRACE } else { options.timeout + ANSWER_GRACE };
+    let drained = timeout(grace, async {
         while let Some(ended) = tasks.join_next().await {
             ended.expect("a client does not panic");
         }
@@ -179,7 +198,7 @@ async fn record(
             .unwrap_or_else(nothing)
             .context("no request got a response, so nothing was verified"));
     }
-    Ok(Recording { operations, time, interrupted, ended })
+    Ok(Recording { operations, time, interrupted, grace, ended })
 }
 
 /// Waits for the end of the run, and shows the progress.
@@ -224,15 +243,22 @@ fn print_notice(format: Format, text: &str) {
     }
 }
 
-/// Deletes the keys of the run, unless the user interrupts that.
-async fn clean_up(client: &Client, prefix: &str, operations: &[Operation], format: Format) -> Leftovers {
+/// Deletes the keys of the run, unless the user interrupts that. `has_second` tells whether the transactional
+/// workload has run, whose writes may be in flight too.
+async fn clean_up(
+    client: &Client,
+    prefix: &str,
+    operations: &[Operation],
+    has_second: bool,
+    format: Format,
+) -> Leftovers {
     let may_have_written =
         |operation: &Operation| operation.action != Action::Get && operation.outcome != Outcome::Failed;
-    if !operations.iter().any(may_have_written) {
+    if !has_second && !operations.iter().any(may_have_written) {
         return Leftovers::Nothing;
     }
     // This includes the operations of abandoned clients.
-    let unknown = operations.iter().any(|operation| operation.outcome == Outcome::Unknown);
+    let unknown = has_second || operations.iter().any(|operation| operation.outcome == Outcome::Unknown);
     let deleting = cleanup::delete_all(client, prefix, unknown);
     let slow = async {
         tokio::time::sleep(SLOW_CLEANUP).await;
@@ -252,6 +278,7 @@ fn judge(
     arguments: &VerifyArguments,
     run: &Run,
     recorded: &Recording,
+    summary: Summary,
     chaos: Option<&Chaos>,
     left: &Leftovers,
     output: &mut Output,
@@ -270,27 +297,47 @@ fn judge(
     let mut report = Report::new(run, &recorded.operations, &measured);
     report.chaos = chaos.map(|chaos| chaos.faults);
     report.cleaned_up = matches!(left, Leftovers::Nothing);
+    let incomplete = summary.undecided.as_ref().map(|why| {
+        Failure::new(
+            Code::OutcomeUnknown,
+            format!("cannot check the transactions, watches and leases: {why}"),
+        )
+        .advise("check the cluster with `kvctl status`, and verify again")
+    });
+    let anomaly = summary.violation.as_ref().map(|anomaly| {
+        (Violation { reason: anomaly.reason.clone(), operations: Vec::new() }, anomaly.html())
+    });
+    report.add(summary);
     let verdict = match checked {
         Ok((checked, stale)) => {
             report.stale = stale;
-            Ok((checked.undecided > 0).then(|| undecided_error(checked.undecided)))
+            anomaly.map_or_else(
+                || Ok((checked.undecided > 0).then(|| undecided_error(checked.undecided)).or(incomplete)),
+                Err,
+            )
         }
         Err(violation) => {
             let page = html(&violation, &recorded.operations);
-            let written = write_page(&arguments.html, &page);
-            let shown = written.is_ok().then(|| arguments.html.display().to_string());
-            let reason = violation.reason.trim_end_matches('.');
-            let message = format!("the cluster's responses contradict each other: {reason}");
-            let advice = match &written {
-                Ok(()) => format!("{} shows how", arguments.html.display()),
-                Err(error) => format!("the page {} cannot be written: {error}", arguments.html.display()),
-            };
-            report.violated(*violation, shown);
-            Err(Failure::new(Code::Unhealthy, message).advise(advice))
+            Err((*violation, page))
         }
     };
+    let verdict =
+        verdict.map_err(|(violation, page)| report_violation(&mut report, violation, &page, &arguments.html));
     report.show(output)?;
     verdict
+}
+
+/// Writes the page of a violation, adds both to the report, and returns the error.
+fn report_violation(report: &mut Report, violation: Violation, page: &str, path: &Path) -> Failure {
+    let written = write_page(path, page);
+    let reason = violation.reason.trim_end_matches('.');
+    let message = format!("the cluster's responses contradict each other: {reason}");
+    let advice = match &written {
+        Ok(()) => format!("{} shows how", path.display()),
+        Err(error) => format!("the page {} cannot be written: {error}", path.display()),
+    };
+    report.violated(violation, written.is_ok().then(|| path.display().to_string()));
+    Failure::new(Code::Unhealthy, message).advise(advice)
 }
 
 /// The error if the check can neither find nor rule out a violation.

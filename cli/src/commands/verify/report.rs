@@ -9,9 +9,13 @@ use quorumkv_history::{Action, Operation, Outcome, Stale, Violation};
 use serde::Serialize;
 
 use super::chaos::Faults;
+use super::transactional::Summary;
 use super::workload::Run;
 use crate::exit::Failure;
 use crate::output::{Column, Format, Output, number, text};
+
+/// The verdict if everything was checked, and there is no violation.
+const HOLDS: &str = "holds";
 
 /// The verdict if there is no violation, but the search was incomplete.
 const UNDECIDED: &str = "undecided";
@@ -121,6 +125,7 @@ pub(super) struct Report {
     pub(super) stale: Option<Stale>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) chaos: Option<Faults>,
+    transactional: Summary,
     prefix: String,
     /// Whether all keys of the run were deleted.
     pub(super) cleaned_up: bool,
@@ -150,7 +155,7 @@ impl Report {
         Self {
             verdict: match (answered, measured.undecided_keys) {
                 (0, _) => UNVERIFIED,
-                (_, 0) => "holds",
+                (_, 0) => HOLDS,
                 _ => UNDECIDED,
             },
             consistency: if measured.local { "local" } else { "quorum" },
@@ -166,11 +171,20 @@ impl Report {
             kinds,
             stale: None,
             chaos: None,
+            transactional: Summary::default(),
             prefix: run.prefix.clone(),
             cleaned_up: false,
             violation: None,
             html: None,
         }
+    }
+
+    /// Adds the result of the second workload. An undecided one leaves the whole run undecided.
+    pub(super) fn add(&mut self, transactional: Summary) {
+        if transactional.undecided.is_some() && self.verdict == HOLDS {
+            self.verdict = UNDECIDED;
+        }
+        self.transactional = transactional;
     }
 
     /// Records a violation, and the file that shows it, if that could be written.
@@ -214,11 +228,17 @@ impl Report {
                 "{stale} of {reads} local reads were stale, the furthest by {furthest_behind} versions"
             ));
         }
+        lines.extend(self.transactional.sentences());
         match (&self.violation, self.stale) {
+            // The anomaly has been shown with its operations.
+            (Some(violation), _) if violation.operations.is_empty() => {}
             (Some(violation), _) => lines.push(format!("VIOLATION: {violation}")),
             _ if self.verdict == UNVERIFIED => lines.push(format!("{UNVERIFIED}: no request got a response")),
             _ if self.undecided_keys > 0 => {
                 lines.push(format!("{UNDECIDED}: {}", undecided(self.undecided_keys)));
+            }
+            _ if self.verdict == UNDECIDED => {
+                lines.extend(self.transactional.undecided.iter().map(|why| format!("{UNDECIDED}: {why}")));
             }
             (None, Some(_)) => lines.push(
                 "holds: local reads are explained by staleness alone, and all else is linearizable"

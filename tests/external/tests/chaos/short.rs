@@ -23,6 +23,7 @@ async fn sixty_faults_of_all_kinds_lose_nothing() -> Result<()> {
         seed: 1,
         faults: Some(FAULTS),
         duration: None,
+        keeps_history: true,
         history: None,
         page: std::env::temp_dir().join("quorumkv-chaos-violation.html"),
     };
@@ -41,5 +42,8 @@ async fn sixty_faults_of_all_kinds_lose_nothing() -> Result<()> {
     ensure!(seen == all, "of the groups {all:?} only {seen:?} have happened");
     let written = report.operations.get("put").and_then(|outcomes| outcomes.get("ok")).copied().unwrap_or(0);
     ensure!(written > 200, "{written} writes were acknowledged: that shows little");
+    let covered = report.transactional.unwrap_or_default();
+    let counts = [covered.transactions, covered.old_reads, covered.events, covered.expiries, covered.locks];
+    ensure!(counts.iter().all(|count| *count > 3), "{covered:?} shows little");
     Ok(())
 }
