@@ -85,9 +85,7 @@ impl Scan {
         let (snapshots, state) = (&node.snapshots, node.state());
         let view = match self.source {
             Source::Snapshot(snapshot) => snapshots.get(snapshot).ok_or(Refused::Gone)?,
-            Source::Present | Source::NewSnapshot => {
-                Arc::new(state.view().map_err(|error| Refused::Unreadable(error, state.database()))?)
-            }
+            Source::Present | Source::NewSnapshot => Arc::new(state.reader()),
         };
         let unreadable = |error| Refused::Unreadable(error, view.database());
         let keep = |more: bool| {

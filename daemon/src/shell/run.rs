@@ -251,7 +251,7 @@ impl Start {
             die(&format!("the first members cannot be stored: {error}"));
         }
         let cluster = membership.cluster;
-        let applier = Applier::start(self.node.state().clone(), self.done.clone())?;
+        let applier = Applier::start(self.node.state().clone(), self.done.clone(), None)?;
         let (mirror, mirroring) = Mirror::new(cluster, coordinator.clone());
         let mut owner = self.owner(log, recovered, applier, coordinator.clone(), mirror, cluster);
         if let Some(stopped) = self.preflight(&mut owner, &coordinator, &mut election).await {

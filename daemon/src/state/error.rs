@@ -177,6 +177,15 @@ impl ReadError {
         self.cause() == Cause::Damage
     }
 
+    /// The error of a write that needed this read. It has the same [cause](Cause).
+    pub(super) fn into_write_error(self) -> fjall::Error {
+        match self {
+            damage if damage.is_damage() => io::Error::new(io::ErrorKind::InvalidData, damage).into(),
+            Self::Database(error) => error,
+            other => io::Error::other(other).into(),
+        }
+    }
+
     /// Whether a write has failed, so that the process must exit.
     #[must_use]
     pub fn is_failed_write(&self) -> bool {
@@ -200,7 +209,7 @@ pub enum Cause {
 impl Cause {
     fn of(error: &fjall::Error) -> Self {
         match error {
-            // A large value that was to be copied is corrupt.
+            // A large value that was to be copied, or a row that was to be replaced, is corrupt.
             fjall::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Damage,
             fjall::Error::Storage(error) if is_content(error) => Self::Damage,
             fjall::Error::Poisoned => Self::Earlier,

@@ -1,73 +1,54 @@
 //! Iterates over the keys of the database, and skips its gaps.
 
-use std::collections::{BTreeMap, btree_map};
-use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use fjall::{Guard, Iter, Keyspace, Readable, Snapshot};
+use quorumkv_protocol::range::Order;
 
-use super::Record;
-use super::error::ReadError;
-use super::format::{self, DataRow};
+use super::MAX_KEY_LENGTH;
 use super::tombstone_ranges::TombstoneRanges;
-use super::values::Files;
 
-/// Rows in the order of their keys.
+/// The keys from the first on and before the second, if there is one.
+pub(super) type Interval = (Bytes, Option<Bytes>);
+
+/// Rows in the order of their keys, or in its reverse.
 pub(super) struct Live<'a> {
     snapshot: &'a Snapshot,
     data: &'a Keyspace,
     /// The gaps at the time of the snapshot.
     tombstone_ranges: &'a TombstoneRanges,
-    end: Bound<&'a [u8]>,
+    order: Order,
     /// The rows up to the next gap, or to the end.
     rows: Option<Iter>,
-    /// The end of that gap.
-    resume: Option<Bytes>,
+    /// The keys beyond that gap.
+    rest: Option<Interval>,
 }
 
 impl<'a> Live<'a> {
-    /// The rows between two bounds.
-    pub(super) fn new(
+    /// The rows in an interval.
+    pub(super) const fn new(
         (snapshot, data, tombstone_ranges): (&'a Snapshot, &'a Keyspace, &'a TombstoneRanges),
-        (begin, end): (Bound<&[u8]>, Bound<&'a [u8]>),
+        interval: Interval,
+        order: Order,
     ) -> Self {
-        let mut live = Self { snapshot, data, tombstone_ranges, end, rows: None, resume: None };
-        live.enter(begin);
-        live
+        Self { snapshot, data, tombstone_ranges, order, rows: None, rest: Some(interval) }
     }
 
-    fn enter(&mut self, begin: Bound<&[u8]>) {
-        let key = match begin {
-            Bound::Included(key) | Bound::Excluded(key) => key,
-            Bound::Unbounded => &[],
+    /// Takes the keys up to the next gap from the rest.
+    fn next_interval(&mut self) -> Option<Interval> {
+        let (from, to) = self.rest.take().filter(|rest| !is_empty(rest))?;
+        let gap = match self.order {
+            Order::Ascending => self.tombstone_ranges.next(&from),
+            Order::Descending => self.tombstone_ranges.previous(to.as_deref()),
         };
-        let (begin, empty_range) = match self.tombstone_ranges.next(key) {
-            Some((start, end)) if **start <= *key => {
-                (Bound::Included(&**end), self.tombstone_ranges.next(end))
-            }
-            empty_range => (begin, empty_range),
-        };
-        (self.rows, self.resume) = (None, None);
-        if self.is_past_end(begin) {
-            return;
-        }
-        let empty_range = empty_range.filter(|(start, _)| !self.is_past_end(Bound::Included(start)));
-        let end = empty_range.map_or(self.end, |(start, _)| Bound::Excluded(&**start));
-        self.rows = Some(self.snapshot.range::<&[u8], _>(self.data, (begin, end)));
-        self.resume = empty_range.map(|(_, end)| end.clone());
-    }
-
-    /// Whether no key can be between this bound and the end.
-    fn is_past_end(&self, begin: Bound<&[u8]>) -> bool {
-        match (begin, self.end) {
-            (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
-            (Bound::Included(begin), Bound::Included(end)) => begin > end,
-            (
-                Bound::Included(begin) | Bound::Excluded(begin),
-                Bound::Excluded(end) | Bound::Included(end),
-            ) => begin >= end,
-        }
+        let overlaps =
+            |&(start, end): &(&Bytes, &Bytes)| from < end && to.as_ref().is_none_or(|to| start < to);
+        let Some((start, end)) = gap.filter(overlaps) else { return Some((from, to)) };
+        let (below, above) = ((from, Some(start.clone())), (end.clone(), to));
+        let (next, rest) = if self.order == Order::Ascending { (below, above) } else { (above, below) };
+        self.rest = Some(rest);
+        Some(next)
     }
 }
 
@@ -76,91 +57,44 @@ impl Iterator for Live<'_> {
 
     fn next(&mut self) -> Option<Guard> {
         loop {
-            if let Some(row) = self.rows.as_mut()?.next() {
+            if let Some(row) = self.rows.as_mut().and_then(|rows| advance(rows, self.order)) {
                 return Some(row);
             }
-            let resume = self.resume.take()?;
-            self.enter(Bound::Included(&resume));
+            self.rows = None;
+            let interval = self.next_interval()?;
+            self.rows = bounds(&interval).map(|bounds| self.snapshot.range::<&[u8], _>(self.data, bounds));
         }
     }
 }
 
-/// Whether a scan returns values.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Values {
-    /// Records have their values.
-    Read,
-    /// Records have empty values, and no value file is read.
-    Omit,
-}
-
-/// Records in the order of their keys: those in the database, and those that are only in memory.
-pub(super) struct Merged<'a> {
-    stored: Live<'a>,
-    files: &'a Files,
-    values: Values,
-    /// The next record from memory, if it was asked for.
-    next: Option<(Bytes, Record)>,
-    recent: Option<Peekable<btree_map::Range<'a, Bytes, Option<Record>>>>,
-}
-
-impl<'a> Merged<'a> {
-    /// Merges both, between the same bounds.
-    pub(super) fn new(
-        (stored, files, values): (Live<'a>, &'a Files, Values),
-        recent: Option<&'a BTreeMap<Bytes, Option<Record>>>,
-        bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
-    ) -> Self {
-        let recent = recent.filter(|_| !stored.is_past_end(bounds.0));
-        Self {
-            stored,
-            files,
-            values,
-            next: None,
-            recent: recent.map(|recent| recent.range::<[u8], _>(bounds).peekable()),
-        }
-    }
-
-    fn stored(&mut self) -> Result<Option<(Bytes, Record)>, ReadError> {
-        let Some(row) = self.stored.next() else { return Ok(None) };
-        let (key, stored) = row.into_inner()?;
-        let stored = Bytes::from_owner(stored);
-        Ok(Some(match self.values {
-            Values::Read => (Bytes::from_owner(key), self.files.record(stored)?),
-            Values::Omit => {
-                let (DataRow::Here(Record { id, .. }) | DataRow::InValueFile(id, _)) =
-                    format::decode_stored(stored)?;
-                // The key is copied, because it would keep its whole block in memory, with the small values.
-                (Bytes::copy_from_slice(&key), Record::new(id, Bytes::new()))
-            }
-        }))
-    }
-
-    fn merge(&mut self) -> Result<Option<(Bytes, Record)>, ReadError> {
-        loop {
-            if self.next.is_none() {
-                self.next = self.stored()?;
-            }
-            let Some(recent) = &mut self.recent else { return Ok(self.next.take()) };
-            let is_before =
-                |(key, _): &(&Bytes, _)| self.next.as_ref().is_none_or(|(next, _)| **key <= *next);
-            let Some((key, record)) = recent.next_if(is_before) else { return Ok(self.next.take()) };
-            self.next.take_if(|(next, _)| *next == *key);
-            if let Some(record) = record {
-                let record = match self.values {
-                    Values::Read => record.clone(),
-                    Values::Omit => Record::new(record.id, Bytes::new()),
-                };
-                return Ok(Some((key.clone(), record)));
-            }
-        }
+/// The next row in an order.
+pub(super) fn advance(rows: &mut Iter, order: Order) -> Option<Guard> {
+    match order {
+        Order::Ascending => rows.next(),
+        Order::Descending => rows.next_back(),
     }
 }
 
-impl Iterator for Merged<'_> {
-    type Item = Result<(Bytes, Record), ReadError>;
+/// Whether no key can be in the interval.
+pub(super) fn is_empty((from, to): &Interval) -> bool {
+    to.as_ref().is_some_and(|to| to <= from)
+}
 
-    fn next(&mut self) -> Option<Self::Item> {
-        self.merge().transpose()
-    }
+type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// The bounds of an interval that is not empty. fjall takes no bound that is longer than a key, and there is no
+/// key between such a bound and its longest possible prefix.
+fn bounds(interval: &Interval) -> Option<Bounds<'_>> {
+    let begin = match &*interval.0 {
+        [] => Bound::Unbounded,
+        from if from.len() > MAX_KEY_LENGTH => Bound::Excluded(&from[..MAX_KEY_LENGTH]),
+        from => Bound::Included(from),
+    };
+    let end = match interval.1.as_deref() {
+        None => Bound::Unbounded,
+        Some(to) if to.len() > MAX_KEY_LENGTH => Bound::Included(&to[..MAX_KEY_LENGTH]),
+        Some(to) => Bound::Excluded(to),
+    };
+    let is_between_keys = matches!((begin, end), (Bound::Excluded(from), Bound::Included(to)) if from == to);
+    (!is_empty(interval) && !is_between_keys).then_some((begin, end))
 }

@@ -9,10 +9,13 @@
 //!
 //! ```text
 //! <dir>/CURRENT      which database is the state; replaced atomically
-//! <dir>/state-<n>/   a fjall database with three keyspaces:
+//! <dir>/state-<n>/   a fjall database with these keyspaces:
 //!     data           user's key → record, or a pointer to its value
+//!     past           user's key, version that replaced it → the same, while history is on
+//!     changes        version, index of the effect → user's key, while history is on
+//!     attached       lease, user's key
 //!     places         pointer to a large value → user's key
-//!     meta           last applied entry, configuration, results of requests and their horizon
+//!     meta           last applied entry, configuration, settings, leases, results of requests
 //! <dir>/state-<n>/values/   files of large values
 //! <dir>/reserve*     space and inodes that are released on a full disk
 //! <dir>/state-<n>.damaged   exists if damage was found in the database, which must then be replaced
@@ -21,6 +24,7 @@
 //! A snapshot from another node is stored in a new database. A change of `CURRENT` makes it the state, so it
 //! is applied completely or not at all.
 
+mod batch;
 mod compaction;
 mod disk_space;
 mod error;
@@ -28,9 +32,12 @@ mod fjall_journal;
 mod foreign_files;
 mod format;
 mod garbage;
+mod leases;
+mod ledger;
 mod live;
 mod maintenance;
 mod options;
+mod prune;
 mod recent;
 mod reclaim;
 mod reopen;
@@ -57,9 +64,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Instant;
 
+use bytes::Bytes;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{EntryId, RequestId, Version};
+use quorumkv_protocol::range::{KeyValue, Projection};
+use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 
 pub use quorumkv_replica::Record;
@@ -68,13 +79,13 @@ pub use disk_space::{DiskStatus, Shortage};
 pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
-pub use live::Values;
 pub use options::Options;
+pub use prune::Pruner;
 pub use reclaim::Reclaimer;
 pub use restore::{Progress, Staging};
 pub use scrub::{Scrub, Scrubbed};
 pub use snapshot::SnapshotSource;
-pub use view::{Page, View};
+pub use view::{EventCursor, EventPage, HistoryError, Page, Values, View};
 
 use disk_space::DiskSpace;
 use state_dir::StateDir;
@@ -114,6 +125,8 @@ struct Shared {
     is_reopen_pending: AtomicBool,
     /// See [`State::needs_log_space`].
     needs_log_space: AtomicBool,
+    /// Whether the settings may differ from the default. Until then, reading them takes no lock.
+    has_settings: AtomicBool,
     /// The number of the next database.
     next_number: AtomicU64,
 }
@@ -139,6 +152,7 @@ impl State {
         let store = Store::open(state_dir.database(number), options, Mode::for_opening(&space))?;
         let store = store.with_worker_if_possible(options, &space)?;
         state_dir.remove_all_but(Some(number))?;
+        let has_settings = AtomicBool::new(store.settings() != ClusterSettings::default());
         Ok(Self {
             shared: Arc::new(Shared {
                 state_dir,
@@ -150,6 +164,7 @@ impl State {
                 reopened: Mutex::new(None),
                 is_reopen_pending: AtomicBool::new(false),
                 needs_log_space: AtomicBool::new(false),
+                has_settings,
                 next_number: AtomicU64::new(number + 1),
             }),
         })
@@ -180,8 +195,22 @@ impl State {
     /// If the entries do not follow [`applied`](Self::applied) without a gap, or if a key's length is not
     /// within 1..=[`MAX_KEY_LENGTH`]. Entries are validated before they reach the log.
     pub fn apply<E: Borrow<Entry>>(&self, entries: &[E]) -> Result<(), ApplyError> {
+        self.apply_and_notify(entries, || ())
+    }
+
+    /// Like [`apply`](Self::apply), and calls `notify` as soon as readers see the entries.
+    ///
+    /// # Errors
+    /// As for [`apply`](Self::apply).
+    pub fn apply_and_notify<E: Borrow<Entry>>(
+        &self,
+        entries: &[E],
+        notify: impl FnOnce(),
+    ) -> Result<(), ApplyError> {
         let _writer = self.shared.lock_writer();
-        if self.store().gather(entries) && self.shared.move_to_database()? {
+        let is_much = self.shared.gather(entries);
+        notify();
+        if is_much && self.shared.move_to_database()? {
             self.shared.clean()?;
         }
         Ok(())
@@ -194,7 +223,7 @@ impl State {
     /// As for [`apply`](Self::apply).
     pub fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
         let _writer = self.shared.lock_writer();
-        self.store().gather(entries)
+        self.shared.gather(entries)
     }
 
     /// Moves the applied entries from memory into the database, if there is space for them, and frees some of
@@ -220,7 +249,65 @@ impl State {
     /// # Errors
     /// See [`ReadError`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        self.store().get(key)
+        Ok(self.store().get(key, Values::Read)?.0)
+    }
+
+    /// One key, and the applied version at which it is so. Unless values are projected, its value is empty, and
+    /// no value file is read.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn item(
+        &self,
+        key: &Bytes,
+        projection: Projection,
+    ) -> Result<(Option<KeyValue>, Version), ReadError> {
+        let (record, applied) = self.store().get(key, projection.into())?;
+        let item = record.map(|Record { id, value, meta, .. }| {
+            let value = if projection == Projection::Values { value } else { Bytes::new() };
+            meta.item(key.clone(), value, id.version)
+        });
+        Ok((item, applied))
+    }
+
+    /// The settings after the last applied entry.
+    #[must_use]
+    pub fn settings(&self) -> ClusterSettings {
+        match self.shared.has_settings.load(Ordering::Acquire) {
+            true => self.store().settings(),
+            false => ClusterSettings::default(),
+        }
+    }
+
+    /// The lease, if it exists.
+    #[must_use]
+    pub fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.store().leases().get(id)
+    }
+
+    /// All leases, in the order of their ids.
+    #[must_use]
+    pub fn leases(&self) -> Vec<Lease> {
+        self.store().leases().iter().collect()
+    }
+
+    /// The number of leases.
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.store().leases().count()
+    }
+
+    /// The approximate size of the history, in bytes before compression.
+    #[must_use]
+    pub fn history_bytes(&self) -> u64 {
+        self.store().history_bytes()
+    }
+
+    /// The lowest compaction mark, from the present one on, with which the history would take at most about so
+    /// many bytes. The entries that are only in memory do not count.
+    #[must_use]
+    pub fn history_start_within(&self, bytes: u64) -> Version {
+        self.store().history_start_within(bytes)
     }
 
     /// The configuration after the last applied entry; [`Configuration::UNKNOWN`] if this state was never
@@ -245,15 +332,22 @@ impl State {
         self.store().lookup(request, since)
     }
 
-    /// The state after one entry. It does not change as long as it is held. It keeps replaced values on the
-    /// disk, so hold it briefly. This call waits for entries that are being applied.
+    /// The state after the last applied entry. It does not change as long as it is held. It keeps replaced
+    /// values on the disk and in memory, so hold it briefly. This call neither writes nor waits for the disk.
+    #[must_use]
+    pub fn reader(&self) -> View {
+        View::with_recent(self.store())
+    }
+
+    /// Like [`reader`](Self::reader), for snapshots and digests: the entries in memory are first moved into the
+    /// database, if there is space for them.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub fn view(&self) -> Result<View, ReadError> {
         match self.shared.move_to_database() {
             Ok(true) => View::open(self.store()),
-            Ok(false) => Ok(View::with_recent(self.store())),
+            Ok(false) => Ok(self.reader()),
             Err(error) => Err(ReadError::Move(error)),
         }
     }
@@ -293,6 +387,19 @@ impl Shared {
     fn store(&self) -> Arc<Store> {
         let store = self.store.read().unwrap_or_else(PoisonError::into_inner);
         store.clone().expect("the process ends if a database cannot be opened anew")
+    }
+
+    /// Applies entries in memory. The caller holds the writer's lock.
+    fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
+        if entries.iter().any(|entry| !entry.borrow().controls().is_empty()) {
+            self.has_settings.store(true, Ordering::Release);
+        }
+        self.store().gather(entries)
+    }
+
+    /// This database is about to become the state.
+    fn note_settings(&self, store: &Store) {
+        self.has_settings.fetch_or(store.settings() != ClusterSettings::default(), Ordering::Release);
     }
 
     /// The lock guards no data of its own, so poisoning can be ignored.

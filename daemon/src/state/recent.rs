@@ -3,60 +3,64 @@
 //! Entries are applied here, and go into the database together. Most values are soon replaced, above all
 //! results of requests, so they never reach the database. Nothing is lost by that: the log has all entries
 //! that the database lacks when the process exits.
+//!
+//! A reader copies nothing of the buffer. It keeps a [handle](BatchHandle) to each batch, and ignores the changes
+//! after its version. While there are readers, a batch keeps the replaced values that they can see.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use ahash::RandomState;
-use bytes::Bytes;
-use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::mutation::{Body, Entry};
-use quorumkv_protocol::{EntryId, RequestId, Version};
-use quorumkv_replica::footprint;
-use quorumkv_replica::requests::{Changes, Requests, Row};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::mutation::Entry;
+use quorumkv_protocol::{EntryId, Version};
+use quorumkv_replica::requests::{Requests, Row};
 
 use super::Record;
+use super::batch::Batch;
 use super::row_cache::RowCache;
-use super::store::is_key;
-
-/// The approximate memory of a key or a result, besides its own bytes.
-const OVERHEAD_BYTES: usize = 128;
 
 /// The entries since the last move into the database, and those that are being moved.
 #[derive(Debug)]
 pub(super) struct Recent {
     open: Batch,
+    /// The handle to the open batch, which its readers share.
+    handle: BatchHandle,
+    /// The version of the newest reader.
+    read_at: AtomicU64,
     /// The batch that is being moved. It stays visible here until the database has it.
     moving: Option<Arc<Batch>>,
     /// How many times the database has changed.
     moves: u64,
+    /// While history is on, this node has all changes from this version on. Some may be compacted.
+    complete_from: Version,
 }
 
-/// The combined effect of consecutive entries. Each key occurs once. fjall gives all items of a batch one
-/// sequence number, and could not tell which of two values for a key is later.
-#[derive(Clone, Debug)]
-pub(super) struct Batch {
-    /// The entry before the first one. The database has everything up to it.
-    before: EntryId,
-    /// The last of the entries.
-    pub(super) applied: EntryId,
-    bytes: usize,
-    taken: usize,
-    deleted: usize,
-    data: HashMap<Bytes, Option<Record>, RandomState>,
-    /// The results of these entries that are still needed. They are gathered only when the batch is moved.
-    pub(super) results: Vec<Row>,
-    /// Requests whose results are in the database and are no longer needed. Some of these requests may have
-    /// come again.
-    forgotten: Vec<RequestId>,
-    pub(super) horizon: Option<Version>,
-    pub(super) configuration: Option<Configuration>,
+/// Refers to a batch. It is empty while that is the open one, and keeps it alive afterwards.
+#[derive(Clone, Default, Debug)]
+pub(super) struct BatchHandle(Arc<OnceLock<Arc<Batch>>>);
+
+impl BatchHandle {
+    /// The batch, if it no longer changes.
+    pub(super) fn closed(&self) -> Option<&Batch> {
+        self.0.get().map(Arc::as_ref)
+    }
 }
+
+/// The database did not accept the last batch.
+#[derive(Debug)]
+pub(super) struct MoveFailed;
 
 impl Recent {
-    /// An empty batch that follows this entry.
-    pub(super) fn after(applied: EntryId) -> Self {
-        Self { open: Batch::after(applied), moving: None, moves: 0 }
+    /// An empty buffer that follows this entry.
+    pub(super) fn after(applied: EntryId, settings: ClusterSettings) -> Self {
+        Self {
+            open: Batch::after(applied, settings),
+            handle: BatchHandle::default(),
+            read_at: AtomicU64::new(0),
+            moving: None,
+            moves: 0,
+            complete_from: settings.compacted,
+        }
     }
 
     /// The last applied entry.
@@ -64,65 +68,85 @@ impl Recent {
         self.open.applied
     }
 
+    /// The settings after the last applied entry.
+    pub(super) const fn settings(&self) -> ClusterSettings {
+        self.open.settings
+    }
+
+    /// The batch that entries are applied to.
+    pub(super) const fn open(&self) -> &Batch {
+        &self.open
+    }
+
+    /// The batches, oldest first.
+    pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = &Batch> {
+        self.moving.as_deref().into_iter().chain([&self.open])
+    }
+
+    /// The batch that follows what the database certainly has.
+    pub(super) fn oldest(&self) -> &Batch {
+        self.moving.as_deref().unwrap_or(&self.open)
+    }
+
     /// Applies an entry, and updates the table of requests.
     ///
     /// # Panics
     /// The entry does not follow the last applied one.
     pub(super) fn add(&mut self, entry: &Entry, requests: &mut Requests) {
-        self.open.add(entry, requests);
+        let has_readers = Arc::strong_count(&self.handle.0) > 1;
+        let pinned = if has_readers { Version::new(*self.read_at.get_mut()) } else { Version::ZERO };
+        let had_history = self.settings().history.is_some();
+        self.open.add(entry, requests, pinned);
+        if !had_history && self.settings().history.is_some() {
+            self.complete_from = entry.id.version;
+        }
     }
 
     /// The record of the key, if the database does not have the latest one.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Record>> {
-        let moving = self.moving.as_ref().and_then(|batch| batch.data.get(key));
-        self.open.data.get(key).or(moving).cloned()
+        let change = self.batches().rev().find_map(|batch| batch.change_at(key, batch.applied.version));
+        change.map(|change| change.record.clone())
     }
 
-    /// The approximate memory in bytes of the entries that are not being moved.
-    pub(super) const fn bytes(&self) -> usize {
-        self.open.bytes
+    /// The batches after the entry `stored`, oldest first, for a reader at the applied version.
+    pub(super) fn share(&self, stored: EntryId) -> Vec<BatchHandle> {
+        self.read_at.store(self.applied().version.get(), Ordering::Relaxed);
+        let moving = self.moving.clone().filter(|batch| batch.applied != stored);
+        let open = (!self.open.is_empty()).then(|| self.handle.clone());
+        moving.map(|batch| BatchHandle(Arc::new(batch.into()))).into_iter().chain(open).collect()
     }
 
-    /// The size that the entries since the last move have in a replica's log, including those whose values
-    /// were replaced since.
-    pub(super) const fn taken(&self) -> usize {
-        self.open.taken
+    /// The first version from which on this node has all changes, if history is on.
+    pub(super) fn complete_from(&self) -> Option<Version> {
+        self.settings().history.map(|_| self.complete_from)
     }
 
-    /// How many keys were deleted since the last move.
-    pub(super) const fn deleted(&self) -> usize {
-        self.open.deleted
-    }
-
-    /// The last entry that the database certainly has.
-    pub(super) fn stored(&self) -> EntryId {
-        self.moving.as_ref().map_or(self.open.before, |batch| batch.before)
+    /// The changes before this version are about to be removed.
+    pub(super) fn prune(&mut self, before: Version) {
+        self.complete_from = self.complete_from.max(before);
     }
 
     /// The approximate bytes that the database lacks; `None` if it has all entries.
     pub(super) fn buffered_bytes(&self) -> Option<usize> {
-        let moving = self.moving.as_ref().map(|batch| batch.bytes);
-        let is_behind = moving.is_some() || self.open.applied != self.open.before;
-        is_behind.then(|| self.open.bytes + moving.unwrap_or(0))
+        (!self.oldest().is_empty()).then(|| self.batches().map(|batch| batch.bytes).sum())
     }
 
-    /// The database has everything up to this version, or is being given it.
-    pub(super) const fn before(&self) -> Version {
-        self.open.before.version
-    }
-
-    /// Returns the batch to move now, or nothing if nothing was applied. `results` are those after
-    /// [`before`](Self::before). `Err` if the last move has failed.
-    pub(super) fn begin_move(&mut self, results: Vec<Row>) -> Result<Option<Arc<Batch>>, MoveFailed> {
+    /// Returns the batch to move now, or nothing if nothing was applied. `results` are those of the open batch.
+    /// The next one keeps its keys sorted if it `is_ordered`. `Err` if the last move has failed.
+    pub(super) fn begin_move(
+        &mut self,
+        results: Vec<Row>,
+        is_ordered: bool,
+    ) -> Result<Option<Arc<Batch>>, MoveFailed> {
         if self.moving.is_some() {
             return Err(MoveFailed);
         }
-        if self.open.applied != self.open.before {
-            let mut next = Batch::after(self.open.applied);
-            // Keys that were written recently are likely to be written again.
-            next.data.reserve(self.open.data.len());
-            let batch = std::mem::replace(&mut self.open, next);
-            self.moving = Some(Arc::new(Batch { results, ..batch }));
+        if !self.open.is_empty() {
+            let next = self.open.successor(is_ordered);
+            self.open.results = results;
+            let batch = Arc::new(std::mem::replace(&mut self.open, next));
+            std::mem::take(&mut self.handle).0.get_or_init(|| Arc::clone(&batch));
+            self.moving = Some(batch);
         }
         Ok(self.moving.clone())
     }
@@ -147,117 +171,9 @@ impl Recent {
         (self.open.before == applied).then_some(self)
     }
 
-    /// Everything that the database does not have: keys and their records.
-    pub(super) fn all(&self) -> BTreeMap<Bytes, Option<Record>> {
-        let batches = self.moving.as_deref().into_iter().chain([&self.open]);
-        batches
-            .flat_map(|batch| batch.data.iter().map(|(key, record)| (key.clone(), record.clone())))
-            .collect()
-    }
-
     /// How many times the database has changed. A row that was read from it is up to date as long as this
     /// number stays the same, unless the key is in memory.
     pub(super) const fn moves(&self) -> u64 {
         self.moves
     }
-}
-
-/// The database did not accept the last batch.
-#[derive(Debug)]
-pub(super) struct MoveFailed;
-
-impl Batch {
-    fn after(applied: EntryId) -> Self {
-        Self {
-            before: applied,
-            applied,
-            bytes: 0,
-            taken: 0,
-            deleted: 0,
-            data: HashMap::default(),
-            results: Vec::new(),
-            forgotten: Vec::new(),
-            horizon: None,
-            configuration: None,
-        }
-    }
-
-    /// Merges two consecutive batches.
-    fn followed_by(mut self, next: Self) -> Self {
-        for (key, record) in next.data {
-            self.set(&key, record);
-        }
-        self.forgotten.extend(next.forgotten);
-        Self {
-            applied: next.applied,
-            taken: self.taken + next.taken,
-            horizon: next.horizon.or(self.horizon),
-            configuration: next.configuration.or(self.configuration),
-            ..self
-        }
-    }
-
-    /// The changed keys and their records; `None` for a deleted key.
-    pub(super) fn data(&self) -> impl ExactSizeIterator<Item = (&Bytes, Option<&Record>)> {
-        self.data.iter().map(|(key, record)| (key, record.as_ref()))
-    }
-
-    /// Whether the entries delete keys; `None` if they change no key.
-    pub(super) fn deletes(&self) -> Option<bool> {
-        (!self.data.is_empty()).then_some(self.deleted > 0)
-    }
-
-    /// Requests whose results have to be removed from the database.
-    pub(super) fn forgotten(&self) -> impl Iterator<Item = RequestId> {
-        let back: HashSet<RequestId, RandomState> = match self.forgotten.is_empty() {
-            true => HashSet::default(),
-            false => self.results.iter().map(|row| row.request).collect(),
-        };
-        self.forgotten.iter().copied().filter(move |request| !back.contains(request))
-    }
-
-    fn add(&mut self, entry: &Entry, requests: &mut Requests) {
-        let (before, id) = (self.applied, entry.id);
-        assert!(id.version == before.version.next(), "{id} does not follow {before}");
-        assert!(id.epoch >= before.epoch, "{id} is of an older epoch than {before}");
-        self.applied = id;
-        self.taken += footprint(entry);
-        if let Body::Write(write) = &*entry.body {
-            for effect in &write.effects {
-                let key = effect.key();
-                assert!(is_key(key), "a key of {} bytes was let into the log", key.len());
-                self.set(key, effect.value().map(|value| Record::new(id, owned(value))));
-            }
-        }
-        if let Some(configuration) = entry.configuration() {
-            self.configuration = Some(configuration.clone());
-        }
-        let Changes { removed, horizon, .. } = requests.apply(entry);
-        for (request, version) in removed {
-            if version <= self.before.version {
-                self.bytes += size_of::<RequestId>();
-                self.forgotten.push(request);
-            }
-        }
-        self.horizon = horizon.or(self.horizon);
-    }
-
-    fn set(&mut self, key: &[u8], record: Option<Record>) {
-        let length = |record: Option<&Record>| record.map_or(0, |record| record.value.len());
-        self.bytes += length(record.as_ref());
-        self.deleted += usize::from(record.is_none());
-        if let Some(before) = self.data.get_mut(key) {
-            self.bytes -= length(before.as_ref());
-            *before = record;
-        } else {
-            self.bytes += OVERHEAD_BYTES + key.len();
-            self.data.insert(owned(key), record);
-        }
-    }
-}
-
-/// Copies bytes to memory of their own. Entries count as freed when they leave the log's memory, and a value
-/// may be part of a larger buffer. Memory is also freed sooner by the thread that allocated it.
-fn owned(bytes: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(bytes)
 }

@@ -67,8 +67,8 @@ pub struct Reclaimer {
     /// Since when a pass is needed.
     pending_since: Option<Instant>,
     retry_at: Option<Instant>,
-    /// The compactions in progress in `data` and `places`.
-    sweeps: [Option<Sweep>; 2],
+    /// The compactions in progress in the [keyspaces](Store::reclaimed_keyspaces).
+    sweeps: [Option<Sweep>; 5],
     /// The largest size of the state since the disk became full; `None` while it is not full.
     peak_bytes: Option<u64>,
 }
@@ -106,7 +106,7 @@ impl Reclaimer {
             flushed_at: None,
             pending_since: None,
             retry_at: None,
-            sweeps: [None; 2],
+            sweeps: Default::default(),
             peak_bytes: None,
         }
     }
@@ -175,7 +175,7 @@ impl Reclaimer {
     fn follow(&mut self, store: &Arc<Store>) {
         let store_now = Arc::downgrade(store);
         if !self.store.ptr_eq(&store_now) {
-            (self.store, self.seen, self.sweeps) = (store_now, position(store), [None; 2]);
+            (self.store, self.seen, self.sweeps) = (store_now, position(store), Default::default());
             (self.changed_at, self.pending_since) = (Instant::now(), Some(Instant::now()));
         }
     }
@@ -247,7 +247,7 @@ impl Reclaimer {
             store.database().active_compactions() > 0 || (!is_manual && store.most_sealed_memtables() > 0);
         let mut pass = if is_read || is_compacting { Pass::Blocked } else { Pass::Done };
         let has_backlog = is_manual && !store.can_run_worker(&shared.space);
-        for (number, keyspace) in [store.data(), store.places()].into_iter().enumerate() {
+        for (number, keyspace) in store.reclaimed_keyspaces().into_iter().enumerate() {
             let sweep = self.sweeps[number].take();
             let is_crowded = is_manual && keyspace.tree.l0_run_count() >= MAX_LEVEL_0_RUNS;
             if has_backlog || is_crowded || self.has_garbage(keyspace, sweep.is_some()) {
@@ -333,7 +333,7 @@ fn flush_unless_crowded(store: &Store, keyspace: &Keyspace, shared: &Shared) -> 
 
 /// Whether replaced tables or memtables are kept for readers.
 fn has_old_versions(store: &Store) -> bool {
-    [store.data(), store.places()].into_iter().any(|keyspace| keyspace.tree.version_free_list_len() > 0)
+    store.reclaimed_keyspaces().into_iter().any(|keyspace| keyspace.tree.version_free_list_len() > 0)
 }
 
 /// The number of commits, and the id of the memtable for keys.

@@ -135,6 +135,7 @@ impl Staging {
         store.directory().remove_on_drop(false);
         shared.state_dir.switch_current().map_err(InstallError::Switch)?;
         after(Step::Switched);
+        shared.note_settings(&store);
         let mut current = shared.store.write().unwrap_or_else(PoisonError::into_inner);
         let old = current.replace(store);
         drop(current);

@@ -1,13 +1,16 @@
 //! Splits the state into chunks, from which another node is restored.
 //!
-//! A chunk is a sequence of rows, those of the keyspace `data` first:
+//! A chunk is a sequence of rows, keyspace by keyspace:
 //!
 //! | bytes | meaning |
 //! |---|---|
-//! | 1 | keyspace: 0 `data`, 1 `meta` |
+//! | 1 | keyspace: 0 `data`, 1 `meta`, 2 `past`, 3 `changes` |
 //! | 2 | length of the key |
 //! | 4 | length of the value |
 //! | | key, value, as [stored](super::format) |
+//!
+//! Rows have their values, never pointers. The dead rows of the history are left out, since each node removes
+//! them at its own pace. The other keyspaces are derived from these.
 //!
 //! The last applied entry is not among the rows: it is the snapshot's identity. A cursor is the keyspace and
 //! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins.
@@ -16,17 +19,19 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use fjall::{Readable, Slice};
-use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::{EntryId, Version};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::error::{ChunkError, ReadError};
-use super::format::{self, Malformed, MetaRow};
+use super::format::{self, ChangeId, ChangeRow, DataRow, Malformed, MetaRow};
 use super::store::is_key;
-use super::{Record, State, View};
+use super::{Record, State, Values, View};
 
 const DATA: u8 = 0;
 const META: u8 = 1;
+const PAST: u8 = 2;
+const CHANGES: u8 = 3;
 
 /// Bytes before the key of a row.
 const ROW_HEADER: usize = 1 + 2 + 4;
@@ -48,7 +53,7 @@ impl SnapshotSource {
 
     /// The last entry that the snapshot covers.
     #[must_use]
-    pub const fn identity(&self) -> EntryId {
+    pub fn identity(&self) -> EntryId {
         self.view.applied()
     }
 
@@ -111,15 +116,45 @@ impl View {
             return Err(ReadError::NoSpace.into());
         }
         let mut walk = Walk { length: 0, last: Bytes::copy_from_slice(cursor), max_bytes, add };
-        let is_complete = match cursor.split_first() {
-            None => walk.fill(self, DATA, &[])? && walk.fill(self, META, format::APPLIED)?,
-            Some((&DATA, key)) if is_key(key) => {
-                walk.fill(self, DATA, key)? && walk.fill(self, META, format::APPLIED)?
-            }
-            Some((&META, key)) if is_key(key) => walk.fill(self, META, key)?,
+        let (first, after) = match cursor.split_first() {
+            None => (DATA, cursor),
+            Some((&keyspace, key)) if is_key_of(keyspace, key) => (keyspace, key),
             Some(_) => return Err(ChunkError::Cursor),
         };
-        Ok((!is_complete).then_some(walk.last))
+        let last = if self.history_start().is_some() { CHANGES } else { META };
+        for keyspace in first..=last {
+            if !walk.fill(self, keyspace, if keyspace == first { after } else { &[] })? {
+                return Ok(Some(walk.last));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The rows of a keyspace after a key that are part of a snapshot, and perhaps dead ones of `past`.
+    fn replicated_rows(&self, keyspace: u8, after: &[u8]) -> fjall::Iter {
+        let store = self.store();
+        let (handle, first) = match keyspace {
+            DATA => (store.data(), Bound::Unbounded),
+            META => (store.meta(), Bound::Excluded(Slice::new(format::APPLIED))),
+            PAST => (store.past(), Bound::Unbounded),
+            _ => (store.changes(), Bound::Included(ChangeId::first_of(self.settings().compacted).encode())),
+        };
+        let begin = match &first {
+            Bound::Included(key) | Bound::Excluded(key) if *after < **key => first,
+            _ if after.is_empty() => first,
+            _ => Bound::Excluded(Slice::new(after)),
+        };
+        self.snapshot().range(handle, (begin, Bound::Unbounded))
+    }
+}
+
+/// Whether a keyspace can have this key.
+fn is_key_of(keyspace: u8, key: &[u8]) -> bool {
+    match keyspace {
+        DATA | META => is_key(key),
+        PAST => format::decode_past_key(key).is_ok(),
+        CHANGES => ChangeId::decode(key).is_ok(),
+        _ => false,
     }
 }
 
@@ -134,20 +169,19 @@ struct Walk<F> {
 
 impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
     /// Adds the rows of a keyspace after `key` to the chunk. Returns whether these were all of them.
-    fn fill(&mut self, view: &View, keyspace: u8, key: &[u8]) -> Result<bool, ChunkError> {
-        let store = view.store();
-        let handle = if keyspace == DATA { store.data() } else { store.meta() };
-        let begin = if key.is_empty() { Bound::Unbounded } else { Bound::Excluded(key) };
+    fn fill(&mut self, view: &View, keyspace: u8, key: &[u8]) -> Result<bool, ReadError> {
         let mut last = None;
-        for row in view.snapshot().range::<&[u8], _>(handle, (begin, Bound::Unbounded)) {
+        for row in view.replicated_rows(keyspace, key) {
             let (key, stored) = row.into_inner()?;
+            if keyspace == PAST && format::decode_past_key(&key)?.1 < view.settings().compacted {
+                continue;
+            }
             // A large value is read only if the chunk has space for it.
             let large_value = match keyspace {
-                DATA => format::decode_pointer(&stored).map_err(ReadError::from)?,
+                DATA | PAST if format::has_pointer(&stored) => Some(DataRow::read(stored.clone())?),
                 _ => None,
             };
-            let value_length =
-                large_value.map_or(stored.len(), |(_, pointer)| format::record_length(&pointer));
+            let value_length = large_value.as_ref().map_or(stored.len(), DataRow::inline_length);
             let length = ROW_HEADER + key.len() + value_length;
             if self.length > 0 && self.length + length > self.max_bytes {
                 self.last =
@@ -155,8 +189,8 @@ impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
                 return Ok(false);
             }
             let value = match large_value {
-                Some((id, pointer)) => {
-                    format::record_value(id, &view.files().read(&pointer).map_err(fjall::Error::Io)?)
+                Some(DataRow { id, meta, value }) => {
+                    format::record_value(id, meta, &view.files().value(value, Values::Read)?)
                 }
                 None => stored,
             };
@@ -193,6 +227,13 @@ pub(super) struct StoredRow {
 pub(super) enum Table {
     Data(Record),
     Meta(MetaRow),
+    /// With the user's key.
+    Past {
+        key: Bytes,
+        replaced: Version,
+        row: DataRow,
+    },
+    Change(ChangeId, ChangeRow),
 }
 
 /// Decodes a chunk of the snapshot `identity`. The rows share its memory.
@@ -201,29 +242,49 @@ pub(super) fn decode(mut chunk: Bytes, identity: EntryId) -> Result<Vec<StoredRo
     while !chunk.is_empty() {
         let row = decode_row(&mut chunk).ok_or(Malformed("a row of a snapshot"))?;
         let (keyspace, key, value) = row;
-        let (table, version) = match keyspace {
-            DATA if is_key(&key) => {
-                let record = format::decode_record(value.clone())?;
-                let version = record.id.version;
-                (Table::Data(record), version)
-            }
-            META => {
-                let row = MetaRow::decode(&key, &value)?;
-                let version = match &row {
-                    MetaRow::Configuration(configuration) => configuration.id.version,
-                    MetaRow::Horizon(horizon) => *horizon,
-                    MetaRow::Result(row) => row.version,
-                };
-                (Table::Meta(row), version)
-            }
-            _ => return Err(Malformed("a row of a snapshot")),
-        };
+        let (table, version) = decode_table(keyspace, &key, value.clone())?;
         if version > identity.version {
             return Err(Malformed("a row from after the snapshot"));
         }
         rows.push(StoredRow { table, key, value });
     }
     Ok(rows)
+}
+
+/// The meaning of a row, and the version of the entry that wrote it, or zero if it does not tell.
+fn decode_table(keyspace: u8, key: &[u8], value: Bytes) -> Result<(Table, Version), Malformed> {
+    Ok(match keyspace {
+        DATA if is_key(key) => {
+            let record = format::decode_record(value)?;
+            if record.meta.lease.is_some() && !format::is_tracked(key) {
+                return Err(Malformed("a key of a lease"));
+            }
+            let version = record.id.version;
+            (Table::Data(record), version)
+        }
+        META => {
+            let row = MetaRow::decode(key, &value)?;
+            let version = match &row {
+                MetaRow::Configuration(configuration) => configuration.id.version,
+                MetaRow::Horizon(horizon) => *horizon,
+                MetaRow::Result(row) => row.version,
+                MetaRow::Lease(_) | MetaRow::Settings(_) => Version::ZERO,
+            };
+            (Table::Meta(row), version)
+        }
+        PAST => {
+            let ((key, replaced), row) = (format::decode_past_key(key)?, DataRow::decode(value)?);
+            if row.pointer().is_some() || row.id.version >= replaced {
+                return Err(Malformed("a row of the history"));
+            }
+            (Table::Past { key, replaced, row }, replaced)
+        }
+        CHANGES => {
+            let id = ChangeId::decode(key)?;
+            (Table::Change(id, ChangeRow::decode(&value)?), id.version)
+        }
+        _ => return Err(Malformed("a row of a snapshot")),
+    })
 }
 
 fn decode_row(chunk: &mut Bytes) -> Option<(u8, Bytes, Bytes)> {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use quorumkv_server::data_dir::is_system_entry;
 
 use super::error::OpenStateError;
-use super::format::{VERSION, VERSION_BEFORE};
+use super::format::{OLDEST_VERSION, VERSION};
 
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
@@ -200,7 +200,7 @@ pub(super) fn parse_current(text: &str) -> Result<(u32, u64), InvalidCurrent> {
     let mut lines = text.lines();
     let format = lines.next().and_then(|line| line.strip_prefix(FORMAT_LINE)?.parse().ok());
     let format = match format {
-        Some(known @ (VERSION | VERSION_BEFORE)) => known,
+        Some(known @ OLDEST_VERSION..=VERSION) => known,
         Some(found) => return Err(InvalidCurrent::Format(found)),
         None => return Err(InvalidCurrent::Damaged("its first line does not name a format")),
     };

@@ -47,6 +47,15 @@ impl TombstoneRanges {
             .map(|(start, empty_range)| (start, &empty_range.end))
     }
 
+    /// The last gap that begins before `end`, or the last of all.
+    pub(super) fn previous(&self, end: Option<&[u8]>) -> Option<(&Bytes, &Bytes)> {
+        let before = (Bound::Unbounded, end.map_or(Bound::Unbounded, Bound::Excluded));
+        self.by_start
+            .range::<[u8], _>(before)
+            .next_back()
+            .map(|(start, empty_range)| (start, &empty_range.end))
+    }
+
     /// The end of the last gap that begins at `key` or before it.
     pub(super) fn last_end(&self, key: &[u8]) -> Option<&Bytes> {
         self.before(key).map(|(_, empty_range)| &empty_range.end)

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fjall::Snapshot;
+use quorumkv_protocol::range::Order;
 
+use super::batch::Batch;
 use super::error::ReadError;
 use super::live::Live;
-use super::recent::Batch;
 use super::store::Store;
 use super::tombstone_ranges::{MAX_BOUND_LENGTH, MIN_TOMBSTONES, TombstoneRanges, after};
 
@@ -218,9 +219,9 @@ impl SearchRun<'_> {
     }
 
     /// The first key from `begin` on and before `end`.
-    fn first_key(&self, begin: &[u8], end: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        let bounds = (Bound::Included(begin), Bound::Excluded(end));
-        let row = Live::new((&self.snapshot, self.store.data(), &self.tombstone_ranges), bounds).next();
+    fn first_key(&self, begin: &Bytes, end: &Bytes) -> Result<Option<Bytes>, ReadError> {
+        let database = (&self.snapshot, self.store.data(), &self.tombstone_ranges);
+        let row = Live::new(database, (begin.clone(), Some(end.clone())), Order::Ascending).next();
         Ok(row.map(|row| row.key().map(|key| Bytes::copy_from_slice(&key))).transpose()?)
     }
 }

@@ -8,13 +8,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use bytes::Bytes;
-use fjall::{OwnedWriteBatch, PersistMode, Readable, Slice};
+use fjall::{Keyspace, PersistMode, Readable, Slice, Snapshot};
 
 use super::disk_space::DiskSpace;
 use super::error::ReadError;
-use super::format::{self, DataRow, ValuePointer};
-use super::store::Store;
+use super::format::{self, DataRow, Place, ValuePointer};
+use super::store::{Checkpoint, Store};
 use super::values::Files;
 
 /// The tolerated garbage: a fraction of the live bytes, plus a constant. More is tolerated under load,
@@ -116,6 +115,16 @@ impl Usage {
     }
 }
 
+/// A value with the row that refers to it.
+struct LiveValue<'a> {
+    keyspace: &'a Keyspace,
+    /// The key of the row in its keyspace.
+    key: Slice,
+    row: DataRow,
+    place: Place,
+    pointer: ValuePointer,
+}
+
 /// How far a file was evacuated.
 enum Evacuation {
     /// It is removed.
@@ -139,12 +148,12 @@ impl Store {
     /// The files to which rows refer.
     pub(super) fn files_in_use(&self) -> fjall::Result<Vec<u64>> {
         let (snapshot, mut found) = (self.database().snapshot(), Vec::new());
-        let mut begin = format::place_key(0, 0);
+        let mut begin = Place::first_at(0, 0);
         while let Some(row) = snapshot.range(self.places(), begin..).next() {
-            let (file, _) = format::decode_place_key(&row.key()?).unwrap_or_default();
+            let Place { file, .. } = Place::decode(&row.key()?).unwrap_or_default();
             found.push(file);
             let Some(next) = file.checked_add(1) else { break };
-            begin = format::place_key(next, 0);
+            begin = Place::first_at(next, 0);
         }
         Ok(found)
     }
@@ -154,7 +163,7 @@ impl Store {
         if self.values().files().lengths().len() == 0 {
             return Ok(false);
         }
-        // The rows of the values change only here and where entries are moved into the database.
+        // The rows of the values change only under this lock.
         let _one_at_a_time = self.moving();
         let mut usage = self.value_gc().usage.lock().unwrap_or_else(PoisonError::into_inner);
         let written = self.values().take_written();
@@ -209,60 +218,65 @@ impl Store {
     /// Estimates the live fraction of a file from the values at a few offsets.
     fn sample(&self, file: u64, length: u64) -> fjall::Result<f64> {
         let snapshot = self.database().snapshot();
-        let first = format::place_key(file, 0);
         let mut in_use = 0_u32;
         for _ in 0..SAMPLED_VALUES {
             let offset = rand::random_range(0..length.max(1));
-            let row = snapshot.range(self.places(), first..=format::place_key(file, offset)).next_back();
+            let upto = Place::first_at(file, 0)..Place::first_at(file, offset + 1);
+            let row = snapshot.range(self.places(), upto).next_back();
             let Some(row) = row else { continue };
             let (pointer, key) = row.into_inner()?;
             // The leftovers of a failed batch belong to no value.
-            let value = self.live_pointer(&pointer, &key)?;
-            in_use += u32::from(value.is_some_and(|(_, at)| offset < at.offset + u64::from(at.length)));
+            let value = self.live_value(&snapshot, &pointer, &key)?.map(|value| value.pointer);
+            in_use += u32::from(value.is_some_and(|at| offset < at.offset + u64::from(at.length)));
         }
         Ok(f64::from(in_use) / SAMPLED_VALUES as f64)
     }
 
-    /// The record's id and pointer, if the value at this position is still live.
-    fn live_pointer(
+    /// The value that a row of `places` describes, if a row of `data` or `past` still refers to it.
+    fn live_value(
         &self,
-        pointer: &[u8],
-        key: &[u8],
-    ) -> fjall::Result<Option<(quorumkv_protocol::EntryId, ValuePointer)>> {
-        let Some(stored) = self.data().get(key)? else { return Ok(None) };
-        Ok(match format::decode_stored(Bytes::from_owner(stored)) {
-            Ok(DataRow::InValueFile(id, at)) if format::place_key(at.file, at.offset) == pointer => {
-                Some((id, at))
-            }
-            _ => None,
-        })
+        snapshot: &Snapshot,
+        place: &[u8],
+        key: &Slice,
+    ) -> fjall::Result<Option<LiveValue<'_>>> {
+        let Some(place) = Place::decode(place) else { return Ok(None) };
+        let (keyspace, key) = match place.replaced {
+            Some(replaced) => (self.past(), format::past_key(key, replaced)),
+            None => (self.data(), key.clone()),
+        };
+        let Some(Ok(row)) = snapshot.get(keyspace, &key)?.map(DataRow::read) else { return Ok(None) };
+        let pointer = row.pointer().filter(|pointer| pointer.place(place.replaced) == place);
+        Ok(pointer.map(|pointer| LiveValue { keyspace, key, row, place, pointer }))
     }
 
     /// Copies up to so many bytes of live values out of a file, from this offset. Returns the progress and
     /// the copied bytes. Removes the file if nothing is left in it.
     fn empty(&self, file: u64, offset: u64, max_bytes: u64) -> fjall::Result<(Evacuation, u64)> {
         let (snapshot, files) = (self.database().snapshot(), self.values().files());
-        let mut batch =
-            OwnedWriteBatch::with_capacity(self.database().clone(), 64).durability(Some(PersistMode::Buffer));
+        let mut batch = self.new_batch(64);
         let (mut copied, mut next) = (0, Evacuation::Intact);
-        let range = format::place_key(file, offset)..format::place_key(file + 1, 0);
+        let range = Place::first_at(file, offset)..Place::first_at(file + 1, 0);
         for (number, row) in snapshot.range(self.places(), range).enumerate() {
             let (pointer, key) = row.into_inner()?;
-            let in_use = self.live_pointer(&pointer, &key)?;
-            let length = in_use.as_ref().map_or(0, |(_, pointer)| u64::from(pointer.length));
+            let in_use = self.live_value(&snapshot, &pointer, &key)?;
+            let length = in_use.as_ref().map_or(0, |value| u64::from(value.pointer.length));
             // A nonzero budget always copies one value, which may be larger than the budget.
             let is_too_much = length > 0 && (max_bytes == 0 || copied > 0 && copied + length > max_bytes);
             if number == MAX_VALUES || is_too_much {
-                let (_, offset) = format::decode_place_key(&pointer).unwrap_or((file, offset));
+                let offset = Place::decode(&pointer).map_or(offset, |place| place.offset);
                 next =
                     if is_too_much { Evacuation::UpToValue(offset) } else { Evacuation::UpToLimit(offset) };
                 break;
             }
             copied += length;
-            if let Some((id, at)) = in_use {
-                let at = self.values().copy(&files, &at)?;
-                batch.insert(self.data(), key.clone(), format::pointer_value(id, &at));
-                batch.insert(self.places(), format::place_key(at.file, at.offset), key);
+            if let Some(value) = in_use {
+                let at = self.values().copy(&files, &value.pointer)?;
+                batch.insert(
+                    value.keyspace,
+                    value.key,
+                    format::pointer_value(value.row.id, value.row.meta, &at),
+                );
+                batch.insert(self.places(), at.place(value.place.replaced).encode(), key);
             }
             batch.remove(self.places(), pointer);
         }
@@ -284,22 +298,17 @@ impl Store {
     /// Reads large values back, from this row of `places` on, up to so many bytes. An error may say that one
     /// is damaged.
     pub(super) fn check_values(&self, from: &[u8], max_bytes: u64) -> Result<CheckProgress, ReadError> {
-        let (snapshot, _, files) = self.snapshot();
+        let Checkpoint { snapshot, files, .. } = self.checkpoint();
         let mut read = 0;
         for row in snapshot.range(self.places(), from..) {
             let (pointer, key) = row.into_inner()?;
             if read >= max_bytes {
                 return Ok(CheckProgress::UpTo(pointer));
             }
-            let Some(stored) = snapshot.get(self.data(), &key)? else { continue };
-            let Ok(DataRow::InValueFile(_, at)) = format::decode_stored(Bytes::from_owner(stored)) else {
-                continue;
-            };
-            if format::place_key(at.file, at.offset) != *pointer {
-                continue;
+            if let Some(LiveValue { pointer, .. }) = self.live_value(&snapshot, &pointer, &key)? {
+                read += u64::from(pointer.length);
+                files.read(&pointer).map_err(fjall::Error::Io)?;
             }
-            read += u64::from(at.length);
-            files.read(&at).map_err(fjall::Error::Io)?;
         }
         Ok(CheckProgress::All)
     }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use super::Record;
 use super::error::{ReadError, is_medium_error};
-use super::format::{self, DataRow, ValuePointer};
+use super::format::{DataRow, StoredValue, ValuePointer};
 
 /// The directory of the files, in that of the database.
 const DIRECTORY: &str = "values";
@@ -262,13 +262,18 @@ impl Files {
         self.lengths().map(|(_, length)| length).sum()
     }
 
-    /// The record that a row of the keyspace `data` stands for.
-    pub(super) fn record(&self, stored: Bytes) -> Result<Record, ReadError> {
-        match format::decode_stored(stored)? {
-            DataRow::Here(record) => Ok(record),
-            DataRow::InValueFile(id, pointer) => {
-                let value = self.read(&pointer).map_err(fjall::Error::Io)?;
-                Ok(Record::new(id, value))
+    /// The record that a row stands for.
+    pub(super) fn record(&self, row: DataRow, values: super::Values) -> Result<Record, ReadError> {
+        Ok(Record::new(row.id, self.value(row.value, values)?).with_meta(row.meta))
+    }
+
+    /// The value of a row; nothing if it is omitted.
+    pub(super) fn value(&self, value: StoredValue, values: super::Values) -> Result<Bytes, ReadError> {
+        match (value, values) {
+            (_, super::Values::Omit) => Ok(Bytes::new()),
+            (StoredValue::Inline(value), super::Values::Read) => Ok(value),
+            (StoredValue::InFile(pointer), super::Values::Read) => {
+                Ok(self.read(&pointer).map_err(fjall::Error::Io)?)
             }
         }
     }

@@ -19,7 +19,7 @@ use fjall::{AbstractTree, Keyspace, PersistMode, SeqNo};
 use super::compaction::{MANIFEST_BYTES, pending_bytes};
 use super::disk_space::DiskSpace;
 use super::error::OpenStateError;
-use super::store::{DATA_MEMTABLE_BYTES, META_MEMTABLE_BYTES, Store};
+use super::store::{Store, memtable_bytes};
 use super::{Options, format};
 
 /// With this many sealed memtables, fjall delays commits.
@@ -125,11 +125,9 @@ impl Store {
 
     /// The keyspaces whose memtables have reached their size.
     pub(super) fn full_keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
-        let limits = [DATA_MEMTABLE_BYTES, META_MEMTABLE_BYTES, META_MEMTABLE_BYTES];
-        let keyspaces = self.keyspaces().into_iter().zip(limits);
-        keyspaces.filter_map(|(keyspace, limit)| {
-            (keyspace.tree.active_memtable().size() > limit).then_some(keyspace)
-        })
+        self.keyspaces()
+            .into_iter()
+            .filter(|keyspace| keyspace.tree.active_memtable().size() > memtable_bytes(keyspace.name()))
     }
 
     /// Hands full memtables to the worker. fjall would leave this to the worker itself. While that merges

@@ -55,11 +55,22 @@ pub(crate) enum Job {
     Persist,
 }
 
+/// Follows the state. It is called in the order of the log, by the owner or by the applier's thread, and must not
+/// block.
+pub(crate) trait ApplyObserver: std::fmt::Debug + Send + Sync {
+    /// The state has these entries, which follow those of the last call.
+    fn applied(&self, entries: &[Arc<Entry>]);
+
+    /// A snapshot has replaced the state.
+    fn installed(&self, snapshot: EntryId);
+}
+
 /// Applies entries in order, either directly or in its thread. The queue needs no bound: the replica accepts
 /// no more entries than its backlog permits, and one chunk of a snapshot at a time.
 #[derive(Debug)]
 pub(crate) struct Applier {
     state: State,
+    observer: Option<Arc<dyn ApplyObserver>>,
     jobs: Sender<Job>,
     /// The number of unfinished jobs of the thread. As long as there are any, no entries are applied
     /// directly.
@@ -70,11 +81,16 @@ pub(crate) struct Applier {
 
 impl Applier {
     /// Starts the thread. It sends its results to `done`.
-    pub(crate) fn start(state: State, done: UnboundedSender<Done>) -> std::io::Result<Self> {
+    pub(crate) fn start(
+        state: State,
+        done: UnboundedSender<Done>,
+        observer: Option<Arc<dyn ApplyObserver>>,
+    ) -> std::io::Result<Self> {
         let (jobs, queue) = channel();
         let unfinished = Arc::new(AtomicUsize::new(0));
         let worker = Worker {
             state: state.clone(),
+            observer: observer.clone(),
             done,
             unfinished: Arc::clone(&unfinished),
             taken: 0,
@@ -88,7 +104,7 @@ impl Applier {
         let thread =
             std::thread::Builder::new().name("applier".to_owned()).spawn(move || worker.run(&queue))?;
         let background = BackgroundThreads::start(state.clone())?;
-        Ok(Self { state, jobs, unfinished, thread, _background: background })
+        Ok(Self { state, observer, jobs, unfinished, thread, _background: background })
     }
 
     /// Queues a job.
@@ -108,7 +124,9 @@ impl Applier {
             self.submit(Job::Apply(entries));
             return None;
         }
-        if self.state.gather(&entries) {
+        let is_much = self.state.gather(&entries);
+        self.observer.iter().for_each(|observer| observer.applied(&entries));
+        if is_much {
             self.submit(Job::MoveToDatabase);
         }
         Some(last)
@@ -126,6 +144,7 @@ impl Applier {
 
 struct Worker {
     state: State,
+    observer: Option<Arc<dyn ApplyObserver>>,
     done: UnboundedSender<Done>,
     unfinished: Arc<AtomicUsize>,
     /// Jobs that were taken from the queue since `unfinished` was last updated.
@@ -235,7 +254,8 @@ impl Worker {
     fn apply_all(&mut self, mut entries: &[Arc<Entry>]) {
         while !self.is_broken && !entries.is_empty() {
             let (some, others) = entries.split_at(few(entries));
-            match self.state.apply(some) {
+            let notify = || self.observer.iter().for_each(|observer| observer.applied(some));
+            match self.state.apply_and_notify(some, notify) {
                 Ok(()) => self.report(Done::Applied(some[some.len() - 1].id.version)),
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
@@ -326,6 +346,7 @@ impl Worker {
             die(&format!("the snapshot of {snapshot} cannot be installed: {error}"));
         }
         self.is_broken = false;
+        self.observer.iter().for_each(|observer| observer.installed(snapshot));
         self.report(Done::Installed { snapshot });
     }
 

@@ -1,5 +1,6 @@
-//! The background threads that maintain the state: one finds tombstone ranges, one reclaims the space of
-//! deleted keys, and one maintains the reserve. So neither clients nor the applier wait for that work.
+//! The background threads that maintain the state: one finds tombstone ranges, one removes compacted history,
+//! one reclaims the space of deleted rows, and one maintains the reserve. So neither clients nor the applier wait
+//! for that work.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::fatal::die;
-use crate::state::{Reclaimer, State};
+use crate::state::{Pruner, Reclaimer, State};
 
 /// The pause between two rounds. Most rounds find nothing to do, and cost next to nothing.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -18,6 +19,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct BackgroundThreads {
     _tombstone_search: PeriodicThread,
+    _prune: PeriodicThread,
     _reclaim: PeriodicThread,
     /// A commit may wait until this thread has freed space, and everything else may wait for the commit. So
     /// this thread does nothing else, and takes no lock that is held during a commit.
@@ -34,13 +36,20 @@ impl BackgroundThreads {
                 die(&error.to_string());
             }
         })?;
+        let mut pruner = Pruner::new(&state);
+        let prune = PeriodicThread::start("prune", move |stop| {
+            // The scrub reports damage, and the next move of entries a failed write.
+            if let Err(error) = pruner.run(stop) {
+                tracing::debug!("cannot remove compacted history: {error}");
+            }
+        })?;
         let gaps = PeriodicThread::start("gaps", move |stop| {
             // The next request for the unreadable data will report the error.
             if let Err(error) = state.find_tombstone_ranges(stop) {
                 tracing::debug!("cannot search the state for tombstone ranges: {error}");
             }
         })?;
-        Ok(Self { _tombstone_search: gaps, _reclaim: reclaim, _disk_space: space })
+        Ok(Self { _tombstone_search: gaps, _prune: prune, _reclaim: reclaim, _disk_space: space })
     }
 }
 

@@ -22,14 +22,14 @@ use bytes::Bytes;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{KeyView, Record, StateView, Unreadable, Visitor};
 use quorumkv_wal as wal;
 
 use crate::fatal::die;
-use crate::state::{OpenStateError, Options, State};
+use crate::state::{OpenStateError, Options, ReadError, State};
 
 /// Opens the state in `dir`. A damaged state is rebuilt if the log has every entry from the first one on.
 /// Nothing is lost then, and no other node is needed, which may not exist.
@@ -60,14 +60,7 @@ pub(crate) struct StateHandle(pub(crate) State);
 
 impl StateView for StateHandle {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
-        match self.0.get(key) {
-            Ok(record) => Ok(record),
-            Err(error) if error.is_damage() => {
-                tracing::error!("the state is damaged: {error}");
-                Err(Unreadable)
-            }
-            Err(error) => die(&format!("the state cannot be read: {error}")),
-        }
+        self.0.get(key).map_err(unreadable)
     }
 
     fn configuration(&self) -> Configuration {
@@ -79,33 +72,58 @@ impl StateView for StateHandle {
     }
 
     fn settings(&self) -> ClusterSettings {
-        ClusterSettings::default()
+        self.0.settings()
     }
 
-    fn lease(&self, _: LeaseId) -> Option<Lease> {
-        None
+    fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.0.lease(id)
     }
 
     fn leases(&self) -> Vec<Lease> {
-        Vec::new()
+        self.0.leases()
     }
 
-    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
-        Ok(())
+    fn attached(
+        &self,
+        lease: LeaseId,
+        visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Unreadable> {
+        self.0.reader().attached(lease, None, visit).map_err(unreadable)
     }
 
-    fn history_start_within(&self, _: u64) -> Version {
-        Version::ZERO
+    fn history_start_within(&self, bytes: u64) -> Version {
+        self.0.history_start_within(bytes)
     }
 }
 
 impl KeyView for StateHandle {
     type Error = Unreadable;
 
-    fn scan(&self, span: &Span, _: Order, _: Projection, visit: Visitor) -> Result<(), Unreadable> {
-        // Plain writes name single keys.
-        let key = span.start();
-        let _ = self.get(key)?.map(|record| visit(record.into_item(key.clone())));
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), Unreadable> {
+        let Span::Key(key) = span else {
+            return KeyView::scan(&self.0.reader(), span, order, projection, visit).map_err(unreadable);
+        };
+        let _ = self.item(key, projection)?.map(visit);
         Ok(())
     }
+
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, Unreadable> {
+        self.0.item(key, projection).map(|(item, _)| item).map_err(unreadable)
+    }
+}
+
+/// Reports damage to the replica. Any other failure ends the process.
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn unreadable(error: ReadError) -> Unreadable {
+    if !error.is_damage() {
+        die(&format!("the state cannot be read: {error}"));
+    }
+    tracing::error!("the state is damaged: {error}");
+    Unreadable
 }

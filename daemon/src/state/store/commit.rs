@@ -4,48 +4,80 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use fjall::{OwnedWriteBatch, PersistMode, Slice};
-use quorumkv_protocol::EntryId;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::{EntryId, Version};
 
-use super::{REQUESTS_INTACT, Store};
+use super::rows::Tracking;
+use super::{REQUESTS_INTACT, Store, lock};
+use crate::state::batch::Batch;
 use crate::state::error::RestoreError;
-use crate::state::recent::{Batch, MoveFailed};
+use crate::state::format;
+use crate::state::ledger::Ledger;
+use crate::state::recent::{MoveFailed, Recent};
 use crate::state::snapshot::{StoredRow, Table};
-use crate::state::{Record, format};
 
 impl Store {
     /// Moves all applied entries into the database.
     pub(in crate::state) fn move_to_database(&self) -> fjall::Result<()> {
         let _one_at_a_time = self.moving();
-        let batch = {
-            // Nothing is applied while this lock is held, so the table matches the end of the batch.
+        let (batch, tracking) = {
+            // Nothing is applied while this lock is held, so the tables match the end of the batch.
             let requests = self.requests.read().expect(REQUESTS_INTACT);
-            let before = self.read_recent().before();
+            let before = self.read_recent().open().before.version;
             let results = requests.rows_after(before).collect();
-            self.write_recent().begin_move(results).map_err(|MoveFailed| fjall::Error::Poisoned)?
+            let has_leases = self.leases().count() > 0;
+            let mut recent = self.write_recent();
+            let batch = recent.begin_move(results, self.has_ranges());
+            (batch, Tracking { history_from: recent.complete_from(), has_leases })
         };
-        if let Some(batch) = batch {
-            self.commit(&batch)?;
+        if let Some(batch) = batch.map_err(|MoveFailed| fjall::Error::Poisoned)? {
+            self.commit(&batch, tracking)?;
             self.write_recent().moved(&self.rows);
-            self.values_changed();
-            self.count_commit();
-            if let Some(deletes) = batch.deletes() {
-                self.has_deleted.store(deletes, Ordering::Relaxed);
-            }
+            self.left_garbage(batch.deletes());
         }
         Ok(())
     }
 
-    fn commit(&self, batch: &Batch) -> fjall::Result<()> {
-        let items = batch.data().len() + batch.results.len() + 3;
-        // The batch goes to the page cache, not to the disk. It survives a crash of the process.
-        let mut out = OwnedWriteBatch::with_capacity(self.database.clone(), items)
-            .durability(Some(PersistMode::Buffer));
-        for (key, record) in batch.data() {
-            match record {
-                Some(Record { id, value, .. }) => self.put(&mut out, key, *id, value)?,
-                None => out.remove(&self.data, key.as_ref()),
+    /// A commit may have replaced rows and values. `deletes` tells whether it removed rows, if it changed any.
+    pub(in crate::state) fn left_garbage(&self, deletes: Option<bool>) {
+        self.values_changed();
+        self.count_commit();
+        if let Some(deletes) = deletes {
+            self.has_deleted.store(deletes, Ordering::Relaxed);
+        }
+    }
+
+    fn commit(&self, batch: &Batch, mut tracking: Tracking) -> fjall::Result<()> {
+        let mut out = self.new_batch(batch.changes().len() + batch.results.len() + 3);
+        for (id, lease) in batch.leases() {
+            // The keys of a lease that has ended in this batch are still attached in the database.
+            tracking.has_leases = true;
+            match lease {
+                Some(lease) => out.insert(&self.meta, format::lease_key(id), format::lease_value(lease)),
+                None => out.remove(&self.meta, format::lease_key(id)),
             }
         }
+        let mut sizes = Vec::new();
+        for changes in batch.changes() {
+            self.change_key(&mut out, changes, tracking, &mut sizes)?;
+        }
+        let ledger = self.ledger_after(batch.settings, sizes);
+        if let Some(ledger) = &ledger {
+            out.insert(&self.meta, format::LEDGER, ledger.encode());
+        }
+        self.change_meta(&mut out, batch);
+        self.values.sync()?;
+        self.write(out, || {
+            *lock(&self.committed) = batch.applied;
+            self.tombstone_ranges.committed(batch);
+            if let Some(ledger) = ledger {
+                *lock(&self.ledger) = ledger;
+            }
+        })
+    }
+
+    /// Adds the results of requests, the settings, the configuration and the last entry to a batch.
+    fn change_meta(&self, out: &mut OwnedWriteBatch, batch: &Batch) {
         for row in &batch.results {
             out.insert(&self.meta, format::request_key(row.request), format::row_value(row));
         }
@@ -55,24 +87,33 @@ impl Store {
         if let Some(horizon) = batch.horizon {
             out.insert(&self.meta, format::HORIZON, format::horizon_value(horizon));
         }
+        match batch.settings {
+            settings if settings == batch.settings_before => {}
+            settings if settings == ClusterSettings::default() => out.remove(&self.meta, format::SETTINGS),
+            settings => out.insert(&self.meta, format::SETTINGS, format::settings_value(settings)),
+        }
         if let Some(configuration) = &batch.configuration {
             out.insert(&self.meta, format::CONFIGURATION, format::configuration_value(configuration));
         }
         out.insert(&self.meta, format::APPLIED, format::id_value(batch.applied));
-        self.values.sync()?;
-        self.write(out, || self.tombstone_ranges.committed(batch))
     }
 
-    /// Adds a record to a batch. If its value is large, it goes to a file.
-    fn put(&self, out: &mut OwnedWriteBatch, key: &[u8], id: EntryId, value: &[u8]) -> fjall::Result<()> {
-        if value.len() < self.large_value_bytes {
-            out.insert(&self.data, key, format::record_value(id, value));
-            return Ok(());
+    /// The ledger with further changes and without the compacted ones, if that is another one.
+    fn ledger_after(&self, settings: ClusterSettings, mut sizes: Vec<(Version, u64)>) -> Option<Ledger> {
+        let before = lock(&self.ledger).clone();
+        let mut ledger = Ledger::default();
+        if settings.history.is_some() {
+            ledger.clone_from(&before);
+            sizes.sort_unstable();
+            sizes.into_iter().for_each(|(version, bytes)| ledger.add(version, bytes));
+            ledger.compact(settings.compacted);
         }
-        let pointer = self.values.append(value)?;
-        out.insert(&self.data, key, format::pointer_value(id, &pointer));
-        out.insert(&self.places, format::place_key(pointer.file, pointer.offset), key);
-        Ok(())
+        (ledger != before).then_some(ledger)
+    }
+
+    /// An empty batch. It goes to the page cache, not to the disk, and so survives a crash of the process.
+    pub(in crate::state) fn new_batch(&self, items: usize) -> OwnedWriteBatch {
+        OwnedWriteBatch::with_capacity(self.database.clone(), items).durability(Some(PersistMode::Buffer))
     }
 
     /// Commits a batch, and calls `committed` before anybody can see it.
@@ -83,10 +124,11 @@ impl Store {
     ) -> fjall::Result<()> {
         self.wait_for_flushes()?;
         let no_snapshot = self.commit.write().unwrap_or_else(PoisonError::into_inner);
-        batch.commit()?;
-        committed();
+        *lock(&self.before_commit) = Some(self.new_checkpoint());
+        let result = batch.commit().map(|()| committed());
+        *lock(&self.before_commit) = None;
         drop(no_snapshot);
-        self.seal_full_memtables()
+        result.and_then(|()| self.seal_full_memtables())
     }
 
     /// Stores rows of another state. The database is not a valid state until it is sealed.
@@ -94,13 +136,40 @@ impl Store {
         let mut batch = self.database.batch();
         for StoredRow { table, key, value } in rows {
             match table {
-                Table::Data(Record { id, value, .. }) => self.put(&mut batch, &key, id, &value)?,
+                Table::Data(record) => self.put(&mut batch, &key, &record)?,
                 Table::Meta(row) => {
                     self.restore_meta(row)?;
                     batch.insert(&self.meta, Slice::new(&key), Slice::new(&value));
                 }
+                Table::Past { key, replaced, row } => self.put_past(&mut batch, &key, replaced, row)?,
+                Table::Change(id, row) => {
+                    lock(&self.ledger).add(id.version, row.size());
+                    batch.insert(&self.changes, id.encode(), row.encode());
+                }
             }
         }
         Ok(self.write(batch, || ())?)
+    }
+
+    /// Makes the restored data the durable state after `applied`.
+    pub(in crate::state) fn seal(&self, applied: EntryId) -> fjall::Result<()> {
+        self.values.sync()?;
+        let mut batch = self.database.batch();
+        let ledger = lock(&self.ledger).clone();
+        if ledger != Ledger::default() {
+            batch.insert(&self.meta, format::LEDGER, ledger.encode());
+        }
+        batch.insert(&self.meta, format::APPLIED, format::id_value(applied));
+        batch.commit()?;
+        self.database.persist(PersistMode::SyncAll)?;
+        self.continue_after(applied);
+        Ok(())
+    }
+
+    /// The database has the state after this entry, and nothing is buffered.
+    pub(super) fn continue_after(&self, applied: EntryId) {
+        let mut recent = self.write_recent();
+        *recent = Recent::after(applied, recent.settings());
+        *lock(&self.committed) = applied;
     }
 }

@@ -1,47 +1,51 @@
 //! One database, and the parts of it that are in memory.
 
 mod commit;
+mod read;
+mod rows;
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Instant;
 
-use bytes::Bytes;
 use fjall::compaction::Leveled;
 use fjall::{
-    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
-    Readable, Snapshot,
+    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable,
 };
+use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::mutation::Entry;
+use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::{RequestStatus, Requests};
 
-use super::error::{ApplyError, OpenStateError, ReadError};
+pub(super) use read::Checkpoint;
+
+use super::error::{ApplyError, OpenStateError};
 use super::fjall_journal;
 use super::foreign_files::HiddenFiles;
-use super::format::{self, DataRow, Malformed, MetaRow};
+use super::format::{self, Malformed, MetaRow};
+use super::leases::LeaseTable;
+use super::ledger::Ledger;
 use super::recent::Recent;
 use super::row_cache::RowCache;
 use super::state_dir::Directory;
-use super::tombstone_ranges::TombstoneRanges;
 use super::tombstone_search::Search;
 use super::value_gc::ValueGc;
-use super::values::{Files, Values};
+use super::values::Values;
 use super::worker::{Mode, Worker};
-use super::{MAX_KEY_LENGTH, Options, Record};
+use super::{MAX_KEY_LENGTH, Options};
 
 /// The size at which a memtable is sealed, and then flushed to a table. Up to four sealed memtables are kept
 /// as well, if entries come faster than the disk accepts them. fjall's default of 64 MiB would fill with old
 /// versions of a few thousand keys that are written repeatedly.
-pub(super) const DATA_MEMTABLE_BYTES: u64 = 2 << 20;
+const DATA_MEMTABLE_BYTES: u64 = 2 << 20;
 
-/// The same for results of requests. Each takes a tenth of a usual write.
-pub(super) const META_MEMTABLE_BYTES: u64 = 1 << 20;
+/// The same for the keyspaces without values, whose rows take a tenth of a usual write.
+const META_MEMTABLE_BYTES: u64 = 1 << 20;
 
 /// The size of the tables on disk. Merging tables of fjall's default size, 64 MiB, takes seconds, in which no
 /// memtable is flushed.
@@ -52,8 +56,8 @@ pub(super) const TABLE_BYTES: u64 = 16 << 20;
 /// the current journal, it limits them to some 200 MiB of disk and a second of replay at the start.
 const JOURNALS_BYTES: u64 = 64 << 20;
 
-/// The maximum number of deleted keys to gather. A scan waits until the last of them are moved to the
-/// database, and walks through them until their range is known. That takes some milliseconds.
+/// The maximum number of deleted keys to gather. A scan walks through them until they are in the database and
+/// their range is known. That takes some milliseconds.
 const MAX_DELETED_KEYS: usize = 4096;
 
 /// The entries in memory may take this many times their memory in the log, because most of their values were
@@ -72,13 +76,23 @@ pub(super) struct Store {
     configuration: RwLock<Configuration>,
     /// May be ahead of `applied` by the entries that are being applied.
     requests: RwLock<Requests>,
+    /// Changes while the write lock of `requests` is held.
+    leases: RwLock<LeaseTable>,
+    /// The size of the history in the database.
+    ledger: Mutex<Ledger>,
+    /// When a range last read the write buffer.
+    last_range: Mutex<Option<Instant>>,
     /// The write lock is held while a batch is committed, and the read lock while a snapshot is taken.
     /// fjall's background work makes new sequence numbers visible at any moment, so a snapshot could
     /// otherwise show a part of the batch.
     commit: RwLock<()>,
+    /// While a batch is committed, the database as it was before. Views use it instead of waiting.
+    before_commit: Mutex<Option<Checkpoint>>,
+    /// The last entry in the database.
+    committed: Mutex<EntryId>,
     /// Ranges without keys. They change together with the database.
     tombstone_ranges: Search,
-    /// Large values, which are not in `data`.
+    /// Large values, which are in neither `data` nor `past`.
     values: Values,
     value_gc: ValueGc,
     worker: Worker,
@@ -89,6 +103,9 @@ pub(super) struct Store {
     data: Keyspace,
     places: Keyspace,
     meta: Keyspace,
+    past: Keyspace,
+    changes: Keyspace,
+    attached: Keyspace,
     database: Database,
     directory: Directory,
 }
@@ -117,27 +134,35 @@ impl Store {
             .open()?;
         // A keyspace keeps the settings with which it was created.
         let compaction = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
-        let keyspace = |name, memtable_bytes| {
+        let keyspace = |name| {
             let options = KeyspaceCreateOptions::default().compaction_strategy(compaction.clone());
-            database.keyspace(name, || options.max_memtable_size(2 * memtable_bytes))
+            database.keyspace(name, || options.max_memtable_size(2 * memtable_bytes(name)))
         };
         Ok(Self {
-            recent: RwLock::new(Recent::after(EntryId::ZERO)),
+            recent: RwLock::new(Recent::after(EntryId::ZERO, ClusterSettings::default())),
             rows: RowCache::new(options.cache_bytes / 4 * 3),
             recent_bytes: options.recent_bytes,
             moving: Mutex::new(()),
             configuration: RwLock::new(Configuration::UNKNOWN),
             requests: RwLock::new(Requests::with_capacity(options.max_results)),
+            leases: RwLock::default(),
+            ledger: Mutex::default(),
+            last_range: Mutex::default(),
             commit: RwLock::new(()),
+            before_commit: Mutex::default(),
+            committed: Mutex::new(EntryId::ZERO),
             tombstone_ranges: Search::default(),
             values: Values::new(directory.path()),
             value_gc: ValueGc::default(),
             worker: Worker::new(mode),
             has_deleted: AtomicBool::new(true),
             large_value_bytes: options.large_value_bytes,
-            data: keyspace("data", DATA_MEMTABLE_BYTES)?,
-            places: keyspace("places", META_MEMTABLE_BYTES)?,
-            meta: keyspace("meta", META_MEMTABLE_BYTES)?,
+            data: keyspace("data")?,
+            places: keyspace("places")?,
+            meta: keyspace("meta")?,
+            past: keyspace("past")?,
+            changes: keyspace("changes")?,
+            attached: keyspace("attached")?,
             database,
             directory,
         })
@@ -165,11 +190,14 @@ impl Store {
         }
         let applied =
             store.meta.get(format::APPLIED)?.ok_or(Malformed("a database without an applied entry"))?;
-        *store.write_recent() = Recent::after(format::decode_id(&applied)?);
         let after_applied = (Bound::Excluded(format::APPLIED), Bound::Unbounded);
         for row in store.database.snapshot().range::<&[u8], _>(&store.meta, after_applied) {
             let (key, value) = row.into_inner()?;
             store.restore_meta(MetaRow::decode(&key, &value)?)?;
+        }
+        store.continue_after(format::decode_id(&applied)?);
+        if let Some(ledger) = store.meta.get(format::LEDGER)? {
+            *lock(&store.ledger) = Ledger::decode(&ledger)?;
         }
         store.values.open(&store.files_in_use()?).map_err(fjall::Error::Io)?;
         store.values_changed();
@@ -188,16 +216,20 @@ impl Store {
             recent,
             configuration,
             requests,
+            leases,
             has_deleted,
             data,
             places,
             meta,
+            past,
+            changes,
+            attached,
             database,
             directory,
             ..
         } = self;
         // The order matters: the last one waits until the database is closed.
-        drop((data, places, meta));
+        drop((data, places, meta, past, changes, attached));
         drop(database);
         if is_flushed {
             let path = directory.path();
@@ -208,18 +240,7 @@ impl Store {
         let recent = recent.into_inner().expect(RECENT_INTACT).after_failure(store.applied());
         let recent =
             recent.ok_or(Malformed("a database that ends at another entry than when it was closed"))?;
-        Ok(Self { recent: RwLock::new(recent), configuration, requests, has_deleted, ..store })
-    }
-
-    /// Makes the restored data the durable state after `applied`.
-    pub(super) fn seal(&self, applied: EntryId) -> fjall::Result<()> {
-        self.values.sync()?;
-        let mut batch = self.database.batch();
-        batch.insert(&self.meta, format::APPLIED, format::id_value(applied));
-        batch.commit()?;
-        self.database.persist(PersistMode::SyncAll)?;
-        *self.write_recent() = Recent::after(applied);
-        Ok(())
+        Ok(Self { recent: RwLock::new(recent), configuration, requests, leases, has_deleted, ..store })
     }
 
     pub(super) fn applied(&self) -> EntryId {
@@ -235,8 +256,7 @@ impl Store {
     pub(super) fn begin_with(&self, first: &Configuration) -> Result<(), ApplyError> {
         let is_new = self.applied() == EntryId::ZERO && self.configuration() == Configuration::UNKNOWN;
         if is_new && *first != Configuration::UNKNOWN {
-            let mut batch = OwnedWriteBatch::with_capacity(self.database.clone(), 1)
-                .durability(Some(PersistMode::Buffer));
+            let mut batch = self.new_batch(1);
             batch.insert(&self.meta, format::CONFIGURATION, format::configuration_value(first));
             self.write(batch, || ())?;
             self.set_configuration(first.clone());
@@ -252,64 +272,31 @@ impl Store {
         &self.directory
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        if !is_key(key) {
-            return Ok(None);
-        }
-        let moves = {
-            let recent = self.read_recent();
-            if let Some(record) = recent.get(key) {
-                return Ok(record);
-            }
-            if let Some(record) = self.rows.get(key) {
-                return Ok(Some(record));
-            }
-            recent.moves()
-        };
-        let Some(stored) = self.data.get(key)? else { return Ok(None) };
-        // The record is copied, because fjall's may be a part of a whole block.
-        let record = match format::decode_stored(Bytes::copy_from_slice(&stored))? {
-            DataRow::Here(record) => record,
-            DataRow::InValueFile(..) => match self.get_from_value_file(key)? {
-                Some(record) => record,
-                None => return Ok(None),
-            },
-        };
+    pub(super) fn settings(&self) -> ClusterSettings {
+        self.read_recent().settings()
+    }
+
+    pub(super) fn leases(&self) -> RwLockReadGuard<'_, LeaseTable> {
+        self.leases.read().expect(RECENT_INTACT)
+    }
+
+    /// The approximate size of the history in bytes.
+    pub(super) fn history_bytes(&self) -> u64 {
         let recent = self.read_recent();
-        if recent.moves() == moves {
-            self.rows.insert(key, record.clone());
-        }
-        Ok(Some(record))
+        let ClusterSettings { history: Some(_), compacted, .. } = recent.settings() else { return 0 };
+        let buffered: u64 = recent.batches().map(|batch| batch.history_size.bytes_from(compacted)).sum();
+        lock(&self.ledger).bytes_from(compacted) + buffered
     }
 
-    /// The record of a key whose value is in a file.
-    fn get_from_value_file(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        // The value may be relocated and its file removed at any moment. The snapshot and the files are
-        // consistent.
-        let (stored, files) = {
-            let _no_commit = self.no_commit();
-            (self.data.get(key)?, self.values.files())
-        };
-        stored.map(|stored| files.record(Bytes::copy_from_slice(&stored))).transpose()
-    }
-
-    /// A snapshot between two batches, with its gaps and the files of its values.
-    pub(super) fn snapshot(&self) -> (Snapshot, Arc<TombstoneRanges>, Files) {
-        let _no_commit = self.no_commit();
-        (self.database.snapshot(), self.tombstone_ranges.known(), self.values.files())
-    }
-
-    /// A snapshot between two entries, with the files of its values, the entries that the database lacks, and
-    /// the last applied entry.
-    pub(super) fn snapshot_with_recent(&self) -> (Snapshot, Files, BTreeMap<Bytes, Option<Record>>, EntryId) {
-        let _nothing_moves = self.moving();
-        let recent = self.read_recent();
-        (self.database.snapshot(), self.values.files(), recent.all(), recent.applied())
+    /// The lowest compaction mark with which the history in the database takes at most about so many bytes.
+    pub(super) fn history_start_within(&self, bytes: u64) -> Version {
+        let compacted = self.settings().compacted;
+        lock(&self.ledger).start_within(compacted, bytes)
     }
 
     /// Neither entries nor large values are moved while this guard is held.
     pub(super) fn moving(&self) -> MutexGuard<'_, ()> {
-        self.moving.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.moving)
     }
 
     /// No batch is committed while this guard is held.
@@ -335,13 +322,33 @@ impl Store {
         &self.places
     }
 
+    /// The keyspace of replaced and deleted rows.
+    pub(super) const fn past(&self) -> &Keyspace {
+        &self.past
+    }
+
+    /// The keyspace that lists the changed keys by version.
+    pub(super) const fn changes(&self) -> &Keyspace {
+        &self.changes
+    }
+
+    /// The keyspace that lists the keys of each lease.
+    pub(super) const fn attached(&self) -> &Keyspace {
+        &self.attached
+    }
+
     /// The keyspace of everything else.
     pub(super) fn meta(&self) -> &Keyspace {
         &self.meta
     }
 
-    pub(super) const fn keyspaces(&self) -> [&Keyspace; 3] {
-        [&self.data, &self.places, &self.meta]
+    pub(super) const fn keyspaces(&self) -> [&Keyspace; 6] {
+        [&self.data, &self.places, &self.meta, &self.past, &self.changes, &self.attached]
+    }
+
+    /// The keyspaces that are compacted to reclaim space. `meta` is small, and serves to pause the worker.
+    pub(super) const fn reclaimed_keyspaces(&self) -> [&Keyspace; 5] {
+        [&self.data, &self.past, &self.changes, &self.places, &self.attached]
     }
 
     pub(super) const fn values(&self) -> &Values {
@@ -363,7 +370,7 @@ impl Store {
 
     /// The last entry that the database certainly has.
     pub(super) fn stored(&self) -> EntryId {
-        self.read_recent().stored()
+        self.read_recent().oldest().before
     }
 
     /// The approximate bytes of applied entries that the database lacks; `None` if it has all of them.
@@ -381,13 +388,22 @@ impl Store {
     pub(super) fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
         let (mut requests, mut recent) = (self.write_requests(), self.write_recent());
         for entry in entries {
-            recent.add(entry.borrow(), &mut requests);
+            let entry = entry.borrow();
+            recent.add(entry, &mut requests);
+            for control in entry.controls() {
+                match *control {
+                    Control::Settings(_) => {}
+                    Control::PutLease(lease) => self.write_leases().put(lease),
+                    Control::RemoveLease(id) => self.write_leases().remove(id),
+                }
+            }
         }
-        // Readers have entries moved as well, and free no space.
-        let is_much = recent.bytes() > self.recent_bytes
+        // Digests and snapshots have entries moved as well, and free no space.
+        let open = recent.open();
+        let is_much = open.bytes > self.recent_bytes
             || self.values.written() > self.recent_bytes as u64
-            || recent.taken() > REPLAY_FACTOR * self.recent_bytes
-            || recent.deleted() > MAX_DELETED_KEYS;
+            || open.taken > REPLAY_FACTOR * self.recent_bytes
+            || open.deleted > MAX_DELETED_KEYS;
         let newest = entries.iter().rev().find_map(|entry| entry.borrow().configuration());
         if let Some(configuration) = newest {
             self.set_configuration(configuration.clone());
@@ -400,6 +416,8 @@ impl Store {
         match row {
             MetaRow::Configuration(configuration) => self.set_configuration(configuration),
             MetaRow::Horizon(horizon) => self.write_requests().restore_horizon(horizon),
+            MetaRow::Lease(lease) => self.write_leases().put(lease),
+            MetaRow::Settings(settings) => *self.write_recent() = Recent::after(EntryId::ZERO, settings),
             MetaRow::Result(row) => {
                 self.write_requests().restore_row(row).map_err(|_| Malformed("the table of requests"))?;
             }
@@ -411,12 +429,16 @@ impl Store {
         *self.configuration.write().unwrap_or_else(PoisonError::into_inner) = configuration;
     }
 
-    fn read_recent(&self) -> RwLockReadGuard<'_, Recent> {
+    pub(super) fn read_recent(&self) -> RwLockReadGuard<'_, Recent> {
         self.recent.read().expect(RECENT_INTACT)
     }
 
-    fn write_recent(&self) -> RwLockWriteGuard<'_, Recent> {
+    pub(super) fn write_recent(&self) -> RwLockWriteGuard<'_, Recent> {
         self.recent.write().expect(RECENT_INTACT)
+    }
+
+    fn write_leases(&self) -> RwLockWriteGuard<'_, LeaseTable> {
+        self.leases.write().expect(RECENT_INTACT)
     }
 
     fn write_requests(&self) -> RwLockWriteGuard<'_, Requests> {
@@ -427,6 +449,16 @@ impl Store {
 const RECENT_INTACT: &str = "no thread panicked while it applied entries";
 
 const REQUESTS_INTACT: &str = "no thread panicked while it changed the results of requests";
+
+/// The size at which the memtable of a keyspace is sealed.
+pub(super) fn memtable_bytes(keyspace: &str) -> u64 {
+    if matches!(keyspace, "data" | "past") { DATA_MEMTABLE_BYTES } else { META_MEMTABLE_BYTES }
+}
+
+/// Locks a value that is only ever replaced as a whole, so that poisoning can be ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Whether fjall can store this key.
 pub(super) const fn is_key(key: &[u8]) -> bool {

@@ -2,12 +2,15 @@
 
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, fuzz, peak_of};
-use quorumkv_protocol::mutation::Outcome;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::history::{ClusterSettings, Retention};
+use quorumkv_protocol::lease::{Lease, LeasePhase};
+use quorumkv_protocol::mutation::{KeyMeta, Outcome};
+use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
 use quorumkv_replica::requests::Row;
 
 use super::{configuration_at, request_at};
-use crate::state::format::{self, MetaRow};
+use crate::state::format::{self, ChangeId, ChangeRow, DataRow, MetaRow, Place, ValuePointer};
+use crate::state::ledger::Ledger;
 use crate::state::snapshot::{self, Table};
 use crate::state::state_dir::{InvalidCurrent, current_text, parse_current};
 
@@ -27,7 +30,23 @@ fn meta_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         let row = Row { request, floor: 6, version: Version::new(7), outcome };
         rows.push((format::request_key(request).to_vec(), format::row_value(&row).to_vec()));
     }
+    for history in [None, Some(Retention::default())] {
+        rows.push(stored(&MetaRow::Settings(ClusterSettings {
+            protocol: 4,
+            history,
+            compacted: Version::new(3),
+        })));
+    }
+    for phase in [LeasePhase::Fresh, LeasePhase::Checkpointed { remaining_ms: 5 }, LeasePhase::Ending] {
+        rows.push(stored(&MetaRow::Lease(Lease { id: LeaseId::new(7), ttl_ms: 1000, phase })));
+    }
     rows
+}
+
+fn metas() -> [KeyMeta; 4] {
+    let (plain, lease) = (KeyMeta::default(), Some(LeaseId::new(7)));
+    let updated = KeyMeta { created: Version::new(2), updates: 3, lease: None };
+    [plain, updated, KeyMeta { lease, ..plain }, KeyMeta { lease, ..updated }]
 }
 
 /// The key and the value that a row is stored as.
@@ -37,6 +56,10 @@ fn stored(row: &MetaRow) -> (Vec<u8>, Vec<u8>) {
             (format::CONFIGURATION.to_vec(), format::configuration_value(configuration).to_vec())
         }
         MetaRow::Horizon(horizon) => (format::HORIZON.to_vec(), format::horizon_value(*horizon).to_vec()),
+        MetaRow::Lease(lease) => (format::lease_key(lease.id).to_vec(), format::lease_value(*lease).to_vec()),
+        MetaRow::Settings(settings) => {
+            (format::SETTINGS.to_vec(), format::settings_value(*settings).to_vec())
+        }
         MetaRow::Result(row) => (format::request_key(row.request).to_vec(), format::row_value(row).to_vec()),
     }
 }
@@ -58,11 +81,42 @@ fn meta_row() {
 
 #[test]
 fn record() {
-    let samples = [&b""[..], b"value"].map(|value| format::record_value(id(), value).to_vec());
-    fuzz!(samples.to_vec(), |case: &mut Case| {
+    let pointer = ValuePointer { file: 1, offset: 2, length: 3, value_length: 4, checksum: 5 };
+    let rows = |meta| {
+        let inline = |value| format::record_value(id(), meta, value);
+        [inline(b""), inline(b"value"), format::pointer_value(id(), meta, &pointer)].map(|row| row.to_vec())
+    };
+    fuzz!(metas().into_iter().flat_map(rows).collect(), |case: &mut Case| {
         let bytes = Bytes::copy_from_slice(&case.bytes);
-        let Ok(record) = format::decode_record(bytes.clone()) else { return };
-        assert_eq!(format::record_value(record.id, &record.value), bytes);
+        let Ok(row) = DataRow::decode(bytes.clone()) else { return };
+        assert_eq!(row.encode(), bytes);
+        assert_eq!(format::decode_record(bytes).is_ok(), row.pointer().is_none());
+    });
+}
+
+#[test]
+fn history_row() {
+    let mut ledger = Ledger::default();
+    (1..4).for_each(|version| ledger.add(Version::new(version), 2000));
+    let samples = [
+        format::past_key(b"a\0\xff\0", Version::new(9)),
+        ChangeId { version: Version::new(9), position: 1 }.encode(),
+        ChangeRow::new("key".into(), 30).encode(),
+        Place { file: 1, offset: 2, replaced: Some(Version::new(9)) }.encode(),
+        ledger.encode(),
+    ];
+    fuzz!(samples.iter().map(|sample| sample.to_vec()).collect(), |case: &mut Case| {
+        let bytes = &case.bytes[..];
+        let ledger = Ledger::decode(bytes).ok();
+        let again = [
+            format::decode_past_key(bytes).ok().map(|(key, replaced)| format::past_key(&key, replaced)),
+            ChangeId::decode(bytes).ok().map(ChangeId::encode),
+            ChangeRow::decode(bytes).ok().map(|row| row.encode()),
+            Place::decode(bytes).map(Place::encode),
+            ledger.as_ref().map(Ledger::encode),
+        ];
+        assert!(again.iter().flatten().all(|again| **again == *bytes), "accepted a form that is not stored");
+        assert!(ledger.is_none_or(|ledger| ledger.start_within(id().version, 100) >= id().version));
     });
 }
 
@@ -82,7 +136,7 @@ fn current_file() {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         match parse_current(text) {
             Ok((format::VERSION, number)) => assert_eq!(current_text(number), text),
-            Ok((format, _)) => assert_eq!(format, format::VERSION_BEFORE),
+            Ok((format, _)) => assert!((format::OLDEST_VERSION..format::VERSION).contains(&format)),
             Err(InvalidCurrent::Format(format)) => assert_ne!(format, format::VERSION),
             Err(InvalidCurrent::Damaged(_)) => {}
         }
@@ -98,10 +152,15 @@ fn chunk_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
 
 #[test]
 fn snapshot_chunk() {
-    let data =
-        |key: &str, value: &str| chunk_row(0, key.as_bytes(), &format::record_value(id(), value.as_bytes()));
+    let data = |key: &str, value: &str| {
+        chunk_row(0, key.as_bytes(), &format::record_value(id(), metas()[3], value.as_bytes()))
+    };
     let meta: Vec<_> = meta_rows().iter().map(|(key, value)| chunk_row(1, key, value)).collect();
+    let old = format::record_value(EntryId::new(id().epoch, Version::new(5)), metas()[1], b"old");
+    let past = chunk_row(2, &format::past_key(b"k\0", id().version), &old);
+    let change = ChangeRow::new("k\0".into(), old.len()).encode();
     let samples = vec![
+        [past, chunk_row(3, &ChangeId::first_of(id().version).encode(), &change)].concat(),
         [data("a", "1"), data("key", "a longer value"), data("z", "")].concat(),
         meta.concat(),
         [data("a", "1"), meta[2].clone()].concat(),
@@ -121,6 +180,8 @@ fn snapshot_chunk() {
                     assert_eq!(stored(meta), (row.key.to_vec(), row.value.to_vec()));
                     1
                 }
+                Table::Past { .. } => 2,
+                Table::Change(..) => 3,
             };
             again.extend(chunk_row(keyspace, &row.key, &row.value));
         }

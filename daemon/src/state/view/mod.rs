@@ -1,83 +1,184 @@
 //! Reads the state as it was after one entry.
+//!
+//! A view is a snapshot of the database, with the batches of the write buffer on top that the snapshot lacks.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `stored` | the keys of the database at a version |
+//! | `overlay` | merges them with those of the batches |
+//! | `page` | pages and counts by prefix |
+//! | `history` | events for watches, and the changes of one key |
+//! | `leases` | leases and their keys |
 
-use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+mod history;
+mod leases;
+mod overlay;
+mod page;
+mod stored;
+
+use std::ops::Bound;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use fjall::{Readable, Slice, Snapshot};
-use quorumkv_protocol::EntryId;
+use fjall::{Readable, Snapshot};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{EntryId, Rejection, Version};
+use quorumkv_replica::{KeyView, Visitor};
 
+pub use history::{EventCursor, EventPage, HistoryError};
+pub use page::Page;
+
+use super::Record;
+use super::batch::Change;
 use super::error::ReadError;
-use super::format::{self, Malformed};
-use super::live::{Live, Merged, Values};
-use super::store::{Store, is_key};
-use super::tombstone_ranges::{TombstoneRanges, after};
-use super::tombstone_search::SLOW_STEP;
+use super::format::{self, DataRow, Malformed};
+use super::live::Interval;
+use super::recent::BatchHandle;
+use super::store::{Checkpoint, Store, is_key};
+use super::tombstone_ranges::after;
 use super::values::Files;
-use super::{MAX_KEY_LENGTH, Record};
+use overlay::{Layer, overlay};
 
-/// The state after one entry. It does not change, even if another state is installed.
+/// Keys with their rows; `None` for a key that is deleted.
+type Keys<'a> = Layer<'a, Bytes, Option<DataRow>>;
+
+/// The state after one entry. It does not change, even if another state is installed. Clones are cheap.
+#[derive(Clone)]
 pub struct View {
-    snapshot: Snapshot,
-    /// The files of its large values.
-    files: Files,
-    /// The ranges without keys in the snapshot.
-    tombstone_ranges: Arc<TombstoneRanges>,
-    /// The entries for which the database has no space: keys and their records.
-    recent: Option<BTreeMap<Bytes, Option<Record>>>,
+    sources: Arc<Sources>,
+    /// The version at which keys are read.
+    version: Version,
+}
+
+/// What the views of one moment read from. The fields must be dropped in this order.
+struct Sources {
+    checkpoint: Checkpoint,
+    /// The batches that it lacks, oldest first. The last one may get entries after `applied`.
+    batches: Vec<BatchHandle>,
     applied: EntryId,
+    settings: ClusterSettings,
+    /// The first version from which on all changes are there, if history is on.
+    complete_from: Option<Version>,
     store: Arc<Store>,
+}
+
+/// Whether a read returns values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Values {
+    /// Records have their values.
+    Read,
+    /// Records have empty values, and no value file is read.
+    Omit,
+}
+
+impl From<Projection> for Values {
+    fn from(projection: Projection) -> Self {
+        if projection == Projection::Values { Self::Read } else { Self::Omit }
+    }
 }
 
 impl std::fmt::Debug for View {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("View").field("applied", &self.applied).field("store", &self.store).finish()
+        f.debug_struct("View").field("version", &self.version).field("store", self.store()).finish()
     }
-}
-
-/// A page of keys with their records, in the order of the keys.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Page {
-    /// Keys and records.
-    pub items: Vec<(Bytes, Record)>,
-    /// Whether more keys with the prefix follow.
-    pub more: bool,
 }
 
 impl View {
-    /// A view of the database.
+    /// A view of the database alone.
     pub(super) fn open(store: Arc<Store>) -> Result<Self, ReadError> {
-        let (snapshot, tombstone_ranges, files) = store.snapshot();
-        let applied = snapshot.get(store.meta(), format::APPLIED)?;
-        let applied = format::decode_id(&applied.ok_or(Malformed("a state without an applied entry"))?)?;
-        Ok(Self { snapshot, files, tombstone_ranges, recent: None, applied, store })
+        let checkpoint = store.checkpoint();
+        let meta = |key| checkpoint.snapshot.get(store.meta(), key);
+        let applied = meta(format::APPLIED)?.ok_or(Malformed("a state without an applied entry"))?;
+        let applied = format::decode_id(&applied)?;
+        let settings = meta(format::SETTINGS)?.map(|row| format::decode_settings(&row)).transpose()?;
+        let settings = settings.unwrap_or_default();
+        let (batches, complete_from) = (Vec::new(), settings.history.map(|_| settings.compacted));
+        Ok(Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store }))
     }
 
-    /// A view of the database and of the entries that are only in memory. It is for clients only, and must be
-    /// neither copied nor compared.
+    /// A view of the database and of the write buffer.
     pub(super) fn with_recent(store: Arc<Store>) -> Self {
-        let (snapshot, files, recent, applied) = store.snapshot_with_recent();
-        Self { snapshot, files, tombstone_ranges: Arc::default(), recent: Some(recent), applied, store }
+        // No move begins or ends under this lock, so the checkpoint lacks at most the batches that are there.
+        let recent = store.read_recent();
+        let checkpoint = store.checkpoint();
+        let (batches, applied) = (recent.share(checkpoint.stored), recent.applied());
+        let (settings, complete_from) = (recent.settings(), recent.complete_from());
+        drop(recent);
+        Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store })
     }
 
-    /// Whether a part of this view is only in memory.
+    fn of(sources: Sources) -> Self {
+        Self { version: sources.applied.version, sources: Arc::new(sources) }
+    }
+
+    /// Whether a part of this view is only in memory. It can then be neither copied nor compared.
     #[must_use]
-    pub const fn has_recent(&self) -> bool {
-        self.recent.is_some()
+    pub fn has_recent(&self) -> bool {
+        !self.sources.batches.is_empty()
     }
 
     /// The last entry in this view.
     #[must_use]
-    pub const fn applied(&self) -> EntryId {
-        self.applied
+    pub fn applied(&self) -> EntryId {
+        self.sources.applied
+    }
+
+    /// The version at which keys are read: the applied one, unless the view is from [`at`](Self::at) or
+    /// [`before`](Self::before).
+    #[must_use]
+    pub const fn version(&self) -> Version {
+        self.version
+    }
+
+    /// The settings after the last entry.
+    #[must_use]
+    pub fn settings(&self) -> ClusterSettings {
+        self.sources.settings
     }
 
     /// The number of the view's database.
     #[must_use]
     pub fn database(&self) -> u64 {
-        self.store.directory().number()
+        self.store().directory().number()
+    }
+
+    /// The keys at a version.
+    ///
+    /// # Errors
+    /// [`Rejection::FutureVersion`]; before the applied version also [`Rejection::HistoryOff`] and
+    /// [`Rejection::Compacted`].
+    pub fn at(&self, version: Version) -> Result<Self, Rejection> {
+        if version != self.applied().version {
+            self.check_version(version, self.history_start())?;
+        }
+        Ok(Self { sources: Arc::clone(&self.sources), version })
+    }
+
+    /// The keys just before the entry at a version. This also works for some seconds after that was compacted,
+    /// so the result may differ between nodes.
+    ///
+    /// # Errors
+    /// [`Rejection::FutureVersion`], [`Rejection::HistoryOff`] or [`Rejection::Compacted`].
+    pub fn before(&self, version: Version) -> Result<Self, Rejection> {
+        self.check_version(version, self.sources.complete_from)?;
+        Ok(Self { sources: Arc::clone(&self.sources), version: version.previous() })
+    }
+
+    /// The compaction mark, if history is on.
+    pub(super) fn history_start(&self) -> Option<Version> {
+        self.settings().history.map(|_| self.settings().compacted)
+    }
+
+    fn check_version(&self, version: Version, first: Option<Version>) -> Result<(), Rejection> {
+        let newest = self.applied().version;
+        if version > newest {
+            return Err(Rejection::FutureVersion { newest });
+        }
+        if version < first.ok_or(Rejection::HistoryOff)? {
+            return Err(Rejection::Compacted { oldest: self.settings().compacted });
+        }
+        Ok(())
     }
 
     /// The record of `key`.
@@ -85,139 +186,93 @@ impl View {
     /// # Errors
     /// See [`ReadError`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        if !is_key(key) {
-            return Ok(None);
-        }
-        if let Some(record) = self.recent.as_ref().and_then(|recent| recent.get(key)) {
-            return Ok(record.clone());
-        }
-        let stored = self.snapshot.get(self.store.data(), key)?;
-        stored.map(|stored| self.files.record(Bytes::from_owner(stored))).transpose()
+        self.row(key, self.version)?.map(|row| self.files().record(row, Values::Read)).transpose()
     }
 
-    /// The keys that begin with `prefix` and come after `after_key`: at most `limit_items` of them, with at
-    /// most `limit_bytes` of keys and values together, but at least one.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn scan(
-        &self,
-        prefix: &[u8],
-        after_key: Option<&[u8]>,
-        limit_items: usize,
-        limit_bytes: usize,
-    ) -> Result<Page, ReadError> {
-        self.page((prefix, after_key), Values::Read, limit_items, limit_bytes)
-    }
-
-    /// As [`scan`](Self::scan), with or without the values.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn page(
-        &self,
-        range: (&[u8], Option<&[u8]>),
-        values: Values,
-        limit_items: usize,
-        limit_bytes: usize,
-    ) -> Result<Page, ReadError> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        let more = self.visit(range, values, |key, record| {
-            bytes += key.len() + record.value.len();
-            if items.len() >= limit_items || bytes > limit_bytes && !items.is_empty() {
-                return ControlFlow::Break(());
-            }
-            items.push((key.clone(), record));
-            ControlFlow::Continue(())
-        })?;
-        Ok(Page { items, more })
-    }
-
-    /// Counts the keys that begin with `prefix` and come after `after_key`: at most `limit_keys` of them, for
-    /// about `limit_time` at most, but at least one. Also returns the last counted key, if more follow it.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn count(
-        &self,
-        prefix: &[u8],
-        after_key: Option<&[u8]>,
-        limit_keys: u64,
-        limit_time: Duration,
-    ) -> Result<(u64, Option<Bytes>), ReadError> {
-        let (started, mut keys, mut last) = (Instant::now(), 0, None);
-        let more = self.visit((prefix, after_key), Values::Omit, |key, _| {
-            if keys > 0 && (keys >= limit_keys || started.elapsed() >= limit_time) {
-                return ControlFlow::Break(());
-            }
-            (keys, last) = (keys + 1, Some(key.clone()));
-            ControlFlow::Continue(())
-        })?;
-        Ok((keys, last.filter(|_| more)))
-    }
-
-    /// Gives `visitor` the rows with a prefix after a key, in order. Returns whether it has declined one.
-    fn visit(
-        &self,
-        (prefix, after_key): (&[u8], Option<&[u8]>),
-        values: Values,
-        mut visitor: impl FnMut(&Bytes, Record) -> ControlFlow<()>,
-    ) -> Result<bool, ReadError> {
-        let Some((begin, end)) = bounds(prefix, after_key) else { return Ok(false) };
-        let (begin, end) = (as_slices(&begin), as_slices(&end));
-        let stored = Live::new((&self.snapshot, self.store.data(), &self.tombstone_ranges), (begin, end));
-        let mut rows = Merged::new((stored, &self.files, values), self.recent.as_ref(), (begin, end));
-        let mut previous: Option<Bytes> = None;
-        loop {
-            let asked = Instant::now();
-            let row = rows.next().transpose()?;
-            if asked.elapsed() > SLOW_STEP {
-                let from = previous.as_ref().map_or_else(|| first_in(begin), |key| after(key));
-                self.store
-                    .tombstone_ranges()
-                    .was_slow(&from, row.as_ref().map_or(end, |(key, _)| Bound::Excluded(&**key)));
-            }
-            let Some((key, record)) = row else { return Ok(false) };
-            if visitor(&key, record).is_break() {
-                return Ok(true);
-            }
-            previous = Some(key);
+    fn row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
+        match self.buffered(key, at) {
+            Some(change) => Ok(change.record.map(DataRow::from)),
+            None if is_key(key) => self.sources.stored_row(key, at),
+            None => Ok(None),
         }
     }
 
-    pub(super) const fn snapshot(&self) -> &Snapshot {
-        &self.snapshot
+    /// The last change of a key up to a version, if that is in the write buffer.
+    fn buffered(&self, key: &[u8], at: Version) -> Option<Change> {
+        let change = |handle| self.store().with_batch(handle, |batch| batch.change_at(key, at).cloned());
+        self.sources.batches.iter().rev().find_map(change)
     }
 
-    pub(super) const fn files(&self) -> &Files {
-        &self.files
+    /// The keys of a span with their rows.
+    fn rows(&self, span: &Span, order: Order) -> impl Iterator<Item = Result<(Bytes, DataRow), ReadError>> {
+        let interval = match span {
+            Span::Key(key) => (key.clone(), Some(after(key))),
+            Span::Range { from, to } => (from.clone(), to.clone()),
+        };
+        let stored = self.sources.stored_keys(interval.clone(), order, self.version);
+        let batches = self.sources.batches.iter().filter(|_| !span.is_empty());
+        let buffered = batches.map(|handle| self.buffered_keys(handle, interval.clone(), order));
+        let keys = buffered.fold(stored, |lower, upper| overlay(order, lower, upper));
+        keys.filter_map(|found| found.map(|(key, row)| Some((key, row??))).transpose())
+    }
+
+    /// The keys of a batch in an interval that is not empty. The batch is locked only for each step.
+    fn buffered_keys<'a>(&'a self, handle: &'a BatchHandle, (from, to): Interval, order: Order) -> Keys<'a> {
+        self.store().sort_keys(handle);
+        let (mut begin, mut end) = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        Box::new(std::iter::from_fn(move || {
+            let bounds = (begin.as_ref().map(|key| &**key), end.as_ref().map(|key| &**key));
+            let (key, change) = self.store().with_batch(handle, |batch| {
+                let key = batch.next_key(bounds, order)?;
+                Some((key.clone(), batch.change_at(key, self.version).cloned()))
+            })?;
+            *(if order == Order::Ascending { &mut begin } else { &mut end }) = Bound::Excluded(key.clone());
+            Some(Ok((key, change.map(|change| change.record.map(DataRow::from)))))
+        }))
+    }
+
+    fn key_value(&self, key: Bytes, row: DataRow, values: Values) -> Result<KeyValue, ReadError> {
+        Ok(row.meta.item(key, self.files().value(row.value, values)?, row.id.version))
+    }
+
+    pub(super) fn snapshot(&self) -> &Snapshot {
+        &self.sources.checkpoint.snapshot
+    }
+
+    pub(super) fn files(&self) -> &Files {
+        &self.sources.checkpoint.files
     }
 
     pub(super) fn store(&self) -> &Store {
-        &self.store
+        &self.sources.store
     }
 }
 
-/// The bounds of the keys that begin with `prefix` and come after `after_key`; `None` if there can be none.
-fn bounds(prefix: &[u8], after_key: Option<&[u8]>) -> Option<(Bound<Slice>, Bound<Slice>)> {
-    let (first, end) = fjall::util::prefix_to_range(prefix);
-    let begin = match after_key {
-        // There is no key between a key that is too long and its longest possible prefix.
-        Some(after) if after >= prefix => Bound::Excluded(after[..after.len().min(MAX_KEY_LENGTH)].into()),
-        _ => first,
-    };
-    (prefix.len() <= MAX_KEY_LENGTH).then_some((begin, end))
-}
+impl KeyView for View {
+    type Error = ReadError;
 
-fn as_slices(bound: &Bound<Slice>) -> Bound<&[u8]> {
-    bound.as_ref().map(AsRef::as_ref)
-}
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), ReadError> {
+        if let Span::Key(key) = span {
+            let _ = self.item(key, projection)?.map(visit);
+            return Ok(());
+        }
+        for row in self.rows(span, order) {
+            let (key, row) = row?;
+            if visit(self.key_value(key, row, projection.into())?).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
 
-/// The first possible key within this bound.
-fn first_in(begin: Bound<&[u8]>) -> Bytes {
-    match begin {
-        Bound::Included(key) => Bytes::copy_from_slice(key),
-        Bound::Excluded(key) => after(key),
-        Bound::Unbounded => Bytes::new(),
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, ReadError> {
+        let row = self.row(key, self.version)?;
+        row.map(|row| self.key_value(key.clone(), row, projection.into())).transpose()
     }
 }

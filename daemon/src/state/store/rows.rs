@@ -1,0 +1,111 @@
+//! Turns the changes of keys into the rows of all keyspaces.
+
+use bytes::Bytes;
+use fjall::OwnedWriteBatch;
+use quorumkv_protocol::Version;
+
+use super::Store;
+use crate::state::Record;
+use crate::state::batch::{Change, KeyChanges};
+use crate::state::error::ReadError;
+use crate::state::format::{self, ChangeId, ChangeRow, DataRow, StoredValue};
+
+/// What a move has to maintain besides `data`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tracking {
+    /// The first version whose changes are kept; `None` if history is off.
+    pub(super) history_from: Option<Version>,
+    /// Whether a key in the database may have a lease.
+    pub(super) has_leases: bool,
+}
+
+impl Tracking {
+    /// The id of a change that is to be kept in the history.
+    fn id_of(self, change: &Change) -> Option<ChangeId> {
+        let id = ChangeId { version: change.version, position: change.position? };
+        (id.version >= self.history_from?).then_some(id)
+    }
+}
+
+impl Store {
+    /// Adds the changes of a key to a batch, and their versions and sizes to `sizes` if they enter the history.
+    /// The old row is looked up only for the history, or to detach the key from a lease.
+    pub(super) fn change_key(
+        &self,
+        out: &mut OwnedWriteBatch,
+        (key, changes): (&Bytes, &KeyChanges),
+        tracking: Tracking,
+        sizes: &mut Vec<(Version, u64)>,
+    ) -> fjall::Result<()> {
+        let latest = changes.latest.record.as_ref();
+        let replaces_stored = changes.iter().take(1).any(|first| tracking.id_of(first).is_some());
+        let mut replaced = match tracking.has_leases || replaces_stored {
+            true => self.old_row(key).map_err(ReadError::into_write_error)?,
+            false => None,
+        };
+        if let Some(lease) = replaced.as_ref().and_then(|row| row.meta.lease)
+            && latest.is_none_or(|record| record.meta.lease != Some(lease))
+        {
+            out.remove(&self.attached, format::attached_key(lease, key));
+        }
+        if tracking.history_from.is_some() {
+            for change in changes.iter() {
+                if let Some(id) = tracking.id_of(change) {
+                    let row =
+                        ChangeRow::new(key.clone(), replaced.as_ref().map_or(0, DataRow::inline_length));
+                    sizes.push((id.version, row.size()));
+                    out.insert(&self.changes, id.encode(), row.encode());
+                    replaced.map(|replaced| self.put_past(out, key, id.version, replaced)).transpose()?;
+                }
+                replaced = change.record.clone().map(DataRow::from);
+            }
+        }
+        match latest {
+            Some(record) => self.put(out, key, record)?,
+            None => out.remove(&self.data, key.as_ref()),
+        }
+        Ok(())
+    }
+
+    fn old_row(&self, key: &[u8]) -> Result<Option<DataRow>, ReadError> {
+        Ok(self.data.get(key)?.map(DataRow::read).transpose()?)
+    }
+
+    /// Adds the current record of a key to a batch. If its value is large, it goes to a file.
+    pub(super) fn put(&self, out: &mut OwnedWriteBatch, key: &[u8], record: &Record) -> fjall::Result<()> {
+        let Record { id, meta, value, .. } = record;
+        if let Some(lease) = meta.lease {
+            out.insert(&self.attached, format::attached_key(lease, key), []);
+        }
+        if value.len() < self.large_value_bytes {
+            out.insert(&self.data, key, format::record_value(*id, *meta, value));
+            return Ok(());
+        }
+        let pointer = self.values.append(value)?;
+        out.insert(&self.data, key, format::pointer_value(*id, *meta, &pointer));
+        out.insert(&self.places, pointer.place(None).encode(), key);
+        Ok(())
+    }
+
+    /// Adds a row that was replaced at a version to a batch. A value that is in a file stays there.
+    pub(super) fn put_past(
+        &self,
+        out: &mut OwnedWriteBatch,
+        key: &[u8],
+        replaced: Version,
+        mut row: DataRow,
+    ) -> fjall::Result<()> {
+        match &row.value {
+            StoredValue::InFile(pointer) => out.remove(&self.places, pointer.place(None).encode()),
+            StoredValue::Inline(value) if value.len() >= self.large_value_bytes => {
+                row.value = StoredValue::InFile(self.values.append(value)?);
+            }
+            StoredValue::Inline(_) => {}
+        }
+        if let Some(pointer) = row.pointer() {
+            out.insert(&self.places, pointer.place(Some(replaced)).encode(), key);
+        }
+        out.insert(&self.past, format::past_key(key, replaced), row.encode());
+        Ok(())
+    }
+}
