@@ -1,5 +1,6 @@
 //! The metrics of a node, for Prometheus.
 
+mod features;
 mod responses;
 
 pub(crate) use responses::{Kind, Received};
@@ -15,12 +16,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{DamagedPart, NodeRole};
-use quorumkv_protocol::extension::AnyRequest;
+use quorumkv_protocol::client::{DamagedPart, NodeRole, Response};
+use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Notice, Status};
 
+use features::Features;
 use responses::Responses;
 
 /// The percentile of log syncs in the status covers the last one to two of these windows.
@@ -37,6 +38,7 @@ pub(crate) struct Metrics {
     usual: FrequentRequests,
     failures: Family<Code, Counter>,
     responses: Arc<Responses>,
+    features: Features,
     connections: Family<Connected, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
@@ -109,12 +111,22 @@ struct FrequentRequests {
     write: Counter,
     get: Counter,
     get_local: Counter,
+    transaction: Counter,
+    query: Counter,
+    range: Counter,
 }
 
 impl FrequentRequests {
     fn of(requests: &Family<Operation, Counter>) -> Self {
         let counter = |operation| requests.get_or_create(&Operation { operation }).clone();
-        Self { write: counter("write"), get: counter("get"), get_local: counter("get_local") }
+        Self {
+            write: counter("write"),
+            get: counter("get"),
+            get_local: counter("get_local"),
+            transaction: counter("transaction"),
+            query: counter("query"),
+            range: counter("range"),
+        }
     }
 }
 
@@ -138,6 +150,7 @@ impl Metrics {
             requests,
             failures: Family::default(),
             responses: Arc::default(),
+            features: Features::default(),
             connections: Family::default(),
             read_conflicts: Counter::default(),
             elections: Counter::default(),
@@ -169,6 +182,7 @@ impl Metrics {
             syncs: Mutex::new(RecentSyncs { present: recorder(), past: recorder(), since: Instant::now() }),
         };
         metrics.register();
+        metrics.features.register(metrics.registry.sub_registry_with_prefix("kvd"));
         // Prometheus sees no increase in a counter that first appears with its first event.
         for part in [DamagedPart::State, DamagedPart::Log] {
             let part = Part { part: part.name() };
@@ -273,17 +287,24 @@ impl Metrics {
             Kind::Write => self.usual.write.inc(),
             Kind::Get => self.usual.get.inc(),
             Kind::GetLocal => self.usual.get_local.inc(),
-            Kind::Scan | Kind::Other => {
+            Kind::Transaction => self.usual.transaction.inc(),
+            Kind::Query => self.usual.query.inc(),
+            Kind::Range => self.usual.range.inc(),
+            Kind::Scan | Kind::Lease | Kind::Other => {
                 self.requests.get_or_create(&Operation { operation: request.operation() }).inc()
             }
         };
     }
 
-    /// A request is answered at `now`, with this code if it failed.
-    pub(crate) fn answered(&self, received: Received, now: Instant, error: Option<ErrorCode>) {
+    /// A request is answered at `now`.
+    pub(crate) fn answered(&self, received: Received, now: Instant, response: &AnyResponse) {
         self.responses.add(received, now);
-        if let Some(code) = error {
-            self.failures.get_or_create(&Code { code: code.name() }).inc();
+        match response {
+            AnyResponse::Base(Response::Failed(failure)) => {
+                self.failures.get_or_create(&Code { code: failure.code.name() }).inc();
+            }
+            AnyResponse::Base(_) => {}
+            AnyResponse::Extension(response) => self.features.answered(response),
         }
     }
 

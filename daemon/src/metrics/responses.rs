@@ -9,6 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use quorumkv_protocol::client::{Consistency, Request};
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 
 /// The kinds of requests that the metrics distinguish.
@@ -18,32 +19,53 @@ pub(crate) enum Kind {
     Get,
     GetLocal,
     Scan,
-    /// Status, member list and membership changes.
+    Transaction,
+    Query,
+    Range,
+    /// Grants, revocations, renewals and lists of leases.
+    Lease,
+    /// Everything else, such as status, history and membership changes.
     Other,
 }
 
 impl Kind {
-    const ALL: [(Self, &'static str); 5] = [
+    const ALL: [(Self, &'static str); 9] = [
         (Self::Write, "write"),
         (Self::Get, "get"),
         (Self::GetLocal, "get_local"),
         (Self::Scan, "scan"),
+        (Self::Transaction, "transaction"),
+        (Self::Query, "query"),
+        (Self::Range, "range"),
+        (Self::Lease, "lease"),
         (Self::Other, "other"),
     ];
 
     pub(crate) const fn of(request: &AnyRequest) -> Self {
         let request = match request {
             AnyRequest::Base(request) => request,
-            AnyRequest::Extension(ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. }) => {
-                return Self::Scan;
-            }
-            AnyRequest::Extension(_) => return Self::Other,
+            AnyRequest::Extension(request) => return Self::of_extension(request),
         };
         match request {
             Request::Write(_) => Self::Write,
             Request::Get { consistency: Consistency::Quorum, .. } => Self::Get,
             Request::Get { consistency: Consistency::Local, .. } => Self::GetLocal,
             Request::Scan { .. } | Request::ScanSnapshot { .. } => Self::Scan,
+            _ => Self::Other,
+        }
+    }
+
+    const fn of_extension(request: &ExtensionRequest) -> Self {
+        match request {
+            ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. } => Self::Scan,
+            ExtensionRequest::Command(request) => match request.command {
+                Command::Transaction(_) => Self::Transaction,
+                Command::Grant { .. } | Command::Revoke { .. } => Self::Lease,
+                _ => Self::Other,
+            },
+            ExtensionRequest::Query { .. } => Self::Query,
+            ExtensionRequest::Range(_) => Self::Range,
+            ExtensionRequest::Lease(_) | ExtensionRequest::LeaseKeys(_) => Self::Lease,
             _ => Self::Other,
         }
     }

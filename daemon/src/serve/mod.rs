@@ -4,8 +4,10 @@ mod clients;
 mod forwarder;
 mod keepalive;
 mod origin;
+mod queries;
 mod server;
 
 pub(crate) use clients::{CUT_OFF, Clients};
 pub(crate) use forwarder::{Forwarder, mark_uncertain, run as run_forwarder};
+pub(crate) use queries::Replay;
 pub(crate) use server::listen;

@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::PeerEvent;
+use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::Digest;
-use quorumkv_protocol::request::LeaderRequest;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
 use quorumkv_wal::VerifyError;
+use tokio::sync::oneshot;
 
-use super::Scan;
+use super::{Arrival, LeaderOperation, Scan};
 use crate::shared::ReplyTo;
 use crate::state::{Scrub, Scrubbed, Shortage, View};
 
@@ -23,9 +24,8 @@ use crate::state::{Scrub, Scrubbed, Shortage, View};
 pub(crate) enum Event {
     /// A message or a link event from another node.
     Peer(PeerEvent),
-    /// A client's request that only the leader can answer: a write, or one about the members. `retried` says
-    /// whether another leader may have received it before.
-    LeaderRequest { request: LeaderRequest, deadline: Instant, reply: ReplyTo, retried: bool },
+    /// A client's request that only the leader can answer.
+    LeaderRequest { request: LeaderOperation, deadline: Instant, reply: ReplyTo, arrival: Arrival },
     /// This node is not a member. These are the members, according to the leader. The one that will restore
     /// this node must be reachable.
     KnownMembers(Vec<Member>),
@@ -39,6 +39,8 @@ pub(crate) enum Event {
     Read { key: Bytes, evidence: bool, deadline: Instant, reply: ReplyTo },
     /// A client's linearizable scan.
     Scan { scan: Scan, deadline: Instant, reply: ReplyTo },
+    /// A task waits until the state is fresh enough for a linearizable read.
+    Barrier { deadline: Instant, passed: oneshot::Sender<Result<(), Failure>> },
     /// Events that a client has sent together.
     Batch(Vec<Event>),
 }

@@ -4,8 +4,11 @@ mod configurations;
 mod damage;
 mod disk;
 mod events;
+mod freshness;
 mod leadership;
 mod load;
+mod operation;
+mod releases;
 pub(crate) mod replies;
 mod scan;
 mod snapshots;
@@ -15,10 +18,12 @@ pub(crate) use configurations::Configurations;
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
 pub(crate) use leadership::Leadership;
 pub(crate) use load::Load;
+pub(crate) use operation::{Arrival, LeaderOperation};
 pub(crate) use replies::ReplyTo;
-pub(crate) use scan::{Projection, Scan, Source, fail_unreadable};
+pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};
 pub(crate) use status::{NO_MEMBER_LEFT, quorum_lost};
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -28,18 +33,23 @@ use quorumkv_protocol::client::{NodeRole, Takeover};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, Epoch, NodeId, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::Metrics;
 use crate::state::{Shortage, State};
 use damage::DamageRecord;
+use freshness::VersionWaiters;
 use snapshots::ClientSnapshots;
 use status::role;
 
 /// The display name of a connected ZooKeeper session.
 pub(crate) const CONNECTED: &str = "connected";
+
+/// The maximum number of ranges and queries that are read at once. Further ones wait until their deadline. Each
+/// takes a thread, and the memory of a response that is not charged yet.
+const BLOCKING_READS: usize = 16;
 
 /// The state that the tasks of a node share.
 #[derive(Debug)]
@@ -80,6 +90,9 @@ pub(crate) struct Node {
     state: State,
     /// The snapshots of the state that clients read.
     pub(crate) snapshots: ClientSnapshots,
+    /// The free slots for reads on blocking threads.
+    pub(crate) blocking_reads: Arc<Semaphore>,
+    version_waiters: VersionWaiters,
     cluster: OnceLock<ClusterId>,
     configurations: RwLock<Arc<Configurations>>,
     /// The addresses of the other members.
@@ -106,6 +119,8 @@ struct Published {
     /// As long as this node leads: the replicas whose states were found to differ, and when that was last
     /// found.
     undecided: Option<(String, Instant)>,
+    /// The nodes whose last link showed a release without transactions.
+    older_peers: BTreeSet<NodeId>,
 }
 
 /// The parts that a node is made from; see [`Node`].
@@ -134,6 +149,7 @@ impl Node {
             gave_up: None,
             damage: None,
             undecided: None,
+            older_peers: BTreeSet::new(),
         };
         Self {
             id: parts.id,
@@ -160,6 +176,8 @@ impl Node {
             quarantined: AtomicBool::new(parts.state.is_marked_damaged()),
             state: parts.state,
             snapshots: ClientSnapshots::default(),
+            blocking_reads: Arc::new(Semaphore::new(BLOCKING_READS)),
+            version_waiters: VersionWaiters::default(),
             cluster: OnceLock::new(),
             configurations: RwLock::new(Arc::new(Configurations {
                 latest: Configuration::UNKNOWN,
@@ -207,6 +225,7 @@ impl Node {
     pub(crate) fn publish(&self, status: Status, now: Timestamp) {
         self.committed.store(status.committed.get(), Ordering::Relaxed);
         self.quarantined.store(status.damaged, Ordering::Relaxed);
+        self.version_waiters.advance(status.applied);
         // A node that lost its data has recovered when it votes again.
         if self.is_rejoining.load(Ordering::Relaxed) && status.membership == Membership::Voter {
             self.is_rejoining.store(false, Ordering::Relaxed);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorumkv_node::budget::{Budget, Charge};
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Failure, Response, SnapshotPage};
 use quorumkv_protocol::extension::{AnyResponse, AnyResponseEnvelope, ExtensionResponse};
 use quorumkv_protocol::hello::Limits;
+use quorumkv_protocol::range::{KeyValue, RangeResult};
+use quorumkv_protocol::{ErrorCode, Rejection};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -21,6 +22,9 @@ pub(crate) const CLIENT_MEMORY: usize = 128 << 20;
 /// The memory budget for unwritten response values on one connection. It keeps a client that does not read
 /// its responses from starving the others.
 const CONNECTION_MEMORY: usize = CLIENT_MEMORY / 2;
+
+/// The message of a node that is shutting down.
+pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down: ask another";
 
 /// Sends the response to one request, exactly once.
 #[derive(Debug)]
@@ -138,10 +142,21 @@ impl ReplyTo {
         let mut body = body.into();
         let Self { responses, correlation, received, mut slot } = self;
         if let Err(message) = slot.charge(value_bytes(&body)) {
-            body = failure(ErrorCode::Overloaded, message).into();
+            match &mut body {
+                // A failure would say that the command was not applied.
+                AnyResponse::Extension(ExtensionResponse::Executed(result)) => {
+                    (result.reads, result.reads_lost) = (Vec::new(), true);
+                }
+                _ => body = failure(ErrorCode::Overloaded, message).into(),
+            }
         }
         let response = AnyResponseEnvelope { correlation, body };
         let _ = responses.send(Queued { response, received, _slot: slot });
+    }
+
+    /// Whether the connection has ended, so that no client waits for the response.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.responses.is_closed()
     }
 
     /// Sends a failure.
@@ -154,10 +169,7 @@ impl ReplyTo {
 fn value_bytes(response: &AnyResponse) -> usize {
     let response = match response {
         AnyResponse::Base(response) => response,
-        AnyResponse::Extension(ExtensionResponse::Keys(page)) => {
-            return page.items.iter().map(|item| item.key.len()).sum();
-        }
-        AnyResponse::Extension(_) => return 0,
+        AnyResponse::Extension(response) => return extension_bytes(response),
     };
     match response {
         Response::Got(got) => got.value.as_ref().map_or(0, |value| value.value.len()),
@@ -176,7 +188,33 @@ fn value_bytes(response: &AnyResponse) -> usize {
     }
 }
 
+fn extension_bytes(response: &ExtensionResponse) -> usize {
+    let item = |item: &KeyValue| size_of::<KeyValue>() + item.key.len() + item.value.len();
+    let range = |range: &RangeResult| size_of::<RangeResult>() + range.items.iter().map(item).sum::<usize>();
+    match response {
+        ExtensionResponse::Keys(page) => page.items.iter().map(|item| item.key.len()).sum(),
+        ExtensionResponse::Executed(result) => result.reads.iter().map(range).sum(),
+        ExtensionResponse::Queried(result) => result.reads.iter().map(range).sum(),
+        ExtensionResponse::Range(page) => range(&page.result),
+        ExtensionResponse::Lease(answer) => size_of_val(answer.leases.as_slice()),
+        ExtensionResponse::History(page) => page.events.iter().map(|event| item(&event.item)).sum(),
+        _ => 0,
+    }
+}
+
 /// A failure response.
 pub(crate) fn failure(code: ErrorCode, message: impl Into<String>) -> Response {
-    Response::Failed(Failure { code, message: message.into(), leader: None, evidence: None })
+    Response::Failed(failure_of(code, message))
+}
+
+/// A failure without details.
+pub(crate) fn failure_of(code: ErrorCode, message: impl Into<String>) -> Failure {
+    Failure { code, message: message.into(), leader: None, evidence: None }
+}
+
+/// The rejection of a request that the members at these addresses are not known to support.
+pub(crate) fn not_upgraded(addresses: &[String]) -> ExtensionResponse {
+    let reason = Rejection::NotUpgraded;
+    let message = format!("{reason} (older or not reached: {})", addresses.join(", "));
+    ExtensionResponse::Rejected { reason, message }
 }

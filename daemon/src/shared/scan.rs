@@ -13,7 +13,7 @@ use quorumkv_protocol::{ErrorCode, frame};
 
 use super::{Event, Node};
 use crate::fatal::die;
-use crate::shared::ReplyTo;
+use crate::shared::replies::{ReplyTo, failure};
 use crate::state::{Page, ReadError, Record, Values, View};
 
 /// The size of a scan's page in bytes. It leaves ample headroom in a frame for the per-item overhead.
@@ -21,6 +21,9 @@ const PAGE_BYTES: usize = 4 << 20;
 
 /// The maximum duration of one step of a count. It bounds the response time, and the delay of a shutdown.
 const COUNT_STEP: Duration = Duration::from_millis(100);
+
+/// The message of a node that keeps as many snapshots as it may.
+pub(crate) const TOO_MANY_SNAPSHOTS: &str = "too many open snapshots on this node: try again later";
 
 /// A client's request for a page of keys.
 #[derive(Debug)]
@@ -72,7 +75,7 @@ impl Scan {
             Err(Refused::Unreadable(error, database)) => fail_unreadable(&node, &error, database, reply),
             Err(Refused::Gone) => reply.send(Response::SnapshotGone),
             Err(Refused::TooMany) => {
-                reply.fail(ErrorCode::Overloaded, "too many open snapshots on this node: try again later");
+                reply.fail(ErrorCode::Overloaded, TOO_MANY_SNAPSHOTS);
             }
             Ok(page) => {
                 debug_assert!(frame::encoded_length(&page) < CLIENT_FRAME_LIMIT as usize);
@@ -148,6 +151,11 @@ impl Scan {
 
 /// Fails a request that could not read the state in `database`.
 pub(crate) fn fail_unreadable(node: &Node, error: &ReadError, database: u64, reply: ReplyTo) {
+    reply.send(unreadable(node, error, database));
+}
+
+/// Reports that the state in `database` cannot be read. Returns the response for the client.
+pub(crate) fn unreadable(node: &Node, error: &ReadError, database: u64) -> Response {
     if error.is_failed_write() {
         die(&error.to_string());
     }
@@ -155,5 +163,5 @@ pub(crate) fn fail_unreadable(node: &Node, error: &ReadError, database: u64, rep
         // If the owner is too busy, it will find the damage by itself.
         let _ = node.events.try_send(Event::StateDamaged { database, what: error.to_string() });
     }
-    reply.fail(ErrorCode::Corruption, error.to_string());
+    failure(ErrorCode::Corruption, error.to_string())
 }

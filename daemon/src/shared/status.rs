@@ -34,11 +34,9 @@ pub(crate) fn quorum_lost(lost: usize, members: usize) -> String {
 impl Node {
     /// Why this node is unready or degraded. Empty if it is healthy.
     pub(crate) fn remarks(&self) -> String {
-        match (self.problem(), self.disk_remark()) {
-            (problem, None) => problem,
-            (problem, Some(disk)) if problem.is_empty() => disk,
-            (problem, Some(disk)) => format!("{problem}; {disk}"),
-        }
+        let problem = Some(self.problem()).filter(|problem| !problem.is_empty());
+        let remarks = [problem, self.disk_remark(), self.release_remark()];
+        remarks.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     /// The most severe problem of this node, apart from disk space. Empty if there is none.

@@ -3,12 +3,17 @@
 use std::sync::Arc;
 
 use quorumkv_protocol::client::{Failure, Got, Response, Written};
-use quorumkv_protocol::{ErrorCode, NodeId};
+use quorumkv_protocol::command::CommandResult;
+use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
+use quorumkv_protocol::mutation::Outcome;
+use quorumkv_protocol::{ErrorCode, NodeId, Rejection, Version};
 use quorumkv_replica::{Reply, Token};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
+use tokio::sync::oneshot;
 
-use crate::serve::{CUT_OFF, mark_uncertain};
-use crate::shared::{Node, ReplyTo, Scan};
+use crate::serve::{CUT_OFF, Replay, mark_uncertain};
+use crate::shared::replies::{failure, failure_of, not_upgraded};
+use crate::shared::{Arrival, Node, ReplyTo, Scan};
 
 /// The requests that the replica is working on.
 #[derive(Debug)]
@@ -20,22 +25,21 @@ pub(super) struct Pending {
     redirected: bool,
 }
 
-/// A request that waits for the replica.
+/// A request that waits for the replica. Its kind decides what the replica's answer means.
 #[derive(Debug)]
-struct Waiting {
-    reply: ReplyTo,
-    kind: Kind,
-}
-
-/// The kind of a request, by which the replica's answer is interpreted.
-#[derive(Debug)]
-enum Kind {
-    /// A write, or a membership change. `retried` says whether another leader may have received it before.
-    Write { retried: bool },
+pub(super) enum Waiting {
+    /// A plain write, or a membership change.
+    Write { reply: ReplyTo, arrival: Arrival },
+    /// A command. `replay` is set if it is a transaction with gets.
+    Command { reply: ReplyTo, arrival: Arrival, replay: Option<Replay> },
+    /// A renewal or a list of leases.
+    Lease(ReplyTo),
     /// A read of one key.
-    Read,
+    Read(ReplyTo),
     /// A page to read when the replica says that the state is fresh enough.
-    Scan(Box<Scan>),
+    Scan(ReplyTo, Box<Scan>),
+    /// A task that continues when the replica says so.
+    Barrier(oneshot::Sender<Result<(), Failure>>),
 }
 
 impl Pending {
@@ -47,23 +51,9 @@ impl Pending {
         self.requests.is_empty()
     }
 
-    /// Adds a write. Returns its token for the replica.
-    pub(super) fn add_write(&mut self, reply: ReplyTo, retried: bool) -> Token {
-        self.add(reply, Kind::Write { retried })
-    }
-
-    /// Adds a read. Returns its token for the replica.
-    pub(super) fn add_read(&mut self, reply: ReplyTo) -> Token {
-        self.add(reply, Kind::Read)
-    }
-
-    /// Adds a scan. Returns its token for the replica.
-    pub(super) fn add_scan(&mut self, reply: ReplyTo, scan: Scan) -> Token {
-        self.add(reply, Kind::Scan(Box::new(scan)))
-    }
-
-    fn add(&mut self, reply: ReplyTo, kind: Kind) -> Token {
-        Token(self.requests.insert(Waiting { reply, kind }).data().as_ffi())
+    /// Adds a request. Returns its token for the replica.
+    pub(super) fn add(&mut self, waiting: Waiting) -> Token {
+        Token(self.requests.insert(waiting).data().as_ffi())
     }
 
     /// When this node has just been cut off, redirects the waiting readers to another node. The replica's
@@ -72,55 +62,86 @@ impl Pending {
     pub(super) fn redirect_reads_if_cut_off(&mut self) {
         let is_cut_off = self.node.is_cut_off();
         if is_cut_off && !self.redirected {
-            let reads = |waiting: &Waiting| matches!(waiting.kind, Kind::Read | Kind::Scan(_));
+            let is_read = |waiting: &Waiting| {
+                matches!(waiting, Waiting::Read(_) | Waiting::Scan(..) | Waiting::Barrier(_))
+            };
             let keys: Vec<_> =
-                self.requests.iter().filter(|(_, waiting)| reads(waiting)).map(|(key, _)| key).collect();
-            for Waiting { reply, .. } in keys.into_iter().filter_map(|key| self.requests.remove(key)) {
-                reply.fail(ErrorCode::NotReady, CUT_OFF);
+                self.requests.iter().filter(|(_, waiting)| is_read(waiting)).map(|(key, _)| key).collect();
+            for waiting in keys.into_iter().filter_map(|key| self.requests.remove(key)) {
+                waiting.fail(failure_of(ErrorCode::NotReady, CUT_OFF));
             }
         }
         self.redirected = is_cut_off;
     }
 
     /// Passes on a response of the replica.
-    pub(super) fn answer(&mut self, token: Token, reply: Reply) {
-        let key = KeyData::from_ffi(token.0).into();
-        let Some(Waiting { reply: to, kind }) = self.requests.remove(key) else { return };
-        match (reply, kind) {
-            (Reply::Ready, Kind::Scan(scan)) => scan.start(&self.node, to),
-            (reply, kind) => {
-                let mut response = self.response(reply);
-                if let Kind::Write { retried: true } = kind {
-                    mark_uncertain(&mut response);
-                }
-                to.send(response);
+    pub(super) fn answer(&mut self, token: Token, answer: Reply) {
+        let Some(waiting) = self.requests.remove(KeyData::from_ffi(token.0).into()) else { return };
+        match (answer, waiting) {
+            (Reply::Written { outcome, version }, Waiting::Write { reply, .. }) => {
+                reply.send(written(outcome, version));
+            }
+            (Reply::Written { outcome, version }, Waiting::Command { reply, arrival, replay }) => {
+                self.executed((outcome, version), arrival, replay, reply);
+            }
+            (Reply::Read { value, evidence }, waiting) => {
+                waiting.respond(Response::Got(Got { value, age_ms: None, evidence }));
+            }
+            (Reply::Ready, Waiting::Scan(reply, scan)) => scan.start(&self.node, reply),
+            (Reply::Ready, Waiting::Barrier(passed)) => drop(passed.send(Ok(()))),
+            (Reply::Lease(answer), waiting) => waiting.respond(ExtensionResponse::Lease(answer)),
+            (Reply::Refused(refusal), waiting) => waiting.respond(Response::Refused(refusal)),
+            (Reply::Permitted, waiting) => waiting.respond(Response::Permitted),
+            (Reply::NotUpgraded { members }, waiting) => {
+                let addresses: Vec<String> = members.into_iter().map(|node| self.name(node)).collect();
+                waiting.respond(not_upgraded(&addresses));
+            }
+            (Reply::NotLeader { leader }, waiting) => waiting.fail(Failure {
+                leader: leader.and_then(|leader| self.node.address_of(leader)),
+                ..failure_of(ErrorCode::NotLeader, "this node no longer leads; nothing was written")
+            }),
+            (Reply::Failed { code, differing, evidence }, waiting) => {
+                waiting.fail(Failure { evidence, ..failure_of(code, self.message(code, differing)) });
+            }
+            (answer @ (Reply::Written { .. } | Reply::Ready), waiting) => {
+                unreachable!("the replica answered {waiting:?} with {answer:?}")
             }
         }
     }
 
-    fn response(&self, reply: Reply) -> Response {
-        match reply {
-            Reply::Written { outcome, version } => {
-                let outcome = outcome.plain().expect("only plain writes are routed");
-                Response::Written(Written { outcome, version, leader: None })
+    /// Answers a committed command. The node that the client has contacted executes its gets.
+    fn executed(
+        &self,
+        (outcome, version): (Outcome, Version),
+        arrival: Arrival,
+        replay: Option<Replay>,
+        reply: ReplyTo,
+    ) {
+        let (path, deleted) = match outcome {
+            Outcome::Executed { path, deleted } => (path, deleted),
+            Outcome::Rejected(reason) => return reply.send(ExtensionResponse::from(reason)),
+            Outcome::Applied | Outcome::NotFound | Outcome::Mismatch { .. } => {
+                return reply.send(reused_id());
             }
-            Reply::Read { value, evidence } => Response::Got(Got { value, age_ms: None, evidence }),
-            Reply::Ready | Reply::Lease(_) | Reply::NotUpgraded { .. } => {
-                unreachable!("only scans wait for a snapshot")
-            }
-            Reply::NotLeader { leader } => Response::Failed(Failure {
-                code: ErrorCode::NotLeader,
-                message: "this node no longer leads; nothing was written".to_owned(),
-                leader: leader.and_then(|leader| self.node.address_of(leader)),
-                evidence: None,
-            }),
-            Reply::Refused(refusal) => Response::Refused(refusal),
-            Reply::Permitted => Response::Permitted,
-            Reply::Failed { code, differing, evidence } => {
-                let message = self.message(code, differing);
-                Response::Failed(Failure { code, message, leader: None, evidence })
-            }
+        };
+        let replay = replay.filter(|replay| replay.has_gets_on(path));
+        let result = CommandResult {
+            version,
+            path,
+            deleted,
+            reads: Vec::new(),
+            reads_lost: replay.is_some(),
+            leader: None,
+        };
+        match replay {
+            Some(replay) if arrival != Arrival::Forwarded => replay.start(&self.node, result, reply),
+            Some(_) | None => reply.send(ExtensionResponse::Executed(result)),
         }
+    }
+
+    /// The address of a member, or else its identity.
+    fn name(&self, node: NodeId) -> String {
+        self.node.address_of(node).unwrap_or_else(|| node.to_string())
     }
 
     /// Says in one line what happened and what to do.
@@ -154,7 +175,7 @@ impl Pending {
                     .to_owned()
             }
             ErrorCode::Corruption => {
-                let name = |node: NodeId| self.node.address_of(node).unwrap_or_else(|| node.to_string());
+                let name = |node| self.name(node);
                 match differing {
                     Some((one, other)) if one == other => {
                         format!("{} has a value that differs from the written one: its disk or its memory is damaged", name(one))
@@ -170,4 +191,45 @@ impl Pending {
             other => other.to_string(),
         }
     }
+}
+
+impl Waiting {
+    fn fail(self, failure: Failure) {
+        match self {
+            Self::Barrier(passed) => drop(passed.send(Err(failure))),
+            waiting => waiting.respond(Response::Failed(failure)),
+        }
+    }
+
+    /// Sends a response that is not from the log.
+    fn respond(self, response: impl Into<AnyResponse>) {
+        let mut response = response.into();
+        match self {
+            Self::Write { reply, arrival } | Self::Command { reply, arrival, .. } => {
+                if arrival == Arrival::Retried {
+                    mark_uncertain(&mut response);
+                }
+                reply.send(response);
+            }
+            Self::Lease(reply) | Self::Read(reply) | Self::Scan(reply, _) => reply.send(response),
+            Self::Barrier(_) => unreachable!("a barrier passes or fails, but got {response:?}"),
+        }
+    }
+}
+
+/// The response to a committed plain write.
+fn written(outcome: Outcome, version: Version) -> Response {
+    match (outcome.plain(), outcome) {
+        (Some(outcome), _) => Response::Written(Written { outcome, version, leader: None }),
+        // Only a limit rejects a plain write, and its clients know no rejections.
+        (None, Outcome::Rejected(reason @ Rejection::LimitExceeded(_))) => {
+            failure(ErrorCode::TooLarge, reason.to_string())
+        }
+        (None, _) => reused_id(),
+    }
+}
+
+/// The response to a request whose id has the result of another kind of request.
+fn reused_id() -> Response {
+    failure(ErrorCode::Malformed, "this request id was already used for another request")
 }

@@ -384,6 +384,7 @@ impl Start {
             last_input: Timestamp::ZERO,
             inbox: Inbox::default(),
             broken: None,
+            settings: node.state().settings(),
             maintenance: Maintenance::new(
                 Arc::clone(node),
                 snapshots,

@@ -250,6 +250,18 @@ pub async fn receive<T: Serialize + DeserializeOwned>(reader: &mut Reader) -> Re
     Ok(receive_charged(reader).await?.0)
 }
 
+/// Like [`receive`], on a connection that also carries [keepalives](frame::AT_WORK). Cancel safe.
+pub async fn receive_skipping_keepalives<T: Serialize + DeserializeOwned>(
+    reader: &mut Reader,
+) -> Result<T, ConnectionError> {
+    loop {
+        let (body, _) = reader.frame().await?;
+        if !body.is_empty() {
+            return Ok(frame::decode_shared(&body)?);
+        }
+    }
+}
+
 /// Receives the next message of another node. Its entries share one allocation. A small frame is copied,
 /// because its buffer may hold other messages. A large one takes at least half of the buffer that it came in.
 pub async fn receive_entries<T: Serialize + DeserializeOwned>(

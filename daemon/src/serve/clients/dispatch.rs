@@ -15,8 +15,8 @@ use super::ClientConnection;
 use crate::coordination::HostPort;
 use crate::metrics::Kind;
 use crate::serve::forwarder::{Forward, MIN_REDIRECT_TIME};
-use crate::shared::replies::{ReplyTo, failure};
-use crate::shared::{Event, Leadership};
+use crate::shared::replies::{ReplyTo, SHUTTING_DOWN, failure};
+use crate::shared::{Arrival, Event, LeaderOperation, Leadership};
 
 impl ClientConnection {
     /// Dispatches a request that was received at `now`. Requests for the owner are added to `events`.
@@ -28,15 +28,22 @@ impl ClientConnection {
         events: &mut Vec<Event>,
     ) {
         self.clients.node.metrics.request(&request);
-        if matches!(Kind::of(&request), Kind::Write | Kind::Get | Kind::GetLocal) {
+        if !matches!(Kind::of(&request), Kind::Scan | Kind::Lease | Kind::Other) {
             self.clients.node.load.add_request();
         }
-        let needs = request.needs();
+        let (needs, since) = (request.needs(), request.since());
         let request = match request {
             AnyRequest::Base(request) => request,
+            AnyRequest::Extension(_) if since > self.version => {
+                let message = format!(
+                    "this request needs protocol version {since}, and the connection has negotiated {}",
+                    self.version
+                );
+                return reply.fail(ErrorCode::UnsupportedVersion, message);
+            }
             AnyRequest::Extension(request) => {
                 let Some(reply) = self.admit(needs, timeout, reply) else { return };
-                return self.read_keys(request, (now, timeout), reply, events);
+                return self.handle_extension(request, (now, timeout), reply, events).await;
             }
         };
         match request.routed() {
@@ -44,7 +51,9 @@ impl ClientConnection {
             Routed::Leader(request) => {
                 let Some(reply) = self.admit(needs, timeout, reply) else { return };
                 match check(&request) {
-                    Ok(()) => self.send_to_leader(request, now + timeout, reply, events),
+                    Ok(()) => {
+                        self.send_to_leader(LeaderOperation::Base(request), now + timeout, reply, events)
+                    }
                     Err(refusal) => reply.send(refusal),
                 }
             }
@@ -62,7 +71,7 @@ impl ClientConnection {
         let (code, message) = if node.cluster().is_none() && !is_local {
             (ErrorCode::NotReady, node.remarks())
         } else if node.stopping.is_cancelled() {
-            (ErrorCode::ShuttingDown, "this node is shutting down: ask another".to_owned())
+            (ErrorCode::ShuttingDown, SHUTTING_DOWN.to_owned())
         } else if node.is_drained() && !self.forwarded {
             (ErrorCode::ShuttingDown, "this node is drained: ask another".to_owned())
         } else if node.is_outsider() && !is_local {
@@ -79,9 +88,9 @@ impl ClientConnection {
     }
 
     /// Sends a request to the leader, which may be this node.
-    fn send_to_leader(
+    pub(super) fn send_to_leader(
         &self,
-        request: LeaderRequest,
+        request: LeaderOperation,
         deadline: Instant,
         reply: ReplyTo,
         events: &mut Vec<Event>,
@@ -89,7 +98,8 @@ impl ClientConnection {
         let node = &self.clients.node;
         match node.leadership() {
             Leadership::Leading => {
-                events.push(Event::LeaderRequest { request, deadline, reply, retried: false });
+                let arrival = if self.forwarded { Arrival::Forwarded } else { Arrival::Direct };
+                events.push(Event::LeaderRequest { request, deadline, reply, arrival });
             }
             leadership if self.forwarded => {
                 let leader = leadership.address().map(ToOwned::to_owned);
@@ -104,7 +114,9 @@ impl ClientConnection {
             Leadership::Following { .. } | Leadership::Unknown => {
                 // The request may wait for long.
                 let request = match request {
-                    LeaderRequest::Write(write) => LeaderRequest::Write(write.detached()),
+                    LeaderOperation::Base(LeaderRequest::Write(write)) => {
+                        LeaderOperation::Base(LeaderRequest::Write(write.detached()))
+                    }
                     request => request,
                 };
                 self.clients.forwarder.forward(Forward::new(request, deadline, reply, &node.forwarded));

@@ -2,6 +2,7 @@
 
 mod control;
 mod dispatch;
+mod extensions;
 mod reads;
 
 use std::net::SocketAddr;
@@ -12,8 +13,7 @@ use bytes::BytesMut;
 use quorumkv_node::budget::{Budget, Charge};
 use quorumkv_node::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse};
+use quorumkv_protocol::extension::AnyRequestEnvelope;
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -47,6 +47,8 @@ struct ClientConnection {
     origin: Origin,
     /// Whether another node forwards the requests. They are never forwarded twice.
     forwarded: bool,
+    /// The negotiated protocol version.
+    version: u16,
 }
 
 impl Clients {
@@ -67,7 +69,7 @@ impl Clients {
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
         let origin = Origin { peer: address, local: writer.local_addr()? };
-        let client = ClientConnection { clients: self.clone(), origin, forwarded };
+        let client = ClientConnection { clients: self.clone(), origin, forwarded, version };
         let connection = Connection::new(self.memory.clone());
         let keepalive = Keepalive::new(Arc::clone(&connection), version);
         let written = write(writer, queue, keepalive, &self.node.metrics);
@@ -108,11 +110,7 @@ async fn write(
         }
         let now = Instant::now();
         for Queued { response, received, .. } in &batch {
-            let error = match &response.body {
-                AnyResponse::Base(Response::Failed(failure)) => Some(failure.code),
-                _ => None,
-            };
-            metrics.answered(*received, now, error);
+            metrics.answered(*received, now, &response.body);
         }
         frames::send_all(&mut writer, batch.drain(..).map(|queued: Queued| queued.response), &mut buffer)
             .await?;

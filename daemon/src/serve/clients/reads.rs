@@ -1,16 +1,16 @@
-//! Serves gets, scans and counts.
+//! Serves gets, scans, ranges and queries.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Consistency, Got, Response, Versioned};
-use quorumkv_protocol::extension::ExtensionRequest;
+use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::request::DataRequest;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use super::ClientConnection;
+use crate::serve::queries::Read;
 use crate::shared::replies::ReplyTo;
 use crate::shared::{Event, Projection, Scan, Source, fail_unreadable};
 
@@ -34,12 +34,7 @@ impl ClientConnection {
                 // Other requests must not wait for this one.
                 self.send_events(events).await;
                 self.get_local(&key, reply);
-                // The next requests may all have been received already.
-                if now.elapsed() > LONG_READ {
-                    yield_now().await;
-                } else {
-                    consume_budget().await;
-                }
+                yield_after_read(now).await;
             }
             DataRequest::Get { key, consistency: Consistency::Quorum, evidence } => {
                 events.push(Event::Read { key, evidence, deadline, reply });
@@ -57,32 +52,30 @@ impl ClientConnection {
         }
     }
 
-    /// Lists or counts keys.
-    pub(super) fn read_keys(
+    /// Serves a read of protocol version 4. A few keys of a state that is fresh enough are read at once, as for a
+    /// local get.
+    pub(super) async fn query(
         &self,
-        request: ExtensionRequest,
-        (now, timeout): (Instant, Duration),
+        read: Read,
+        (now, deadline): (Instant, Instant),
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
-        let (scan, consistency) = match request {
-            ExtensionRequest::ScanKeys { prefix, after, limit, consistency } => (
-                Scan { source: Source::Present, projection: Projection::Keys, prefix, after, limit },
-                consistency,
-            ),
-            ExtensionRequest::Count { prefix, cursor, limit, consistency } => {
-                let (snapshot, after) = cursor.map(|cursor| (cursor.snapshot, cursor.after)).unzip();
-                let source = snapshot.map_or(Source::NewSnapshot, Source::Snapshot);
-                (Scan { source, projection: Projection::Count, prefix, after, limit }, consistency)
-            }
-            _ => return reply.fail(ErrorCode::UnsupportedVersion, "this node does not serve this request"),
-        };
-        self.scan(scan, (consistency, now + timeout.min(self.clients.node.read_timeout)), reply, events);
+        let node = &self.clients.node;
+        if let Err(reason) = read.validate() {
+            reply.send(ExtensionResponse::from(reason));
+        } else if read.is_immediate(node) {
+            self.send_events(events).await;
+            read.answer(node, deadline, reply);
+            yield_after_read(now).await;
+        } else {
+            read.start(node, deadline, reply);
+        }
     }
 
     /// Starts a scan. For a quorum scan of the current state, the owner first waits until that state is
     /// fresh.
-    fn scan(
+    pub(super) fn scan(
         &self,
         scan: Scan,
         (consistency, deadline): (Consistency, Instant),
@@ -104,5 +97,15 @@ impl ClientConnection {
         };
         let value = record.map(|record| Versioned { version: record.id.version, value: record.value });
         reply.send(Response::Got(Got { value, age_ms: node.age_ms(), evidence: None }));
+    }
+}
+
+/// Lets other tasks run after a read in the connection's task. The next requests may all have been received
+/// already.
+async fn yield_after_read(started: Instant) {
+    if started.elapsed() > LONG_READ {
+        yield_now().await;
+    } else {
+        consume_budget().await;
     }
 }

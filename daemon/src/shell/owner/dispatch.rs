@@ -11,8 +11,10 @@ use slotmap::{DefaultKey, Key};
 
 use super::Owner;
 use crate::coordination;
-use crate::shared::{Done, Event, ReplyTo};
+use crate::serve::Replay;
+use crate::shared::{Arrival, Done, Event, LeaderOperation, ReplyTo};
 use crate::shell::members;
+use crate::shell::pending::Waiting;
 
 impl Owner {
     pub(super) fn on_event(&mut self, event: Event) {
@@ -25,7 +27,10 @@ impl Owner {
             // The event may come from a link that was closed since.
             Event::Peer(PeerEvent::Up(node)) if !self.links.contains(node) => return,
             Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
-            Event::Peer(PeerEvent::Protocol { node, protocol }) => Input::PeerProtocol { node, protocol },
+            Event::Peer(PeerEvent::Protocol { node, protocol }) => {
+                self.node.set_peer_protocol(node, protocol);
+                Input::PeerProtocol { node, protocol }
+            }
             Event::Peer(PeerEvent::Heard(node)) => Input::PeerHeard(node),
             Event::KnownMembers(members) => {
                 self.known_members = members;
@@ -40,15 +45,19 @@ impl Owner {
             }
             Event::Peer(PeerEvent::Down(node)) => Input::PeerDown(node),
             Event::Peer(PeerEvent::Refused(node)) => Input::PeerRefused(node),
-            Event::LeaderRequest { request, deadline, reply, retried } => {
-                return self.on_leader_request(request, deadline, reply, retried);
+            Event::LeaderRequest { request, deadline, reply, arrival } => {
+                return self.on_leader_request(request, deadline, reply, arrival);
             }
             Event::Read { key, evidence, deadline, reply } => {
-                let token = self.pending.add_read(reply);
+                let token = self.pending.add(Waiting::Read(reply));
                 Input::Read { token, key, evidence, deadline: self.timestamp(deadline) }
             }
             Event::Scan { scan, deadline, reply } => {
-                let token = self.pending.add_scan(reply, scan);
+                let token = self.pending.add(Waiting::Scan(reply, Box::new(scan)));
+                Input::Barrier { token, deadline: self.timestamp(deadline) }
+            }
+            Event::Barrier { deadline, passed } => {
+                let token = self.pending.add(Waiting::Barrier(passed));
                 Input::Barrier { token, deadline: self.timestamp(deadline) }
             }
         };
@@ -58,30 +67,41 @@ impl Owner {
     /// Handles a client's request as the leader.
     fn on_leader_request(
         &mut self,
-        request: LeaderRequest,
-        deadline: Instant,
+        request: LeaderOperation,
+        until: Instant,
         reply: ReplyTo,
-        retried: bool,
+        arrival: Arrival,
     ) {
-        let deadline = self.timestamp(deadline);
+        let deadline = self.timestamp(until);
         match request {
-            LeaderRequest::Write(request) => {
-                let token = self.pending.add_write(reply, retried);
+            LeaderOperation::Base(LeaderRequest::Write(request)) => {
+                let token = self.pending.add(Waiting::Write { reply, arrival });
                 self.step_replica(Input::Write { token, request: request.into(), deadline });
             }
-            LeaderRequest::Change { request, dry_run } => {
-                let token = self.pending.add_write(reply, retried);
+            LeaderOperation::Command(request) => {
+                let replay = Replay::of(&request.command, until);
+                let token = self.pending.add(Waiting::Command { reply, arrival, replay });
+                self.step_replica(Input::Write { token, request, deadline });
+            }
+            LeaderOperation::Lease(query) => {
+                let token = self.pending.add(Waiting::Lease(reply));
+                self.step_replica(Input::Lease { token, query, deadline });
+            }
+            LeaderOperation::Base(LeaderRequest::Change { request, dry_run }) => {
+                let token = self.pending.add(Waiting::Write { reply, arrival });
                 self.step_replica(Input::Change { token, request, dry_run, deadline });
             }
-            LeaderRequest::Members => match members::account(self.cluster, &self.replica, &self.snapshots) {
-                Some(members) => reply.send(Response::Members(Box::new(members))),
-                None => reply.send(Response::Failed(Failure {
-                    code: ErrorCode::NotLeader,
-                    message: "this node does not lead".to_owned(),
-                    leader: self.replica.status().leader.and_then(|leader| self.node.address_of(leader)),
-                    evidence: None,
-                })),
-            },
+            LeaderOperation::Base(LeaderRequest::Members) => {
+                match members::account(self.cluster, &self.replica, &self.snapshots) {
+                    Some(members) => reply.send(Response::Members(Box::new(members))),
+                    None => reply.send(Response::Failed(Failure {
+                        code: ErrorCode::NotLeader,
+                        message: "this node does not lead".to_owned(),
+                        leader: self.replica.status().leader.and_then(|leader| self.node.address_of(leader)),
+                        evidence: None,
+                    })),
+                }
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_node::Links;
+use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
 use quorumkv_replica::{Input, Keyed, Replica, Timestamp};
@@ -60,6 +61,8 @@ pub(super) struct Owner {
     pub(super) last_input: Timestamp,
     pub(super) inbox: Inbox,
     pub(super) maintenance: Maintenance,
+    /// The cluster's settings, as they were last reported.
+    pub(super) settings: ClusterSettings,
     /// Why no more entries can be applied, until it is clear whether the state will be replaced.
     pub(super) broken: Option<String>,
     /// The configuration that removed this node.
@@ -221,6 +224,7 @@ impl Owner {
         self.step_replica(Input::Tick);
         self.election.tick(&self.replica.status(), self.now());
         self.pending.redirect_reads_if_cut_off();
+        self.report_settings();
         self.maintenance.tick(&self.replica.status(), &mut self.log, &self.applier);
     }
 

@@ -1,12 +1,36 @@
 //! Reports the events of a node in its log and its metrics.
 
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_replica::{Notice, StepDownReason};
 
 use super::{Owner, damage};
 
 impl Owner {
+    /// Reports the changes of the cluster's settings that were applied since the last call.
+    pub(super) fn report_settings(&mut self) {
+        let after = self.node.state().settings();
+        let before = std::mem::replace(&mut self.settings, after);
+        self.node.metrics.settings(after);
+        if after.protocol > before.protocol {
+            tracing::info!("enabled protocol version {}; older releases can no longer join", after.protocol);
+        }
+        match (before.history, after.history) {
+            (None, Some(Retention { keep_ms, max_bytes })) => {
+                tracing::info!(keep_ms, max_bytes, from = %after.compacted, "turned history on");
+            }
+            (Some(_), None) => tracing::info!("turned history off"),
+            (Some(old), Some(new @ Retention { keep_ms, max_bytes })) if old != new => {
+                tracing::info!(keep_ms, max_bytes, "changed the retention of history");
+            }
+            _ if after.compacted != before.compacted => {
+                tracing::debug!(oldest = %after.compacted, "compacted history");
+            }
+            _ => {}
+        }
+    }
+
     /// Reports a notice of the replica in the log and in the metrics.
     pub(super) fn report(&self, notice: &Notice) {
         let name = |node: NodeId| self.node.address_of(node).unwrap_or_else(|| node.to_string());

@@ -1,10 +1,13 @@
-//! Forwards requests that only the leader can answer: writes, and membership changes.
+//! Forwards requests that only the leader can answer: writes, commands, lease queries and membership changes.
 //!
 //! A forwarded request stays here until it is answered or its deadline passes. When the leader changes, or
 //! the connection to it breaks, all pending requests are resent to the next leader. Request ids make that
 //! idempotent. If this node cannot reach the leader, it soon redirects its clients, because other nodes may
 //! reach it.
 
+mod forward;
+
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -13,19 +16,19 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorumkv_node::frames::{self, ConnectionError, Reader};
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Failure, Request, RequestEnvelope, Response, ResponseEnvelope};
+use quorumkv_protocol::client::{Failure, Request, Response};
+use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Limits, Role};
-use quorumkv_protocol::request::LeaderRequest;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::time::{interval, sleep};
-use tokio_util::task::TaskTracker;
-use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::shared::replies::failure;
-use crate::shared::{Event, Leadership, Node, ReplyTo};
+pub(crate) use forward::{Forward, MIN_REDIRECT_TIME, mark_uncertain};
+
+use crate::shared::{Leadership, Node};
+use forward::LEADER_TIMEOUT;
 
 /// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
 const QUEUED_REQUESTS: usize = 16_384;
@@ -36,91 +39,12 @@ const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 /// The pause before another try at a leader that refused or could not be reached.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Timeouts are sent this long before the client's deadline, so that the client still receives them.
-const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
-
-/// Clients are redirected to other nodes after the leader has been unreachable for this long, or sooner if
-/// their deadline is near.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// With less time left than this, a client could not try another node, so its request waits for the leader
-/// until the deadline. This exceeds the clients' maximum backoff, so their last response is the outcome of
-/// that wait.
-pub(crate) const MIN_REDIRECT_TIME: Duration = Duration::from_millis(600);
-
 /// A leader that has been silent for this long with requests outstanding is probed with a status request,
 /// which it answers immediately.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 
 /// The correlation of that request. No forwarded request has it.
 const PROBE_CORRELATION: u64 = 0;
-
-/// A request on its way to the leader.
-#[derive(Debug)]
-pub(crate) struct Forward {
-    request: LeaderRequest,
-    deadline: Instant,
-    reply: ReplyTo,
-    /// How many times it was sent. Each time, it may have reached a leader.
-    sent: u32,
-    /// A stopping node waits until this is dropped.
-    _unanswered: TaskTrackerToken,
-}
-
-impl Forward {
-    /// A request that has not been sent yet. It counts among the `unanswered` ones.
-    pub(crate) fn new(
-        request: LeaderRequest,
-        deadline: Instant,
-        reply: ReplyTo,
-        unanswered: &TaskTracker,
-    ) -> Self {
-        Self { request, deadline, reply, sent: 0, _unanswered: unanswered.token() }
-    }
-
-    /// Whether to redirect the client, because this node has been without a leader for the duration `lost`.
-    fn should_redirect(&self, now: Instant, lost: Duration) -> bool {
-        let left = self.deadline.saturating_duration_since(now);
-        left > MIN_REDIRECT_TIME && lost >= LEADER_TIMEOUT.min(left / 3)
-    }
-
-    /// Redirects the client to another node.
-    fn redirect(self, leader: Option<String>) {
-        let may_be_done = self.sent > 0 && !matches!(self.request, LeaderRequest::Members);
-        let (code, message) = if may_be_done {
-            (
-                ErrorCode::OutcomeUnknown,
-                "this node has lost the leader: the request may have been carried out, or may still be; ask another node",
-            )
-        } else {
-            (ErrorCode::NotLeader, "this node cannot reach the leader, and did nothing: ask another")
-        };
-        let failure = Failure { code, message: message.to_owned(), leader, evidence: None };
-        self.reply.send(Response::Failed(failure));
-    }
-
-    /// Extra time for transmission on a slow link: one microsecond per byte.
-    fn allowance(&self) -> Duration {
-        let bytes = match &self.request {
-            LeaderRequest::Write(write) => {
-                write.write.key().len() + write.write.value().map_or(0, bytes::Bytes::len)
-            }
-            _ => 0,
-        };
-        Duration::from_micros(bytes as u64)
-    }
-
-    /// Responds with a timeout.
-    fn time_out(self) {
-        if self.sent > 0 {
-            let message =
-                "the leader did not answer in time: the request may have been carried out, or may still be";
-            self.reply.fail(ErrorCode::OutcomeUnknown, message);
-        } else {
-            self.reply.fail(ErrorCode::NoQuorum, "no leader was found in time; nothing was done");
-        }
-    }
-}
 
 /// Accepts requests for the leader.
 #[derive(Clone, Debug)]
@@ -138,32 +62,23 @@ impl Forwarder {
     /// Forwards a request.
     pub(crate) fn forward(&self, forward: Forward) {
         if let Err(refused) = self.queue.try_send(forward) {
-            let message = "too many requests wait for a leader at this node; nothing was done";
-            refused.into_inner().reply.fail(ErrorCode::Overloaded, message);
+            refused.into_inner().refuse();
         }
-    }
-}
-
-/// Corrects the response to a request that was sent more than once. A failure describes only the last
-/// attempt, but the client sent the request once, and would conclude that it had no effect.
-pub(crate) fn mark_uncertain(response: &mut Response) {
-    let of_several = |last: &dyn std::fmt::Display| {
-        format!("the request was sent to more than one leader, and the last one answered: {last}")
-    };
-    match response {
-        Response::Failed(failure) if failure.code != ErrorCode::OutcomeUnknown => {
-            failure.message = of_several(&failure.message);
-            failure.code = ErrorCode::OutcomeUnknown;
-        }
-        Response::Refused(refusal) => {
-            *response = failure(ErrorCode::OutcomeUnknown, of_several(refusal));
-        }
-        _ => {}
     }
 }
 
 /// The node is shutting down, so there is nothing left to forward.
 struct ShuttingDown;
+
+/// The sending half of the connection to the leader.
+struct Link<'a> {
+    /// The leader's address.
+    leader: &'a str,
+    /// The negotiated protocol version.
+    protocol: u16,
+    writer: OwnedWriteHalf,
+    buffer: BytesMut,
+}
 
 /// The unanswered requests, by the correlation under which they are sent.
 struct Pending {
@@ -221,13 +136,14 @@ impl Pending {
     /// one has to be retried.
     async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
         let started = *self.lost.get_or_insert_with(Instant::now);
-        let hello = Hello::new(self.node.cluster(), Role::Forwarder { node: self.node.id });
+        let hello = Hello::new(self.node.cluster(), Role::Forwarder { node: self.node.id }).in_all_versions();
         let error = match self.wait_for(frames::connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
             Some(Err(error)) => error,
-            Some(Ok((reader, writer, _))) => {
+            Some(Ok((reader, writer, welcome))) => {
                 self.lost = None;
-                let Err(error) = self.serve_connection(reader, writer, leader).await else {
+                let link = Link { leader, protocol: welcome.version, writer, buffer: BytesMut::new() };
+                let Err(error) = self.serve_connection(reader, link).await else {
                     return Ok(false);
                 };
                 self.lost = Some(match &error {
@@ -264,15 +180,14 @@ impl Pending {
     async fn take_over(&mut self) -> Result<(), ShuttingDown> {
         let mut unanswered: VecDeque<Forward> = std::mem::take(&mut self.forwards).into_values().collect();
         loop {
-            let Forward { request, deadline, reply, sent, .. } = match unanswered.pop_front() {
+            let forward = match unanswered.pop_front() {
                 Some(forward) => forward,
                 None => tokio::select! {
                     changed = self.leadership.changed() => return changed.map_err(|_| ShuttingDown),
                     forward = self.queue.recv() => forward.ok_or(ShuttingDown)?,
                 },
             };
-            let event = Event::LeaderRequest { request, deadline, reply, retried: sent > 0 };
-            self.node.events.send(event).await.map_err(|_| ShuttingDown)?;
+            self.node.events.send(forward.into_event()).await.map_err(|_| ShuttingDown)?;
         }
     }
 
@@ -280,14 +195,13 @@ impl Pending {
     async fn serve_connection(
         &mut self,
         mut reader: Reader,
-        mut writer: OwnedWriteHalf,
-        leader: &str,
+        mut link: Link<'_>,
     ) -> Result<(), ConnectionError> {
         let mut expiry = interval(EXPIRY_SCAN);
-        let (mut batch, mut buffer) = (Vec::new(), BytesMut::new());
+        let mut batch = Vec::new();
         self.on_sign_of_life();
         let unanswered: Vec<u64> = self.forwards.keys().copied().collect();
-        if !self.send(unanswered, &mut writer, &mut buffer).await? {
+        if !self.send(unanswered, &mut link).await? {
             return Ok(());
         }
         loop {
@@ -298,19 +212,21 @@ impl Pending {
                         return Err(ConnectionError::Closed);
                     }
                     let numbers: Vec<u64> = batch.drain(..).map(|forward| self.add(forward)).collect();
-                    if !self.send(numbers, &mut writer, &mut buffer).await? {
+                    if !self.send(numbers, &mut link).await? {
                         return Ok(());
                     }
                 }
-                // Cancel safe: the reader keeps the received part of a frame.
-                response = frames::receive::<ResponseEnvelope>(&mut reader) => self.answer(response?, leader)?,
+                // Cancel safe: the reader keeps the received part of a frame. A keepalive is no sign of life,
+                // because a leader also sends them while it reads no requests.
+                response = frames::receive_skipping_keepalives(&mut reader) => self.answer(response?, link.leader)?,
                 _ = expiry.tick() => {
                     self.expire();
                     if self.should_probe()? {
                         self.probed = true;
                         let timeout_ms = u32::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-                        let probe = RequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body: Request::Status };
-                        if !self.write([probe].into(), &mut writer, &mut buffer).await? {
+                        let body = Request::Status.into();
+                        let probe = AnyRequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body };
+                        if !self.write([probe].into(), &mut link).await? {
                             return Ok(());
                         }
                     }
@@ -346,69 +262,48 @@ impl Pending {
 
     /// Sends the requests with these correlations. Returns false if the leadership changed before all was
     /// written: a leader that has stopped reading must not keep the requests from the next one.
-    async fn send(
-        &mut self,
-        numbers: Vec<u64>,
-        writer: &mut OwnedWriteHalf,
-        buffer: &mut BytesMut,
-    ) -> Result<bool, ConnectionError> {
+    async fn send(&mut self, numbers: Vec<u64>, link: &mut Link<'_>) -> Result<bool, ConnectionError> {
         let now = Instant::now();
         // No request was outstanding before these.
         if self.forwards.len() == numbers.len() {
             self.on_sign_of_life();
         }
         let envelope = |correlation| {
-            let forward = self.forwards.get_mut(&correlation)?;
-            forward.sent += 1;
-            let left = forward.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
-            let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            Some(RequestEnvelope { correlation, timeout_ms, body: forward.request.clone().into() })
+            let Entry::Occupied(mut forward) = self.forwards.entry(correlation) else { return None };
+            // An older leader would close the connection, and with it fail the requests that it does support.
+            if !forward.get().is_supported_by(link.protocol) {
+                forward.remove().reject(link.leader);
+                return None;
+            }
+            Some(forward.get_mut().attempt(correlation, now))
         };
-        let envelopes: Vec<RequestEnvelope> = numbers.into_iter().filter_map(envelope).collect();
-        self.write(envelopes, writer, buffer).await
+        let envelopes = numbers.into_iter().filter_map(envelope).collect();
+        self.write(envelopes, link).await
     }
 
     async fn write(
         &mut self,
-        envelopes: Vec<RequestEnvelope>,
-        writer: &mut OwnedWriteHalf,
-        buffer: &mut BytesMut,
+        envelopes: Vec<AnyRequestEnvelope>,
+        link: &mut Link<'_>,
     ) -> Result<bool, ConnectionError> {
         tokio::select! {
-            sent = frames::send_all_to_peer(writer, envelopes, buffer) => sent.map(|()| true),
+            sent = frames::send_all_to_peer(&mut link.writer, envelopes, &mut link.buffer) => sent.map(|()| true),
             changed = self.leadership.changed() => changed.map(|()| false).map_err(|_| ConnectionError::Closed),
         }
     }
 
     /// Hands a response to its client. Fails if the response shows that this is not the leader (any more).
     /// The requests that it refused are sent to the next one.
-    fn answer(&mut self, response: ResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
-        if let Response::Failed(Failure { code, message, .. }) = &response.body
+    fn answer(&mut self, response: AnyResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
+        if let AnyResponse::Base(Response::Failed(Failure { code, message, .. })) = &response.body
             && matches!(code, ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::NotReady)
         {
             return Err(ConnectionError::Refused(message.clone()));
         }
         self.on_sign_of_life();
-        let Some(forward) = self.forwards.remove(&response.correlation) else { return Ok(()) };
-        let mut body = response.body;
-        if forward.sent > 1 {
-            mark_uncertain(&mut body);
+        if let Some(forward) = self.forwards.remove(&response.correlation) {
+            forward.answer(response.body, leader, &self.node);
         }
-        match &mut body {
-            Response::Written(written) => written.leader = Some(leader.to_owned()),
-            Response::Failed(failure) => failure.leader = Some(leader.to_owned()),
-            Response::Got(_)
-            | Response::Scanned(_)
-            | Response::SnapshotScanned(_)
-            | Response::Status(_)
-            | Response::Stopping
-            | Response::Members(_)
-            | Response::Refused(_)
-            | Response::Permitted
-            | Response::Draining
-            | Response::SnapshotGone => {}
-        }
-        forward.reply.send(body);
         Ok(())
     }
 

@@ -1,0 +1,70 @@
+//! Metrics of transactions, leases and history.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::{Registry, Unit};
+use quorumkv_protocol::extension::ExtensionResponse;
+use quorumkv_protocol::history::ClusterSettings;
+
+use super::Metrics;
+
+#[derive(Debug, Default)]
+pub(super) struct Features {
+    rejections: Family<Reason, Counter>,
+    reads_lost: Counter,
+    leases: Gauge<u64, AtomicU64>,
+    history_enabled: Gauge,
+    history_bytes: Gauge<u64, AtomicU64>,
+    compacted: Gauge<u64, AtomicU64>,
+    protocol: Gauge,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Reason {
+    reason: &'static str,
+}
+
+impl Features {
+    pub(super) fn register(&self, r: &mut Registry) {
+        r.register("rejections", "Rejected requests, by reason", self.rejections.clone());
+        let help = "Committed transactions whose gets this node could not execute";
+        r.register("transaction_reads_lost", help, self.reads_lost.clone());
+        r.register("leases", "Leases in this node's state", self.leases.clone());
+        r.register("history_enabled", "1 while history is on", self.history_enabled.clone());
+        let help = "Approximate size of the history before compression";
+        r.register_with_unit("history", help, Unit::Bytes, self.history_bytes.clone());
+        r.register("compacted_version", "Oldest version that the history can show", self.compacted.clone());
+        let help = "Protocol version that a node needs to read the log; 0 for any";
+        r.register("required_protocol_version", help, self.protocol.clone());
+    }
+
+    pub(super) fn answered(&self, response: &ExtensionResponse) {
+        if let ExtensionResponse::Rejected { reason, .. } = response {
+            self.rejections.get_or_create(&Reason { reason: reason.name() }).inc();
+        }
+    }
+}
+
+impl Metrics {
+    /// The settings of the applied state.
+    pub(crate) fn settings(&self, settings: ClusterSettings) {
+        self.features.history_enabled.set(settings.history.is_some().into());
+        self.features.compacted.set(settings.compacted.get());
+        self.features.protocol.set(settings.protocol.into());
+    }
+
+    /// The number of leases, and the size of the history.
+    pub(crate) fn usage(&self, leases: usize, history_bytes: u64) {
+        self.features.leases.set(leases as u64);
+        self.features.history_bytes.set(history_bytes);
+    }
+
+    /// The gets of a committed transaction could not be executed.
+    pub(crate) fn reads_lost(&self) {
+        self.features.reads_lost.inc();
+    }
+}

@@ -1,0 +1,55 @@
+//! Routes the requests that protocol versions after 2 add.
+
+use std::time::{Duration, Instant};
+
+use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
+
+use super::ClientConnection;
+use crate::serve::queries::Read;
+use crate::shared::{Event, LeaderOperation, Projection, ReplyTo, Scan, Source};
+
+impl ClientConnection {
+    /// Dispatches an admitted request that was received at `now`. Requests for the owner are added to `events`.
+    pub(super) async fn handle_extension(
+        &self,
+        request: ExtensionRequest,
+        (now, timeout): (Instant, Duration),
+        reply: ReplyTo,
+        events: &mut Vec<Event>,
+    ) {
+        let (deadline, read_deadline) = (now + timeout, now + timeout.min(self.clients.node.read_timeout));
+        let read = match request {
+            ExtensionRequest::Command(request) => {
+                return match request.command.validate() {
+                    Ok(()) => self.send_to_leader(LeaderOperation::Command(request), deadline, reply, events),
+                    Err(reason) => reply.send(ExtensionResponse::from(reason)),
+                };
+            }
+            ExtensionRequest::Lease(query) => {
+                return match query.validate() {
+                    Ok(()) => self.send_to_leader(LeaderOperation::Lease(query), deadline, reply, events),
+                    Err(reason) => reply.send(ExtensionResponse::from(reason)),
+                };
+            }
+            ExtensionRequest::ScanKeys { prefix, after, limit, consistency } => {
+                let scan =
+                    Scan { source: Source::Present, projection: Projection::Keys, prefix, after, limit };
+                return self.scan(scan, (consistency, read_deadline), reply, events);
+            }
+            ExtensionRequest::Count { prefix, cursor, limit, consistency } => {
+                let (snapshot, after) = cursor.map(|cursor| (cursor.snapshot, cursor.after)).unzip();
+                let source = snapshot.map_or(Source::NewSnapshot, Source::Snapshot);
+                let scan = Scan { source, projection: Projection::Count, prefix, after, limit };
+                return self.scan(scan, (consistency, read_deadline), reply, events);
+            }
+            ExtensionRequest::Query { transaction, at } => Read::Query { transaction, at },
+            ExtensionRequest::Range(request) => Read::Range(request),
+            ExtensionRequest::LeaseKeys(request) => Read::LeaseKeys(request),
+            ExtensionRequest::History(request) => Read::History(request),
+            ExtensionRequest::HistoryStatus => Read::HistoryStatus,
+            _ => return reply.fail(ErrorCode::UnsupportedVersion, "this node does not serve this request"),
+        };
+        self.query(read, (now, read_deadline), reply, events).await;
+    }
+}

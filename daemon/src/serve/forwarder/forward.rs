@@ -1,0 +1,205 @@
+//! One forwarded request, and what its client is told.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_protocol::client::{Failure, Response, Written};
+use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
+use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, ExtensionResponse};
+use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::request::LeaderRequest;
+use quorumkv_protocol::{ErrorCode, Rejection};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::serve::Replay;
+use crate::shared::replies::{failure, not_upgraded};
+use crate::shared::{Arrival, Event, LeaderOperation, Node, ReplyTo};
+
+/// Timeouts are sent this long before the client's deadline, so that the client still receives them.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
+
+/// Clients are redirected to other nodes after the leader has been unreachable for this long, or sooner if
+/// their deadline is near.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// With less time left than this, a client could not try another node, so its request waits for the leader
+/// until the deadline. This exceeds the clients' maximum backoff, so their last response is the outcome of
+/// that wait.
+pub(crate) const MIN_REDIRECT_TIME: Duration = Duration::from_millis(600);
+
+/// A request on its way to the leader.
+#[derive(Debug)]
+pub(crate) struct Forward {
+    request: LeaderOperation,
+    pub(super) deadline: Instant,
+    reply: ReplyTo,
+    /// How many times it was sent. Each time, it may have reached a leader. Lease queries do not count, because no
+    /// client relies on a failed one having had no effect.
+    sent: u32,
+    /// A stopping node waits until this is dropped.
+    _unanswered: TaskTrackerToken,
+}
+
+impl Forward {
+    /// A request that has not been sent yet. It counts among the `unanswered` ones.
+    pub(crate) fn new(
+        request: LeaderOperation,
+        deadline: Instant,
+        reply: ReplyTo,
+        unanswered: &TaskTracker,
+    ) -> Self {
+        Self { request, deadline, reply, sent: 0, _unanswered: unanswered.token() }
+    }
+
+    /// Whether a leader with this protocol version can decode the request.
+    pub(super) const fn is_supported_by(&self, protocol: u16) -> bool {
+        matches!(self.request, LeaderOperation::Base(_)) || protocol >= TRANSACTIONS
+    }
+
+    /// The message for one more attempt, which begins `now`.
+    pub(super) fn attempt(&mut self, correlation: u64, now: Instant) -> AnyRequestEnvelope {
+        self.sent += u32::from(!matches!(self.request, LeaderOperation::Lease(_)));
+        let left = self.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
+        let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+        AnyRequestEnvelope { correlation, timeout_ms, body: self.request.clone().into() }
+    }
+
+    /// The request for this node's own replica, which has become the leader.
+    pub(super) fn into_event(self) -> Event {
+        let arrival = if self.sent > 0 { Arrival::Retried } else { Arrival::Direct };
+        Event::LeaderRequest { request: self.request, deadline: self.deadline, reply: self.reply, arrival }
+    }
+
+    /// Passes on the response of the leader at this address.
+    pub(super) fn answer(self, mut response: AnyResponse, leader: &str, node: &Arc<Node>) {
+        if self.sent > 1 {
+            mark_uncertain(&mut response);
+        }
+        if let AnyResponse::Base(
+            Response::Written(Written { leader: hint, .. }) | Response::Failed(Failure { leader: hint, .. }),
+        )
+        | AnyResponse::Extension(ExtensionResponse::Executed(CommandResult { leader: hint, .. })) =
+            &mut response
+        {
+            *hint = Some(leader.to_owned());
+        }
+        match (response, self.request) {
+            (
+                AnyResponse::Extension(ExtensionResponse::Executed(result)),
+                LeaderOperation::Command(CommandRequest {
+                    command: Command::Transaction(transaction), ..
+                }),
+            ) if result.reads_lost => {
+                Replay { transaction, deadline: self.deadline }.start(node, result, self.reply)
+            }
+            (response, _) => self.reply.send(response),
+        }
+    }
+
+    /// Rejects a request that the leader at this address does not support.
+    pub(super) fn reject(self, leader: &str) {
+        let mut response = not_upgraded(&[leader.to_owned()]).into();
+        if self.sent > 0 {
+            mark_uncertain(&mut response);
+        }
+        self.reply.send(response);
+    }
+
+    /// Refuses the request, because too many are queued.
+    pub(super) fn refuse(self) {
+        let message = "too many requests wait for a leader at this node; nothing was done";
+        self.reply.fail(ErrorCode::Overloaded, message);
+    }
+
+    /// Whether to redirect the client, because this node has been without a leader for the duration `lost`.
+    pub(super) fn should_redirect(&self, now: Instant, lost: Duration) -> bool {
+        let left = self.deadline.saturating_duration_since(now);
+        left > MIN_REDIRECT_TIME && lost >= LEADER_TIMEOUT.min(left / 3)
+    }
+
+    /// Redirects the client to another node.
+    pub(super) fn redirect(self, leader: Option<String>) {
+        let may_be_done =
+            self.sent > 0 && !matches!(self.request, LeaderOperation::Base(LeaderRequest::Members));
+        let (code, message) = if may_be_done {
+            (
+                ErrorCode::OutcomeUnknown,
+                "this node has lost the leader: the request may have been carried out, or may still be; ask another node",
+            )
+        } else {
+            (ErrorCode::NotLeader, "this node cannot reach the leader, and did nothing: ask another")
+        };
+        let failure = Failure { code, message: message.to_owned(), leader, evidence: None };
+        self.reply.send(Response::Failed(failure));
+    }
+
+    /// Extra time for transmission on a slow link: one microsecond per byte.
+    pub(super) fn allowance(&self) -> Duration {
+        Duration::from_micros(self.request.bytes() as u64)
+    }
+
+    /// Responds with a timeout.
+    pub(super) fn time_out(self) {
+        if self.sent > 0 {
+            let message =
+                "the leader did not answer in time: the request may have been carried out, or may still be";
+            self.reply.fail(ErrorCode::OutcomeUnknown, message);
+        } else {
+            self.reply.fail(ErrorCode::NoQuorum, "no leader was found in time; nothing was done");
+        }
+    }
+}
+
+/// Corrects the response to a request that another leader may have received before. A response that was not logged
+/// describes only the last attempt, but the client sent the request once, and would conclude that it had no effect.
+pub(crate) fn mark_uncertain(response: &mut AnyResponse) {
+    let of_several = |last: &dyn Display| {
+        format!("the request was sent to more than one leader, and the last one answered: {last}")
+    };
+    match response {
+        // A write that is too large is so for every leader, or its rejection is in the log.
+        AnyResponse::Base(Response::Failed(failure))
+            if !matches!(failure.code, ErrorCode::OutcomeUnknown | ErrorCode::TooLarge) =>
+        {
+            failure.message = of_several(&failure.message);
+            failure.code = ErrorCode::OutcomeUnknown;
+        }
+        AnyResponse::Base(Response::Refused(refusal)) => {
+            *response = failure(ErrorCode::OutcomeUnknown, of_several(refusal)).into();
+        }
+        // All other rejections of a valid command are in the log, where a retry finds its first result.
+        AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) => {
+            *response = failure(ErrorCode::OutcomeUnknown, of_several(message)).into();
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumkv_protocol::{Certainty, LeaseId};
+
+    use super::*;
+
+    fn marked(response: impl Into<AnyResponse>) -> AnyResponse {
+        let mut response = response.into();
+        mark_uncertain(&mut response);
+        response
+    }
+
+    #[test]
+    fn only_a_logged_rejection_says_that_a_repeated_request_changed_nothing() {
+        for unlogged in
+            [marked(not_upgraded(&["old:1".to_owned()])), marked(failure(ErrorCode::DiskFull, "full"))]
+        {
+            let AnyResponse::Base(Response::Failed(failure)) = unlogged else { panic!("{unlogged:?}") };
+            assert_eq!(failure.code.certainty(), Certainty::Unknown);
+        }
+        let logged = ExtensionResponse::from(Rejection::LeaseExists(LeaseId::new(1)));
+        assert_eq!(marked(logged.clone()), logged.into());
+        let too_large = failure(ErrorCode::TooLarge, "a key has at most");
+        assert_eq!(marked(too_large.clone()), too_large.into());
+    }
+}

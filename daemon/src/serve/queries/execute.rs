@@ -1,0 +1,111 @@
+//! Executes a read on a state that is fresh enough.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorumkv_protocol::client::MAX_SCAN_ITEMS;
+use quorumkv_protocol::extension::{ExtensionResponse, KeyItem, KeyPage};
+use quorumkv_protocol::history::HistoryStatus;
+use quorumkv_protocol::lease::{LeaseKeysRequest, LeasePhase};
+use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::range::{Projection, RangePage, RangeRequest, RangeResult, ReadPoint, Span};
+use quorumkv_protocol::transaction::{Path, Step, TransactionResult};
+use quorumkv_protocol::{Rejection, Version};
+use quorumkv_replica::{KeyView, ResponseBudget, query, read_range};
+
+use super::interrupt::Interruptible;
+use super::{Read, ReadFailure};
+use crate::shared::{Node, ReplyTo};
+use crate::state::View;
+
+impl Read {
+    /// The response. `database` is updated to the one that was read, which may be that of an older snapshot.
+    pub(super) fn execute(
+        &self,
+        node: &Node,
+        (deadline, reply): (Instant, &ReplyTo),
+        database: &mut u64,
+    ) -> Result<ExtensionResponse, ReadFailure> {
+        if let Self::Query { transaction, at: ReadPoint::Quorum | ReadPoint::Local | ReadPoint::Since(_) } =
+            self
+            && let [Step::Get { span: Span::Key(key), options }] = transaction.steps.as_slice()
+            && options.projection != Projection::Count
+        {
+            return get(node, key, options.projection).map(ExtensionResponse::Queried);
+        }
+        let view = &match self.point() {
+            ReadPoint::Snapshot(number) => {
+                Arc::unwrap_or_clone(node.snapshots.get(number).ok_or(ReadFailure::SnapshotGone)?)
+            }
+            ReadPoint::At(version) => node.state().reader().at(version)?,
+            _ => node.state().reader(),
+        };
+        *database = view.database();
+        let (keys, at, settings) =
+            (Interruptible { view, node, deadline, reply }, view.version(), view.settings());
+        Ok(match self {
+            Self::Query { transaction, .. } => {
+                ExtensionResponse::Queried(query(transaction, &keys, at, settings.history.is_some())?)
+            }
+            Self::Range(request) => ExtensionResponse::Range(range(&keys, request)?),
+            Self::LeaseKeys(request) => ExtensionResponse::Keys(lease_keys(view, request)?),
+            Self::History(request) => ExtensionResponse::History(view.history(request)?),
+            Self::HistoryStatus => ExtensionResponse::HistoryStatus(HistoryStatus {
+                settings,
+                at,
+                bytes: node.state().history_bytes(),
+            }),
+        })
+    }
+}
+
+/// The query of one key at the newest version. It needs no view, so it costs what a local get costs.
+fn get(node: &Node, key: &Bytes, projection: Projection) -> Result<TransactionResult, ReadFailure> {
+    let (item, at) = node.state().item(key, projection)?;
+    let read = RangeResult { count: item.is_some().into(), items: item.into_iter().collect(), more: false };
+    Ok(TransactionResult { at, path: Path::default(), reads: vec![read] })
+}
+
+/// One page. Without history, the view is kept for the next.
+fn range(keys: &Interruptible, request: &RangeRequest) -> Result<RangePage, ReadFailure> {
+    let (view, snapshots, mut budget) = (keys.view, &keys.node.snapshots, ResponseBudget::PAGE);
+    let result = read_range(keys, &request.span, request.options, &mut budget)?;
+    let is_continued = result.more && request.continues;
+    let snapshot = match request.at {
+        ReadPoint::Snapshot(number) => {
+            if !is_continued {
+                snapshots.finish(number);
+            }
+            Some(number)
+        }
+        _ if is_continued && view.settings().history.is_none() => {
+            Some(snapshots.keep(Arc::new(view.clone())).ok_or(ReadFailure::TooManySnapshots)?)
+        }
+        _ => None,
+    };
+    Ok(RangePage { result, at: view.version(), snapshot })
+}
+
+fn lease_keys(view: &View, request: &LeaseKeysRequest) -> Result<KeyPage, ReadFailure> {
+    if view.lease(request.lease)?.is_none_or(|lease| lease.phase == LeasePhase::Ending) {
+        return Err(Rejection::LeaseNotFound(request.lease).into());
+    }
+    let limit = if request.limit == 0 { MAX_SCAN_ITEMS } else { request.limit as usize };
+    let (mut keys, mut budget, mut more) = (Vec::new(), ResponseBudget::PAGE, false);
+    view.attached(request.lease, request.after.as_deref(), &mut |key| {
+        let item = KeyMeta::default().item(key, Bytes::new(), Version::ZERO);
+        more = keys.len() == limit || !budget.take(&item);
+        if more {
+            return ControlFlow::Break(());
+        }
+        keys.push(item.key);
+        ControlFlow::Continue(())
+    })?;
+    let mut items = Vec::with_capacity(keys.len());
+    for key in keys {
+        items.extend(view.item(&key, Projection::Keys)?.map(|item| KeyItem { key, version: item.version }));
+    }
+    Ok(KeyPage { items, more, at: view.version() })
+}

@@ -1,0 +1,130 @@
+//! Waits until this node's state is fresh enough for a read.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::{ErrorCode, Version};
+use tokio::sync::oneshot;
+use tokio::time::timeout_at;
+
+use super::replies::{SHUTTING_DOWN, failure_of};
+use super::{Event, Node};
+
+impl Node {
+    /// Waits until the state includes every write that was acknowledged before this call.
+    pub(crate) async fn barrier(&self, deadline: Instant) -> Result<(), Failure> {
+        let (passed, result) = oneshot::channel();
+        // If the owner has stopped, the sender is dropped with the event.
+        let _ = self.events.send(Event::Barrier { deadline, passed }).await;
+        result.await.unwrap_or_else(|_| Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN)))
+    }
+
+    /// Waits until the state has applied `version`. This takes no message, and no work of the owner.
+    pub(crate) async fn await_applied(&self, version: Version, deadline: Instant) -> Result<(), Failure> {
+        if self.has_applied(version) {
+            return Ok(());
+        }
+        let applied = timeout_at(deadline.into(), self.version_waiters.wait(version));
+        match self.stopping.run_until_cancelled(applied).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) => Err(failure_of(
+                ErrorCode::NotReady,
+                format!("this node has not applied version {version} in time: ask another"),
+            )),
+            None => Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN)),
+        }
+    }
+
+    pub(crate) fn has_applied(&self, version: Version) -> bool {
+        self.state().applied().version >= version
+    }
+}
+
+/// The tasks that wait for a version to be applied, each of which is woken once. Each has a request in flight,
+/// which bounds their number.
+#[derive(Debug, Default)]
+pub(super) struct VersionWaiters {
+    waiters: Mutex<Waiters>,
+    /// Spares the owner the lock while no task waits.
+    has_waiters: AtomicBool,
+    applied: AtomicU64,
+    next_ticket: AtomicU64,
+}
+
+/// Ordered by version, and then by ticket.
+type Waiters = BTreeMap<(Version, u64), oneshot::Sender<()>>;
+
+/// Removes a waiter whose task has given up.
+struct Registration<'a>(&'a VersionWaiters, (Version, u64));
+
+impl VersionWaiters {
+    /// The state has applied everything up to this version.
+    pub(super) fn advance(&self, applied: Version) {
+        // `wait` accesses the two atomics in the opposite order, so one side sees the other.
+        self.applied.store(applied.get(), Ordering::SeqCst);
+        if !self.has_waiters.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut waiters = self.lock();
+        for (_, waiter) in waiters.extract_if(..=(applied, u64::MAX), |_, _| true) {
+            let _ = waiter.send(());
+        }
+        self.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
+    }
+
+    /// Waits for an [`advance`](Self::advance) to this version or beyond. Cancel safe.
+    async fn wait(&self, version: Version) {
+        let (waiter, woken) = oneshot::channel();
+        let key = (version, self.next_ticket.fetch_add(1, Ordering::Relaxed));
+        let _registration = Registration(self, key);
+        self.lock().insert(key, waiter);
+        self.has_waiters.store(true, Ordering::SeqCst);
+        if self.applied.load(Ordering::SeqCst) < version.get() {
+            woken.await.expect("only `advance` takes the sender of a task that still waits");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiters> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn is_ready(future: Pin<&mut impl Future>) -> bool {
+        future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn a_waiter_is_woken_by_its_version_and_by_no_earlier_one() {
+        let waiters = VersionWaiters::default();
+        let (mut near, mut far) = (pin!(waiters.wait(Version::new(5))), pin!(waiters.wait(Version::new(9))));
+        assert!(!is_ready(near.as_mut()) && !is_ready(far.as_mut()));
+        waiters.advance(Version::new(5));
+        assert!(is_ready(near) && !is_ready(far.as_mut()));
+        assert!(is_ready(pin!(waiters.wait(Version::new(5)))));
+        waiters.advance(Version::new(1 << 40));
+        assert!(is_ready(far));
+    }
+
+    #[test]
+    fn a_waiter_that_gives_up_leaves_nothing_behind() {
+        let waiters = VersionWaiters::default();
+        assert!(!is_ready(pin!(waiters.wait(Version::new(u64::MAX)))));
+        assert!(waiters.lock().is_empty());
+    }
+}

@@ -1,0 +1,42 @@
+//! What a node reports about members that run an older release (docs/design/upgrades.md).
+
+use quorumkv_protocol::NodeId;
+use quorumkv_protocol::hello::TRANSACTIONS;
+
+use super::Node;
+
+impl Node {
+    /// The link to a member has negotiated this protocol version.
+    pub(crate) fn set_peer_protocol(&self, node: NodeId, protocol: u16) {
+        self.change(|published| {
+            if protocol >= TRANSACTIONS {
+                published.older_peers.remove(&node);
+            } else if published.older_peers.insert(node) {
+                let member = self.address_of(node).unwrap_or_else(|| node.to_string());
+                tracing::info!(
+                    member,
+                    protocol,
+                    "member is not upgraded: it supports no transactions, leases or history"
+                );
+            }
+        });
+    }
+
+    /// On the leader: the members that cannot read the log.
+    ///
+    /// Older members that can are healthy. A remark would fail `kvctl status`, for which a rolling upgrade waits.
+    pub(super) fn release_remark(&self) -> Option<String> {
+        if !self.load.leads() || self.state().settings().protocol < TRANSACTIONS {
+            return None;
+        }
+        let (older, configurations) = (self.published().older_peers, self.configurations());
+        let members = configurations.latest.members().filter(|member| older.contains(&member.node));
+        let addresses: Vec<&str> = members.map(|member| member.address.as_str()).collect();
+        (!addresses.is_empty()).then(|| {
+            format!(
+                "not upgraded: {}; an older release cannot read this cluster's log, so it receives no entries and stays a learner",
+                addresses.join(", ")
+            )
+        })
+    }
+}
