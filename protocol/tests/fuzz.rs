@@ -14,7 +14,10 @@ use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, AnyResponse, 
 use quorumkv_protocol::frame::{self, FrameDecoder, FrameError};
 use quorumkv_protocol::hello::{Hello, HelloReply};
 use quorumkv_protocol::membership::{ChangeRequest, Configuration, Refusal};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
+use quorumkv_protocol::transaction::{Path, Transaction};
+use quorumkv_protocol::watch::{WatchRequest, WatchResponse};
 use quorumkv_protocol::{ClientId, ClusterId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -50,6 +53,10 @@ fn decode_as_everything(bytes: &[u8]) {
     decode::<PeerEnvelope>(bytes);
     decode::<Entry>(bytes);
     decode::<Body>(bytes);
+    decode::<PeerEnvelope<Mutation>>(bytes);
+    decode::<Mutation>(bytes);
+    decode::<WatchRequest>(bytes);
+    decode::<WatchResponse>(bytes);
     decode::<Configuration>(bytes);
     decode::<ChangeRequest>(bytes);
     decode::<Refusal>(bytes);
@@ -115,6 +122,40 @@ fn entry() {
 #[test]
 fn entry_body() {
     fuzz!(all_encoded(samples::bodies()), |case: &mut Case| decode::<Body>(&case.bytes));
+}
+
+/// The body of an entry of kvd.
+#[test]
+fn mutation() {
+    let extended = samples::mutation::extended().into_iter().map(|(_, mutation)| Body::Write(mutation));
+    let samples = [all_encoded(samples::bodies()), all_encoded(extended)].concat();
+    fuzz!(samples, |case: &mut Case| decode::<Body<Mutation>>(&case.bytes));
+}
+
+/// Validation takes any transaction, and every path through a valid one can be followed.
+#[test]
+fn transaction() {
+    fuzz!(vec![encoded(&samples::version4::transaction())], |case: &mut Case| {
+        decode::<Transaction>(&case.bytes);
+        let Ok(transaction) = frame::decode::<Transaction>(&case.bytes) else { return };
+        if transaction.validate().is_ok() {
+            for path in [0, u64::MAX, 0x5555_5555_5555_5555] {
+                assert!(transaction.steps_on(Path(path)).len() <= transaction.steps.len());
+            }
+        }
+    });
+}
+
+#[test]
+fn watch_request() {
+    let samples = all_encoded(samples::version4::watch_requests());
+    fuzz!(samples, |case: &mut Case| decode::<WatchRequest>(&case.bytes));
+}
+
+#[test]
+fn watch_response() {
+    let samples = all_encoded(samples::version4::watch_responses());
+    fuzz!(samples, |case: &mut Case| decode::<WatchResponse>(&case.bytes));
 }
 
 #[test]

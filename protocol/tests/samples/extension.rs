@@ -7,11 +7,11 @@ use quorumkv_protocol::extension::{
     CountCursor, CountStep, ExtensionRequest, ExtensionResponse, KeyItem, KeyPage,
 };
 
-use super::key;
+use super::{key, version4};
 
 pub(crate) fn requests() -> Vec<ExtensionRequest> {
     let (prefix, cursor) = (|| Bytes::from_static(b"k"), Some(CountCursor { snapshot: 300, after: key() }));
-    vec![
+    let mut requests = vec![
         ExtensionRequest::ScanKeys {
             prefix: prefix(),
             after: Some(key()),
@@ -30,15 +30,19 @@ pub(crate) fn requests() -> Vec<ExtensionRequest> {
             limit: u32::MAX,
             consistency: Consistency::Local,
         },
-    ]
+    ];
+    requests.extend(version4::requests());
+    requests
 }
 
 pub(crate) fn responses() -> Vec<ExtensionResponse> {
     let (items, at) = (vec![KeyItem { key: key(), version: Version::new(42) }], Version::new(43));
     let next = Some(CountCursor { snapshot: 300, after: key() });
-    vec![
+    let mut responses = vec![
         ExtensionResponse::Keys(KeyPage { items, more: true, at }),
         ExtensionResponse::Counted(CountStep { keys: 70_000, next, at }),
         ExtensionResponse::Counted(CountStep { keys: 0, next: None, at }),
-    ]
+    ];
+    responses.extend(version4::responses());
+    responses
 }

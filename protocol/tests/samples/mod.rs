@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 pub(crate) mod extension;
+pub(crate) mod mutation;
+pub(crate) mod version4;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{

@@ -23,10 +23,11 @@ use quorumkv_protocol::peer::{
     AppendReply, KeyAnswer, PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample,
     ReadSampleReply, Vote, VoteReply,
 };
+use quorumkv_protocol::range::{Order, Projection};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::samples;
+use crate::samples::{self, version4};
 
 /// A type whose every variant must have a golden line.
 trait Variants: Sized + 'static {
@@ -117,6 +118,34 @@ impl Golden {
             self.line(&format!("{type_name}.{}", sample.name()), &sample);
         }
     }
+
+    /// As [`all`](Self::all), for any enum whose variants are numbered without gaps. If a variant has no sample,
+    /// its number decodes, or fails only for the lack of its fields.
+    fn numbered<T>(&mut self, type_name: &str, samples: Vec<T>)
+    where
+        T: Serialize + DeserializeOwned + PartialEq + Debug,
+    {
+        let mut covered = BTreeSet::new();
+        for sample in samples {
+            self.line(&format!("{type_name}.{}", variant_name(&sample)), &sample);
+            let mut body = BytesMut::new();
+            frame::encode_body(&sample, &mut body);
+            covered.insert(body[0]);
+        }
+        let unknown = frame::decode::<T>(&[u8::MAX >> 1]);
+        for number in (0..u8::MAX >> 1).filter(|number| !covered.contains(number)) {
+            assert_eq!(
+                frame::decode::<T>(&[number]),
+                unknown,
+                "variant {number} of {type_name} needs a sample"
+            );
+        }
+    }
+}
+
+/// The name of a variant of a non-exhaustive enum, which no match can name completely.
+fn variant_name(value: &dyn Debug) -> String {
+    format!("{value:?}").split([' ', '(']).next().unwrap().to_owned()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -163,16 +192,49 @@ fn client_messages_keep_their_bytes() {
 #[test]
 fn extensions_keep_their_bytes() {
     let mut golden = Golden::default();
-    let name = |body: &dyn Debug| format!("{body:?}").split([' ', '(']).next().unwrap().to_owned();
     for body in samples::extension::requests() {
-        let name = format!("AnyRequestEnvelope, {}", name(&body));
+        let name = format!("AnyRequestEnvelope, {}", variant_name(&body));
         golden.line(&name, &AnyRequestEnvelope { correlation: 300, timeout_ms: 10_000, body: body.into() });
     }
     for body in samples::extension::responses() {
-        let name = format!("AnyResponseEnvelope, {}", name(&body));
+        let name = format!("AnyResponseEnvelope, {}", variant_name(&body));
         golden.line(&name, &AnyResponseEnvelope { correlation: 300, body: body.into() });
     }
     expect_file!["../golden/extension.txt"].assert_eq(&golden.0);
+}
+
+#[test]
+fn the_types_of_version_4_keep_their_bytes() {
+    let mut golden = Golden::default();
+    golden.numbered("ExtensionRequest", samples::extension::requests());
+    golden.numbered("ExtensionResponse", samples::extension::responses());
+    golden.numbered("Command", version4::commands());
+    golden.numbered("Step", version4::transaction().steps);
+    golden.numbered("Comparison", version4::tests().into_iter().map(|test| test.comparison).collect());
+    golden.numbered("Operand", version4::tests().into_iter().map(|test| test.operand).collect());
+    golden.numbered("Span", version4::spans());
+    golden.numbered("ReadPoint", version4::read_points());
+    golden.numbered("Order", vec![Order::Ascending, Order::Descending]);
+    golden.numbered("Projection", vec![Projection::Values, Projection::Keys, Projection::Count]);
+    golden.numbered("LeaseQuery", version4::lease_queries());
+    golden.numbered("Rejection", version4::rejections());
+    golden.numbered("Limit", version4::limits());
+    golden.numbered("WatchRequest", version4::watch_requests());
+    golden.numbered("WatchResponse", version4::watch_responses());
+    expect_file!["../golden/version4.txt"].assert_eq(&golden.0);
+}
+
+#[test]
+fn mutations_keep_their_bytes() {
+    let mut golden = Golden::default();
+    for (name, mutation) in samples::mutation::extended() {
+        golden.line(&format!("Mutation, {name}"), &mutation);
+    }
+    golden.numbered("Effect", samples::mutation::effects());
+    golden.numbered("Outcome", samples::mutation::outcomes());
+    golden.numbered("Control", samples::mutation::controls());
+    golden.numbered("LeasePhase", version4::leases().into_iter().map(|lease| lease.phase).collect());
+    expect_file!["../golden/mutation.txt"].assert_eq(&golden.0);
 }
 
 #[test]

@@ -1,8 +1,12 @@
-//! The bytes of all messages: golden bytes, round trips, and malformed input.
+//! The bytes of all messages: golden bytes, round trips, and malformed input; and the rules of spans and
+//! transactions.
 
 mod golden;
 mod hostile;
+mod mutation;
 mod roundtrip;
 #[path = "../samples/mod.rs"]
 mod samples;
+mod spans;
 mod strategies;
+mod transactions;

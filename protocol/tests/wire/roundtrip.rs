@@ -81,6 +81,11 @@ proptest! {
     }
 
     #[test]
+    fn a_mutation_round_trips(message in strategies::version4::mutation(), cut: Index) {
+        check(&message, cut)?;
+    }
+
+    #[test]
     fn a_membership_change_round_trips(message in strategies::change_request(), cut: Index) {
         check(&message, cut)?;
     }

@@ -16,7 +16,7 @@ use quorumkv_protocol::extension::{
 
 use super::{
     bytes, change_request, cluster, entry_id, epoch, error_code, member, node, number, outcome, refusal,
-    request_id, text, version,
+    request_id, text, version, version4,
 };
 
 fn write() -> impl Strategy<Value = Write> {
@@ -254,7 +254,11 @@ pub(crate) fn any_request_envelope() -> impl Strategy<Value = AnyRequestEnvelope
             ExtensionRequest::Count { prefix, cursor, limit, consistency }
         }),
     ];
-    let body = prop_oneof![request().prop_map(AnyRequest::Base), extension.prop_map(AnyRequest::Extension)];
+    let body = prop_oneof![
+        request().prop_map(AnyRequest::Base),
+        extension.prop_map(AnyRequest::Extension),
+        version4::request().prop_map(AnyRequest::Extension)
+    ];
     (number(), any::<u32>(), body).prop_map(|(correlation, timeout_ms, body)| AnyRequestEnvelope {
         correlation,
         timeout_ms,
@@ -274,7 +278,8 @@ pub(crate) fn any_response_envelope() -> impl Strategy<Value = AnyResponseEnvelo
         ];
     let body = prop_oneof![
         response().boxed().prop_map(AnyResponse::Base),
-        extension.prop_map(AnyResponse::Extension)
+        extension.prop_map(AnyResponse::Extension),
+        version4::response().prop_map(AnyResponse::Extension)
     ];
     (number(), body).prop_map(|(correlation, body)| AnyResponseEnvelope { correlation, body })
 }

@@ -2,6 +2,7 @@
 
 mod client;
 mod peer;
+pub(crate) mod version4;
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -91,14 +92,18 @@ fn effect() -> impl Strategy<Value = Effect> {
     ]
 }
 
+/// The write of an entry, as releases before protocol version 4 know it.
+pub(crate) fn evaluated_write() -> impl Strategy<Value = EvaluatedWrite> {
+    (request_id(), number(), vec(effect(), 0..4), outcome()).prop_map(|(request, floor, effects, outcome)| {
+        EvaluatedWrite { request, floor, effects: effects.into(), outcome }
+    })
+}
+
 fn body() -> impl Strategy<Value = Body> {
-    let write = (request_id(), number(), vec(effect(), 0..4), outcome());
     let asked = (request_id(), number()).prop_map(|(request, floor)| Asked { request, floor });
     prop_oneof![
         Just(Body::Open),
-        write.prop_map(|(request, floor, effects, outcome)| {
-            Body::Write(EvaluatedWrite { request, floor, effects: effects.into(), outcome })
-        }),
+        evaluated_write().prop_map(Body::Write),
         (option::of(asked), configuration()).prop_map(|(asked, configuration)| {
             Body::Configure(Box::new(Reconfiguration { asked, configuration }))
         }),
