@@ -228,7 +228,8 @@ pub struct RangeRequest {
     pub options: RangeOptions,
     /// The state to read.
     pub at: ReadPoint,
-    /// Whether the client will request the next page, if there is one.
+    /// Whether the client will request the next page after one that has reached its limit. A page that was cut
+    /// short by the size of a response can always be continued.
     pub continues: bool,
 }
 

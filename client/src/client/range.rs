@@ -188,8 +188,8 @@ impl RangePages {
         let wanted = limit.map(|limit| u32::try_from(limit - self.counted).unwrap_or(u32::MAX));
         let page_size = (options.limit > 0).then_some(options.limit);
         let limit = wanted.into_iter().chain(page_size).min().unwrap_or(0);
-        // One key always fits in a page, so a read of one key never needs a snapshot.
-        let continues = wanted != Some(1);
+        // A node without history would keep a snapshot for a page that is never requested.
+        let continues = wanted != Some(limit);
         RangeRequest { span: span.clone(), options: RangeOptions { limit, ..*options }, at: *at, continues }
     }
 }

@@ -52,7 +52,7 @@ impl ClientConnection {
                 let Some(reply) = self.admit(needs, timeout, reply) else { return };
                 match check(&request) {
                     Ok(()) => {
-                        self.send_to_leader(LeaderOperation::Base(request), now + timeout, reply, events)
+                        self.send_to_leader(LeaderOperation::Base(request), now + timeout, reply, events);
                     }
                     Err(refusal) => reply.send(refusal),
                 }

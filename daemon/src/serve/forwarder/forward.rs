@@ -92,7 +92,7 @@ impl Forward {
                     command: Command::Transaction(transaction), ..
                 }),
             ) if result.reads_lost => {
-                Replay { transaction, deadline: self.deadline }.start(node, result, self.reply)
+                Replay { transaction, deadline: self.deadline }.start(node, result, self.reply);
             }
             (response, _) => self.reply.send(response),
         }

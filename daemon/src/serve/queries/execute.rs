@@ -72,7 +72,8 @@ fn get(node: &Node, key: &Bytes, projection: Projection) -> Result<TransactionRe
 fn range(keys: &Interruptible, request: &RangeRequest) -> Result<RangePage, ReadFailure> {
     let (view, snapshots, mut budget) = (keys.view, &keys.node.snapshots, ResponseBudget::PAGE);
     let result = read_range(keys, &request.span, request.options, &mut budget)?;
-    let is_continued = result.more && request.continues;
+    let has_reached_limit = result.count == u64::from(request.options.limit);
+    let is_continued = result.more && (request.continues || !has_reached_limit);
     let snapshot = match request.at {
         ReadPoint::Snapshot(number) => {
             if !is_continued {
