@@ -1,19 +1,13 @@
 //! Keys are counted and listed at every node, and a count in several steps shows one version.
 
 use anyhow::{Result, bail, ensure};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quorumkv_client::{Consistency, ScanOptions};
-use quorumkv_protocol::extension::{
-    AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse,
-};
-use quorumkv_protocol::frame;
-use quorumkv_protocol::hello::{Hello, HelloReply, Role};
+use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::zookeeper::ZooKeeper;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+
+use crate::wire::Connection;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
@@ -36,16 +30,13 @@ async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
     }
 
     // The client library lets the node choose the size of a step, so this speaks the protocol itself.
-    let mut stream = TcpStream::connect(cluster.endpoint(0)).await?;
-    let hello = Hello::new(None, Role::Client { name: "test".to_owned() }).in_all_versions();
-    let _: HelloReply = exchange(&mut stream, &hello).await?;
+    let mut connection = Connection::open(cluster.endpoint(0)).await?;
     let (mut cursor, mut steps) = (None, Vec::new());
     loop {
         let (prefix, consistency) = (Bytes::from("user/"), Consistency::Quorum);
-        let body = ExtensionRequest::Count { prefix, cursor, limit: 3, consistency }.into();
-        let request = AnyRequestEnvelope { correlation: 1, timeout_ms: 60_000, body };
-        let response: AnyResponseEnvelope = exchange(&mut stream, &request).await?;
-        let AnyResponse::Extension(ExtensionResponse::Counted(step)) = response.body else {
+        let response =
+            connection.request(ExtensionRequest::Count { prefix, cursor, limit: 3, consistency }).await?;
+        let AnyResponse::Extension(ExtensionResponse::Counted(step)) = response else {
             bail!("answered {response:?}")
         };
         steps.push((step.keys, step.at));
@@ -59,21 +50,4 @@ async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
     ensure!(steps.len() > 1 && steps.iter().all(|(_, at)| *at == steps[0].1), "{steps:?}");
     ensure!(steps.iter().map(|(keys, _)| keys).sum::<u64>() == 4, "{steps:?}");
     Ok(cluster.end().await?)
-}
-
-async fn exchange<T: Serialize + DeserializeOwned>(
-    stream: &mut TcpStream,
-    message: &impl Serialize,
-) -> Result<T> {
-    let mut bytes = BytesMut::new();
-    frame::encode(message, &mut bytes);
-    stream.write_all(&bytes).await?;
-    loop {
-        let mut body = vec![0; stream.read_u32().await? as usize];
-        stream.read_exact(&mut body).await?;
-        // An empty frame is a keepalive.
-        if !body.is_empty() {
-            return Ok(frame::decode(&body)?);
-        }
-    }
 }
