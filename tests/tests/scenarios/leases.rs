@@ -109,9 +109,9 @@ async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_pause
         let mut promised_until = Instant::now() + ttl;
         let (_, lease) = client.put_with_ttl("expiring", "", ttl).await?;
         if is_killed {
-            cluster.kill(leader)?
+            cluster.kill(leader)?;
         } else {
-            cluster.pause(leader)?
+            cluster.pause(leader)?;
         }
         cluster.leader_among(&others).await?;
         // The new leader knows nothing of the old one's timers, and the old one nothing of this renewal.
