@@ -26,14 +26,11 @@
 //! test needs to sleep or measure time.
 
 pub(crate) mod admin;
-mod binaries;
 mod builder;
 pub mod compare_states;
-mod error;
 mod node;
 mod proxy;
 mod slow_disk;
-mod wait;
 pub mod writers;
 
 use std::path::Path;
@@ -47,15 +44,15 @@ use tempfile::TempDir;
 use node::Node;
 use proxy::Links;
 
-pub use admin::HttpAnswer;
-pub use binaries::{
+pub use crate::process::ClusterError;
+pub use crate::process::binaries::{
     KEEPERD_VARIABLE, KVCTL_VARIABLE, KVD_VARIABLE, brokerd_binary, keeperd_binary, kvctl_binary, kvd_binary,
     mutant_binary, sequeld_binary,
 };
+pub use crate::process::wait::{WAIT_TIMEOUT, wait_until};
+pub use admin::HttpAnswer;
 pub use builder::ClusterBuilder;
-pub use error::ClusterError;
 pub use slow_disk::SlowDisk;
-pub use wait::{WAIT_TIMEOUT, wait_until};
 
 /// The timeout of a status request: a paused node never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);

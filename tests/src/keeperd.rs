@@ -15,9 +15,10 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::cluster::{ClusterError, WAIT_TIMEOUT, keeperd_binary};
-use crate::process::Process;
-use crate::zookeeper::ReservedPort;
+use crate::process::binaries::keeperd_binary;
+use crate::process::reserve::ReservedPort;
+use crate::process::wait::WAIT_TIMEOUT;
+use crate::process::{ClusterError, Process};
 
 /// The polling interval.
 const POLL: Duration = Duration::from_millis(5);

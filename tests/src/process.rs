@@ -1,5 +1,10 @@
 //! A child process under test, and its log.
 
+pub(crate) mod binaries;
+mod error;
+pub(crate) mod reserve;
+pub(crate) mod wait;
+
 use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,7 +13,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::{ClusterError, WAIT_TIMEOUT, wait_until};
+use wait::{WAIT_TIMEOUT, wait_until};
+
+pub use error::ClusterError;
 
 /// Number of log lines shown on a failure.
 const TAIL: usize = 40;

@@ -30,7 +30,6 @@ mod embedded;
 mod error;
 mod existing;
 mod image;
-mod reserve;
 mod servers;
 
 use std::env;
@@ -40,8 +39,8 @@ use embedded::Embedded;
 use existing::Existing;
 use servers::Servers;
 
+pub use crate::process::reserve::{Lock, ReservedPort, Slot, random};
 pub use error::ZooKeeperError;
-pub use reserve::{Lock, ReservedPort, Slot, random};
 
 /// The variable that chooses between Docker, keeper and a ZooKeeper that runs already.
 pub const ZOOKEEPER_VARIABLE: &str = "KV_TEST_ZOOKEEPER";

@@ -6,9 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::docker::{self, OWNER_LABEL, docker};
-use super::reserve::{Lock, ReservedPort, random};
 use super::servers::Servers;
 use super::{ZooKeeperError, image};
+use crate::process::reserve::{Lock, ReservedPort, random};
 
 /// How long servers may take until they serve. Starting takes a second; a busy machine may need far longer.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);

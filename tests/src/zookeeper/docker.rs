@@ -4,7 +4,7 @@ use std::io;
 use std::process::{Command, Stdio};
 
 use super::ZooKeeperError;
-use super::reserve::Lock;
+use crate::process::reserve::Lock;
 
 /// The label of every container and network that tests create. Its value names the [`Lock`] of their owner.
 pub const OWNER_LABEL: &str = "quorumkv.tests.owner";

@@ -6,8 +6,8 @@ use rustix::process::Signal;
 
 use super::ZooKeeperError;
 use super::servers::Servers;
-use crate::cluster::ClusterError;
 use crate::keeperd::Keeperd;
+use crate::process::ClusterError;
 
 /// The servers' settings besides those of every test: the same as those in containers.
 const SETTINGS: [&str; 3] = ["--tick-time=200ms", "--min-session-timeout=200ms", "--max-session-timeout=60s"];

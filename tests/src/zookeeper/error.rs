@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use crate::cluster::ClusterError;
+use crate::process::ClusterError;
 
 /// Starting, controlling or reaching a test's ZooKeeper failed.
 #[derive(Debug, thiserror::Error)]
@@ -75,9 +75,9 @@ pub enum ZooKeeperError {
         servers: Vec<usize>,
     },
 
-    /// The embedded keeper.
-    #[error("keeperd: {0}")]
-    Keeperd(Box<ClusterError>),
+    /// The embedded keeper failed, or no port could be reserved.
+    #[error(transparent)]
+    Process(Box<ClusterError>),
 
     /// `KV_TEST_ZOOKEEPER` is not understood.
     #[error(
@@ -98,28 +98,16 @@ pub enum ZooKeeperError {
         /// Why it failed.
         source: Box<zookeeper_client::Error>,
     },
-
-    /// A file in the temporary directory, by which test processes share ports and slots, could not be used.
-    #[error("lock {path}")]
-    Lock {
-        /// The file.
-        path: String,
-        /// Why.
-        source: io::Error,
-    },
-
-    /// Every port that tests use is taken.
-    #[error("no port is free from {first} to {last}")]
-    NoPort {
-        /// The first port tried.
-        first: u16,
-        /// The last port tried.
-        last: u16,
-    },
 }
 
 impl From<ClusterError> for ZooKeeperError {
     fn from(error: ClusterError) -> Self {
-        Self::Keeperd(Box::new(error))
+        Self::Process(Box::new(error))
+    }
+}
+
+impl From<ZooKeeperError> for ClusterError {
+    fn from(error: ZooKeeperError) -> Self {
+        Self::Coordination(Box::new(error))
     }
 }

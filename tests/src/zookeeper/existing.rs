@@ -7,7 +7,7 @@ use std::time::Duration;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use super::ZooKeeperError;
-use super::reserve::random;
+use crate::process::reserve::random;
 
 /// The timeout of an operation.
 const TIMEOUT: Duration = Duration::from_secs(20);

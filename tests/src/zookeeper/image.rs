@@ -5,8 +5,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use super::docker::{docker, run};
-use super::reserve::Lock;
 use super::{IMAGE_VARIABLE, ZooKeeperError};
+use crate::process::reserve::Lock;
 
 /// The official image, used when somebody has pulled it.
 const OFFICIAL: &str = "zookeeper:3.9";

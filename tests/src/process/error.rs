@@ -6,14 +6,30 @@ use std::time::Duration;
 
 use quorumkv_client::NodeError;
 
-use crate::zookeeper::ZooKeeperError;
-
 /// Starting, controlling or observing a cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// No port could be reserved.
+    /// The cluster's ZooKeeper failed.
     #[error(transparent)]
-    Reserve(#[from] ZooKeeperError),
+    Coordination(Box<dyn std::error::Error + Send + Sync>),
+
+    /// A file in the temporary directory, by which test processes share ports and slots, could not be used.
+    #[error("lock {path}")]
+    Lock {
+        /// The file.
+        path: String,
+        /// Why.
+        source: io::Error,
+    },
+
+    /// Every port that tests use is taken.
+    #[error("no port is free from {first} to {last}")]
+    NoPort {
+        /// The first port tried.
+        first: u16,
+        /// The last port tried.
+        last: u16,
+    },
 
     /// An IO error on a file, process or socket.
     #[error("cannot {action}: {source}")]

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use super::ZooKeeperError;
+use super::ClusterError;
 
 /// Ports for tests. They are below the ephemeral range, so that no outgoing connection takes the port of a
 /// stopped server.
@@ -32,7 +32,7 @@ pub struct Slot {
 
 impl Slot {
     /// Waits, for as long as it takes, until one of the slots is free.
-    pub fn acquire() -> Result<Self, ZooKeeperError> {
+    pub fn acquire() -> Result<Self, ClusterError> {
         loop {
             for slot in 0..SLOTS {
                 if let Some(lock) = Lock::try_acquire(&format!("slot-{slot}"))? {
@@ -53,12 +53,12 @@ pub struct ReservedPort {
 
 impl ReservedPort {
     /// Reserves a port on which nothing listens now.
-    pub fn reserve() -> Result<Self, ZooKeeperError> {
+    pub fn reserve() -> Result<Self, ClusterError> {
         Ok(Self::reserve_together(&[0])?.remove(0))
     }
 
     /// Reserves ports at these offsets from a common base, for programs that derive one port from another.
-    pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>, ZooKeeperError> {
+    pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>, ClusterError> {
         let span = distances.iter().max().copied().unwrap_or(0);
         let count = LAST_PORT - FIRST_PORT + 1 - span;
         // Start anywhere, so that processes which start together do not try the same ports.
@@ -74,10 +74,10 @@ impl ReservedPort {
                 return Ok(ports);
             }
         }
-        Err(ZooKeeperError::NoPort { first: FIRST_PORT, last: LAST_PORT })
+        Err(ClusterError::NoPort { first: FIRST_PORT, last: LAST_PORT })
     }
 
-    fn try_reserve(port: u16) -> Result<Option<Self>, ZooKeeperError> {
+    fn try_reserve(port: u16) -> Result<Option<Self>, ClusterError> {
         let Some(lock) = Lock::try_acquire(&format!("port-{port}"))? else { return Ok(None) };
         let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         Ok(is_free.then_some(Self { port, _lock: lock }))
@@ -98,7 +98,7 @@ pub struct Lock {
 
 impl Lock {
     /// Takes the lock unless it is held.
-    pub fn try_acquire(name: &str) -> Result<Option<Self>, ZooKeeperError> {
+    pub fn try_acquire(name: &str) -> Result<Option<Self>, ClusterError> {
         let path = lock_path(name)?;
         let file = open(&path)?;
         match file.try_lock() {
@@ -109,7 +109,7 @@ impl Lock {
     }
 
     /// Takes the lock, waiting for it.
-    pub fn acquire(name: &str) -> Result<Self, ZooKeeperError> {
+    pub fn acquire(name: &str) -> Result<Self, ClusterError> {
         let path = lock_path(name)?;
         let file = open(&path)?;
         file.lock().map_err(|source| lock_error(&path, source))?;
@@ -117,7 +117,7 @@ impl Lock {
     }
 
     /// Takes over the lock of a dead holder. `None` if the holder is alive or the lock never existed.
-    pub fn inherit(name: &str) -> Result<Option<Self>, ZooKeeperError> {
+    pub fn inherit(name: &str) -> Result<Option<Self>, ClusterError> {
         if lock_path(name)?.exists() { Self::try_acquire(name) } else { Ok(None) }
     }
 
@@ -133,7 +133,7 @@ pub fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-fn lock_path(name: &str) -> Result<PathBuf, ZooKeeperError> {
+fn lock_path(name: &str) -> Result<PathBuf, ClusterError> {
     // One directory per user: files of one user cannot be opened by another.
     let directory =
         std::env::temp_dir().join(format!("quorumkv-tests-{}", rustix::process::getuid().as_raw()));
@@ -141,12 +141,12 @@ fn lock_path(name: &str) -> Result<PathBuf, ZooKeeperError> {
     Ok(directory.join(format!("{name}.lock")))
 }
 
-fn open(path: &Path) -> Result<File, ZooKeeperError> {
+fn open(path: &Path) -> Result<File, ClusterError> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     options.open(path).map_err(|source| lock_error(path, source))
 }
 
-fn lock_error(path: &Path, source: std::io::Error) -> ZooKeeperError {
-    ZooKeeperError::Lock { path: path.display().to_string(), source }
+fn lock_error(path: &Path, source: std::io::Error) -> ClusterError {
+    ClusterError::Lock { path: path.display().to_string(), source }
 }
