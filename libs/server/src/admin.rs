@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::exposition::OPENMETRICS;
 pub use self::metrics::{register_build, register_process};
+use crate::build_info::{COMMIT, VERSION};
 use crate::listener::Listener;
 
 /// The answer of `/health/ready`. The texts are for people.
@@ -48,7 +49,7 @@ struct Admin<M> {
 pub fn routes<M: Monitored>(program: &str, server: M) -> Router {
     let mut common = Registry::default();
     register_process(&mut common, SystemTime::now());
-    metrics::register_program(common.sub_registry_with_prefix(program), crate::VERSION, crate::COMMIT);
+    metrics::register_program(common.sub_registry_with_prefix(program), VERSION, COMMIT);
     Router::new()
         .route("/health/live", get(async || "live\n"))
         .route("/health/ready", get(ready::<M>))

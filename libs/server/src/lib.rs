@@ -14,6 +14,7 @@
 //! `docs/servers/README.md` describes the same for operators.
 
 pub mod admin;
+mod build_info;
 pub mod command_line;
 pub mod data_dir;
 pub mod dev;
@@ -25,11 +26,6 @@ pub mod settings;
 pub mod signals;
 pub mod tasks;
 
+pub use build_info::{COMMIT, VERSION};
 pub use program::{Program, main};
 pub use tasks::Tasks;
-
-/// The version of the servers.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-/// The commit that they are built from.
-pub const COMMIT: &str = env!("COMMIT");

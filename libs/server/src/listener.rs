@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::limit::PendingHandshakes;
 pub use self::limit::{ConnectionLimit, Eviction, Slot};
-use crate::Tasks;
 use crate::logging::LogLimit;
+use crate::tasks::Tasks;
 
 /// The length of the system's queue of new connections. The usual 128 overflow when all clients reconnect after
 /// a restart, and a client that finds the queue full waits for a second or more.

@@ -6,10 +6,14 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use futures::future::BoxFuture;
 
+use crate::build_info::{COMMIT, VERSION};
 use crate::command_line::{arguments, fail, invalid_setting};
+use crate::data_dir;
+use crate::dev;
+use crate::logging;
+use crate::open_files;
 use crate::settings::{Common, Profile, warn_of_variables};
 use crate::signals::StopSignals;
-use crate::{COMMIT, VERSION, data_dir, dev, logging, open_files};
 
 /// How a command has ended. `Err` is the exit code of a failure that was reported already.
 pub type Outcome = Result<ExitCode, ExitCode>;
