@@ -11,11 +11,11 @@ use quorumkv_protocol::{Rejection, Version};
 use super::LockError;
 use super::place::Place;
 use super::queue::{Queue, proclamation_key};
-use crate::Watch;
 use crate::client::Client;
 use crate::client::request::RequestError;
 use crate::session::Session;
 use crate::txn::{Op, Txn};
+use crate::watch::Watch;
 
 /// An election. Candidates become the leader in the order of their arrival.
 #[derive(Clone, Debug)]

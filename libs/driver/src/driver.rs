@@ -1,5 +1,7 @@
 //! The driver, and its loop.
 
+pub(crate) mod interface;
+
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::marker::PhantomData;
@@ -14,7 +16,7 @@ use quorumkv_replica::{
     Unreadable,
 };
 
-use crate::interface::{Event, Host, ReplicaInput, StateMachine};
+use interface::{Event, Host, ReplicaInput, StateMachine};
 
 /// The token of membership changes. Those of barriers count from 1.
 const CHANGE: Token = Token(u64::MAX);

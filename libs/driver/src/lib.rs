@@ -6,9 +6,8 @@
 //! files in a server, their models in a simulator.
 
 mod driver;
-mod interface;
 #[cfg(test)]
 mod tests;
 
+pub use driver::interface::{Event, Host, Payload, ReplicaInput, StateMachine};
 pub use driver::{AppliedMembers, Driver, run};
-pub use interface::{Event, Host, Payload, ReplicaInput, StateMachine};

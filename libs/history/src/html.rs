@@ -6,8 +6,8 @@ use std::fmt::{self, Write};
 use crate::facts::end;
 use crate::operation::{Operation, Outcome};
 use crate::row::Row;
+use crate::text::milliseconds;
 use crate::violation::Violation;
-use crate::violation::milliseconds;
 
 /// The maximum number of operations to draw besides the contradicting ones.
 const MAX_CONTEXT_OPERATIONS: usize = 2000;

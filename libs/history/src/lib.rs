@@ -32,6 +32,7 @@ mod operation;
 mod row;
 mod search;
 mod stale;
+mod text;
 pub mod transactional;
 mod unanswered;
 mod versions;

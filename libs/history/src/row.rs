@@ -6,7 +6,7 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use crate::operation::{Action, Operation};
-use crate::violation::{milliseconds, shortened};
+use crate::text::{milliseconds, shortened};
 
 /// The description of an operation. Rows are ordered by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

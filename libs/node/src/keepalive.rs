@@ -42,11 +42,6 @@ pub(crate) fn is_recipient(role: NodeRole, promise: Epoch, member: NodeId) -> bo
     role != NodeRole::Follower || member == promise.node()
 }
 
-/// Whether a message is a keepalive: a `Doubt` about no epoch, which older versions ignore.
-pub(crate) fn is_keepalive<P>(message: &PeerMessage<P>) -> bool {
-    matches!(message, PeerMessage::Doubt { epoch } if *epoch == Epoch::ZERO)
-}
-
 /// The owner's handle. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Keepalive {

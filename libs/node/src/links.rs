@@ -10,8 +10,8 @@ use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::peer::PeerEnvelope;
-use quorumkv_protocol::{ClusterId, NodeId};
+use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
+use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_server::Tasks;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -20,7 +20,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::address_book::AddressBook;
 use crate::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
-use crate::keepalive::is_keepalive;
 use crate::routes::{Inbound, OutgoingFrame, Routes};
 
 /// The bounds of the exponential backoff between connection attempts.
@@ -268,4 +267,9 @@ async fn read_requests<E: OwnerEvent<P>, P: Payload>(
             Err(error) => return error,
         }
     }
+}
+
+/// Whether a message is a keepalive: a `Doubt` about no epoch, which older versions ignore.
+pub(crate) fn is_keepalive<P>(message: &PeerMessage<P>) -> bool {
+    matches!(message, PeerMessage::Doubt { epoch } if *epoch == Epoch::ZERO)
 }

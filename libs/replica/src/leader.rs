@@ -220,7 +220,7 @@ impl Leader {
         if is_large {
             self.in_flight.add(id.version, bytes, core.now);
         }
-        mutant!(RejectionAnsweredEarly => if crate::wrong::is_rejection(&entry) {
+        mutant!(RejectionAnsweredEarly => if matches!(written(&entry), Reply::Written { outcome: quorumkv_protocol::mutation::Outcome::Rejected(_), .. }) {
             core.out.answer(token, written(&entry));
             return core.append_own(entry);
         });

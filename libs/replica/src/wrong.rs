@@ -1,8 +1,6 @@
 //! Functions that only deliberate bugs call.
 
 use quorumkv_protocol::Version;
-use quorumkv_protocol::entry::{Entry, Payload};
-use quorumkv_protocol::mutation::Outcome;
 
 use crate::core::Core;
 use crate::leader::Leader;
@@ -34,9 +32,4 @@ impl Waiting {
             out.answer(waiter.token, SUPERSEDED);
         }
     }
-}
-
-/// Whether the state did not permit the entry's command.
-pub(crate) fn is_rejection<P: Payload>(entry: &Entry<P>) -> bool {
-    entry.completion().is_some_and(|completion| matches!(completion.outcome, Outcome::Rejected(_)))
 }

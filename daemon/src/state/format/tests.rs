@@ -1,4 +1,3 @@
-
 use bytes::Bytes;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;

@@ -9,7 +9,7 @@ use super::record::{
     Watch,
 };
 use crate::row::{self, Row};
-use crate::violation::{milliseconds, shortened};
+use crate::text::{milliseconds, shortened};
 
 /// The maximum number of steps, keys or events that one cell of the table lists.
 const MAX_LISTED: usize = 8;

@@ -7,7 +7,7 @@ use super::anomaly::{Anomaly, Evidence, Guarantee};
 use super::clock::CommitClock;
 use super::record::{Call, History, Period, Reply, Request};
 use super::replay::Replayed;
-use crate::violation::milliseconds;
+use crate::text::milliseconds;
 
 /// What the clients know about one granted lease.
 struct Lifetime<'a> {

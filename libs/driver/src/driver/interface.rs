@@ -8,7 +8,7 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch};
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
 
-use crate::driver::Driver;
+use super::Driver;
 
 /// The payload of a state machine's entries.
 pub type Payload<S> = <S as StateMachine>::Payload;
