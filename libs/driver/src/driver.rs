@@ -201,6 +201,7 @@ fn apply<S: StateMachine, H: Host<S>>(
 /// Returns whether the state machine received an input.
 fn end_barriers<S: StateMachine>(host: &mut impl Host<S>, replies: Vec<(Token, Reply)>) -> bool {
     let (now, mut has_input) = (host.now(), false);
+    replies.iter().filter(|(token, _)| *token == CHANGE).for_each(|(_, reply)| host.on_change_reply(reply));
     let (driver, machine) = host.parts();
     for (Token(number), reply) in replies.into_iter().filter(|(token, _)| *token != CHANGE) {
         let is_ready = matches!(reply, Reply::Ready);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorumkv_protocol::entry::{self, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch};
-use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
+use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp};
 
 use super::Driver;
 
@@ -95,6 +95,9 @@ pub trait Host<S: StateMachine> {
     fn before_apply(&mut self, _entries: &[Arc<Entry<S::Payload>>]) -> Result<(), Self::Error> {
         Ok(())
     }
+
+    /// Reports the result of a membership change. One that is refused is proposed again later.
+    fn on_change_reply(&mut self, _reply: &Reply) {}
 
     /// Starts a background task of the replica.
     fn start(&mut self, task: Task);

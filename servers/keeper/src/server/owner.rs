@@ -406,8 +406,10 @@ impl Owner {
 
     /// Executes the effects of the keeper and of the replica, until there are no more.
     fn execute_effects(&mut self) {
+        // The clock takes a long gap between two readings for a pause, so every turn reads it.
+        let now = self.clock.now();
         if let Some(age_ms) = self.host.driver.lease_age_ms(self.host.now()) {
-            self.keeper.handle(self.clock.now(), Input::Lease(age_ms));
+            self.keeper.handle(now, Input::Lease(age_ms));
         }
         let Ok(()) = quorumkv_driver::run(self);
         let members = &self.keeper.state().members;

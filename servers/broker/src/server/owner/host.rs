@@ -7,7 +7,7 @@ use quorumkv_driver::{Driver, Host};
 use quorumkv_node::host::log_step_down;
 use quorumkv_node::snapshots::Unavailable;
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp, footprint};
+use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp, footprint};
 
 use super::{Owner, now};
 use crate::core::log::Change;
@@ -71,6 +71,10 @@ impl Host<Core> for Owner {
             Body::Write(change) => self.store.apply(change, self.core.state()),
             _ => Ok(()),
         })
+    }
+
+    fn on_change_reply(&mut self, reply: &Reply) {
+        tracing::debug!(?reply, "membership change answered");
     }
 
     fn start(&mut self, task: Task) {

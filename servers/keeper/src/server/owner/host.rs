@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use quorumkv_driver::{Driver, Host};
 use quorumkv_node::host::log_step_down;
-use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
+use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp};
 
 use super::Owner;
 use crate::core::txn::LoggedTxn;
@@ -48,6 +48,10 @@ impl Host<Keeper> for Owner {
         if batch.is_some() {
             self.storage.submit(&log, batch, held);
         }
+    }
+
+    fn on_change_reply(&mut self, reply: &Reply) {
+        tracing::debug!(?reply, "membership change answered");
     }
 
     fn start(&mut self, task: Task) {
