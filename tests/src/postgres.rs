@@ -14,7 +14,8 @@ use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use tempfile::TempDir;
 use thiserror::Error;
 
-use crate::zookeeper::{ReservedPort, ZooKeeperError};
+use crate::process::ClusterError;
+use crate::process::reserve::ReservedPort;
 
 /// How long a server may take to start, also after a crash.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,7 +42,7 @@ pub enum PostgresError {
     },
     /// There is no port.
     #[error(transparent)]
-    Port(#[from] ZooKeeperError),
+    Port(#[from] ClusterError),
     /// A command has failed, or the server does not answer.
     #[error("{what}:\n{log}")]
     Failed {

@@ -19,7 +19,8 @@ use crate::faults::{Context, FaultOutcome, Kind, Log, Plan, Schedule};
 use crate::recorder::Recorder;
 use crate::report::{Report, Skipped};
 use crate::testbed::Testbed;
-use crate::{transactional, verdict};
+use crate::transactional;
+use crate::verdict;
 
 /// Spare nodes that can become members.
 const SPARES: usize = 2;
