@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
 use quorumkv_protocol::EntryId;
+use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, PersistId};
 use quorumkv_server::logging::LogLimit;
 use tokio::sync::{mpsc, watch};
@@ -68,8 +69,8 @@ pub(super) struct Owner {
     keeper: Keeper,
     storage: Storage,
     host: ReplicaHost<Keeper>,
-    /// The members for the peer port, and the id of that configuration.
-    members: (Members, EntryId),
+    /// The members for the peer port, and a copy to compare with, which needs no lock.
+    members: (Members, Configuration),
     /// The forwarding link to the leader, if that is another server.
     link: Option<ForwardingLink>,
     /// The number of forwarding links opened so far.
@@ -125,7 +126,7 @@ impl Owner {
     ) -> Self {
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
-        let members = (members, state.members.id);
+        let members = (members, state.members.clone());
         let logged = state.tree.last_zxid();
         let settings = Settings { node: host.peers.me, ..settings };
         let keeper = Keeper::new(state, settings, clock.now());
@@ -413,8 +414,8 @@ impl Owner {
         }
         let Ok(()) = quorumkv_driver::run(self);
         let members = &self.keeper.state().members;
-        if self.members.1 != members.id {
-            self.members.1 = members.id;
+        if self.members.1 != *members {
+            self.members.1.clone_from(members);
             self.members.0.lock().unwrap_or_else(PoisonError::into_inner).clone_from(members);
         }
         self.follow();
