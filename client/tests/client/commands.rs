@@ -92,7 +92,8 @@ async fn an_older_node_is_skipped_and_named_if_there_is_no_other() {
         client(&[&old, &new]).txn(swap()).await.unwrap();
     }
     let client = client(&[&old]);
-    for error in [client.txn(swap()).await.unwrap_err(), client.history_status().await.unwrap_err()] {
+    let watch = client.watch("key").start().await.unwrap_err();
+    for error in [client.txn(swap()).await.unwrap_err(), client.history_status().await.unwrap_err(), watch] {
         assert!(matches!(error, RequestError::Unsupported { protocol: 1, .. }), "{error}");
     }
     assert!(old.seen().is_empty());

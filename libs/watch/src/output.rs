@@ -25,6 +25,7 @@ pub struct Output {
     /// The bytes after the chunks.
     tail: BytesMut,
     events: u64,
+    ended: u64,
 }
 
 impl Output {
@@ -32,6 +33,12 @@ impl Output {
     #[must_use]
     pub const fn events(&self) -> u64 {
         self.events
+    }
+
+    /// The number of watches that were ended or rejected.
+    #[must_use]
+    pub const fn ended(&self) -> u64 {
+        self.ended
     }
 
     /// Decodes the frames.
@@ -47,6 +54,7 @@ impl Output {
     }
 
     pub(crate) fn respond(&mut self, response: &WatchResponse) {
+        self.ended += u64::from(matches!(response, WatchResponse::Ended { .. }));
         frame::encode(response, &mut self.tail);
     }
 
