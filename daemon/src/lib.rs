@@ -8,6 +8,7 @@
 //! | `serve` | the listener, clients, forwarding to the leader |
 //! | `shared` | state shared by a node's tasks, messages to the owner, reply queues |
 //! | `storage`, `state` | the thread that writes the state; the state itself |
+//! | `watch` | the watch hub, and watch streams |
 //! | `coordination` | ZooKeeper |
 //! | `admin`, `metrics` | health and metrics |
 //! | `dev` | `kvd dev`: a whole cluster on one machine |
@@ -31,5 +32,6 @@ mod shared;
 mod shell;
 pub mod state;
 mod storage;
+mod watch;
 
 pub use shell::{RunError, run};

@@ -2,6 +2,7 @@
 
 mod features;
 mod responses;
+mod watches;
 
 pub(crate) use responses::{Kind, Received};
 
@@ -23,6 +24,7 @@ use quorumkv_replica::{Notice, Status};
 
 use features::Features;
 use responses::Responses;
+use watches::WatchMetrics;
 
 /// The percentile of log syncs in the status covers the last one to two of these windows.
 const SYNC_WINDOW: Duration = Duration::from_secs(60);
@@ -39,6 +41,7 @@ pub(crate) struct Metrics {
     failures: Family<Code, Counter>,
     responses: Arc<Responses>,
     features: Features,
+    pub(crate) watches: WatchMetrics,
     connections: Family<Connected, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
@@ -151,6 +154,7 @@ impl Metrics {
             failures: Family::default(),
             responses: Arc::default(),
             features: Features::default(),
+            watches: WatchMetrics::default(),
             connections: Family::default(),
             read_conflicts: Counter::default(),
             elections: Counter::default(),
@@ -183,6 +187,7 @@ impl Metrics {
         };
         metrics.register();
         metrics.features.register(metrics.registry.sub_registry_with_prefix("kvd"));
+        metrics.watches.register(metrics.registry.sub_registry_with_prefix("kvd"));
         // Prometheus sees no increase in a counter that first appears with its first event.
         for part in [DamagedPart::State, DamagedPart::Log] {
             let part = Part { part: part.name() };

@@ -38,6 +38,7 @@ use crate::metrics::Metrics;
 use crate::serve::{Clients, Forwarder, listen, run_forwarder};
 use crate::shared::{Node, Parts};
 use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
+use crate::watch::Hub;
 
 /// The capacity of the owner's queues. Each event may be a batch of requests from one connection.
 const QUEUED_EVENTS: usize = 1024;
@@ -52,6 +53,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// A starting node: the components that have to be shut down in order.
 struct Start {
     node: Arc<Node>,
+    hub: Arc<Hub>,
     config: Config,
     data_dir: DataDir,
     done: mpsc::UnboundedSender<crate::shared::Done>,
@@ -162,7 +164,9 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
         node.lost(part, what);
     }
     let (closing, outdated_signal) = (CancellationToken::new(), CancellationToken::new());
-    let start = Start { node, config, data_dir, done: done_in, closing, is_known_outdated, outdated_signal };
+    let hub = Arc::new(Hub::new(Arc::clone(&node)));
+    let start =
+        Start { node, hub, config, data_dir, done: done_in, closing, is_known_outdated, outdated_signal };
     start.stop_on(signals);
     start.serve(listener, admin_listener);
     start.run(log, &recovered, (events, peers), done).await
@@ -218,8 +222,9 @@ impl Start {
     fn serve(&self, listener: Listener, admin_listener: Option<Listener>) {
         let node = &self.node;
         let (forwarder, forwards) = Forwarder::new();
-        let clients = Clients::new(Arc::clone(node), forwarder);
+        let clients = Clients::new(Arc::clone(node), forwarder, Arc::clone(&self.hub));
         listen(listener, clients, self.config.common.max_connections, self.closing.clone());
+        self.until_closing(Arc::clone(&self.hub).dispatch());
         self.until_closing(run_forwarder(Arc::clone(node), forwards));
         if let Some(listener) = admin_listener {
             let routes = admin::routes(PROFILE.name, Admin(Arc::clone(node)));
@@ -251,7 +256,7 @@ impl Start {
             die(&format!("the first members cannot be stored: {error}"));
         }
         let cluster = membership.cluster;
-        let applier = Applier::start(self.node.state().clone(), self.done.clone(), None)?;
+        let applier = Applier::start(self.node.state().clone(), self.done.clone(), Some(self.hub.clone()))?;
         let (mirror, mirroring) = Mirror::new(cluster, coordinator.clone());
         let mut owner = self.owner(log, recovered, applier, coordinator.clone(), mirror, cluster);
         if let Some(stopped) = self.preflight(&mut owner, &coordinator, &mut election).await {

@@ -7,7 +7,7 @@ mod snapshots;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use applier::{Applier, Job};
+pub(crate) use applier::{Applier, ApplyObserver, Job};
 #[cfg(all(test, feature = "installed"))]
 pub(crate) use background::BackgroundThreads;
 pub(crate) use quorumkv_node::log::{

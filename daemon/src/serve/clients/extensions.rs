@@ -48,6 +48,10 @@ impl ClientConnection {
             ExtensionRequest::LeaseKeys(request) => Read::LeaseKeys(request),
             ExtensionRequest::History(request) => Read::History(request),
             ExtensionRequest::HistoryStatus => Read::HistoryStatus,
+            ExtensionRequest::OpenWatchStream => {
+                return reply
+                    .fail(ErrorCode::Malformed, "only a connection's first request can open a watch stream");
+            }
             _ => return reply.fail(ErrorCode::UnsupportedVersion, "this node does not serve this request"),
         };
         self.query(read, (now, read_deadline), reply, events).await;

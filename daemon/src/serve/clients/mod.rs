@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use quorumkv_node::budget::{Budget, Charge};
 use quorumkv_node::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader};
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::extension::AnyRequestEnvelope;
+use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -25,6 +25,7 @@ use super::origin::Origin;
 use crate::metrics::{Kind, Metrics, Received};
 use crate::shared::replies::{CLIENT_MEMORY, Connection, Queued, ReplyTo, RequestSlot};
 use crate::shared::{Event, Node};
+use crate::watch::Hub;
 
 /// The maximum number of requests in one event for the owner. They arrived in one read from the socket.
 const MAX_REQUESTS_PER_EVENT: usize = 32;
@@ -34,6 +35,7 @@ const MAX_REQUESTS_PER_EVENT: usize = 32;
 pub(crate) struct Clients {
     pub(crate) node: Arc<Node>,
     forwarder: Forwarder,
+    hub: Arc<Hub>,
     memory: Budget,
 }
 
@@ -51,16 +53,19 @@ struct ClientConnection {
     version: u16,
 }
 
+/// The client has turned its connection into a watch stream.
+struct WatchStreamOpened;
+
 impl Clients {
-    pub(crate) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
-        Self { node, forwarder, memory: Budget::new(CLIENT_MEMORY) }
+    pub(crate) fn new(node: Arc<Node>, forwarder: Forwarder, hub: Arc<Hub>) -> Self {
+        Self { node, forwarder, hub, memory: Budget::new(CLIENT_MEMORY) }
     }
 
     /// Serves one connection until it closes or the node stops. Queued responses are still sent then.
     pub(crate) async fn serve(
         &self,
         mut reader: Reader,
-        writer: OwnedWriteHalf,
+        mut writer: OwnedWriteHalf,
         address: SocketAddr,
         (forwarded, version): (bool, u16),
         stop: &CancellationToken,
@@ -72,25 +77,29 @@ impl Clients {
         let client = ClientConnection { clients: self.clone(), origin, forwarded, version };
         let connection = Connection::new(self.memory.clone());
         let keepalive = Keepalive::new(Arc::clone(&connection), version);
-        let written = write(writer, queue, keepalive, &self.node.metrics);
-        tokio::pin!(written);
-        tokio::select! {
-            // Comes first, because the requests that were read may need it.
-            biased;
-            read = client.read(reader, &connection, responses) => {
-                // The responses to the last requests must still be sent.
-                written.await?;
-                read
+        let WatchStreamOpened = {
+            let written = write(&mut writer, queue, keepalive, &self.node.metrics);
+            tokio::pin!(written);
+            tokio::select! {
+                // Comes first, because the requests that were read may need it.
+                biased;
+                read = client.read(&mut reader, &connection, responses) => {
+                    // The responses to the last requests must still be sent.
+                    written.await?;
+                    read?
+                }
+                written = &mut written => return written,
+                () = stop.cancelled() => return written.await,
             }
-            written = &mut written => written,
-            () = stop.cancelled() => written.await,
-        }
+        };
+        // Boxed, because its future would enlarge that of every connection.
+        Box::pin(self.hub.serve(reader, writer)).await
     }
 }
 
 /// Writes responses until their queue is closed.
 async fn write(
-    mut writer: OwnedWriteHalf,
+    writer: &mut OwnedWriteHalf,
     mut queue: UnboundedReceiver<Queued>,
     mut keepalive: Keepalive,
     metrics: &Metrics,
@@ -101,7 +110,7 @@ async fn write(
             biased;
             count = queue.recv_many(&mut batch, COALESCED_MESSAGES) => count,
             () = keepalive.due() => {
-                keepalive.send(&mut writer).await?;
+                keepalive.send(writer).await?;
                 continue;
             }
         };
@@ -112,21 +121,21 @@ async fn write(
         for Queued { response, received, .. } in &batch {
             metrics.answered(*received, now, &response.body);
         }
-        frames::send_all(&mut writer, batch.drain(..).map(|queued: Queued| queued.response), &mut buffer)
-            .await?;
+        frames::send_all(writer, batch.drain(..).map(|queued: Queued| queued.response), &mut buffer).await?;
     }
 }
 
 impl ClientConnection {
+    /// Reads requests until the connection fails, or becomes a watch stream.
     async fn read(
         &self,
-        mut reader: Reader,
+        reader: &mut Reader,
         connection: &Arc<Connection>,
         responses: UnboundedSender<Queued>,
-    ) -> Result<(), ConnectionError> {
-        let mut events = Vec::new();
+    ) -> Result<WatchStreamOpened, ConnectionError> {
+        let (mut events, mut is_first) = (Vec::new(), true);
         loop {
-            let (slot, received) = self.next(&mut reader, connection, &mut events).await;
+            let (slot, received) = self.next(reader, connection, &mut events).await;
             let (envelope, charge) = match received {
                 Ok(received) => received,
                 Err(error) => {
@@ -143,10 +152,26 @@ impl ClientConnection {
             };
             let received = Received { at: Instant::now(), kind: Kind::of(&envelope.body) };
             let reply = ReplyTo::new(responses.clone(), envelope.correlation, received, slot, charge);
+            if std::mem::take(&mut is_first) && self.opens_watch_stream(&envelope.body) {
+                self.clients.node.metrics.request(&envelope.body);
+                match self.clients.hub.refusal() {
+                    Some(reason) => reply.fail(ErrorCode::NotReady, format!("{reason}: ask another")),
+                    None => {
+                        reply.send(ExtensionResponse::WatchStreamOpened);
+                        return Ok(WatchStreamOpened);
+                    }
+                }
+                continue;
+            }
             // The client's timeout has been running since it started sending.
             let timeout = Duration::from_millis(u64::from(envelope.timeout_ms)).saturating_sub(reader.took());
             self.handle(envelope.body, (received.at, timeout), reply, &mut events).await;
         }
+    }
+
+    fn opens_watch_stream(&self, request: &AnyRequest) -> bool {
+        matches!(request, AnyRequest::Extension(ExtensionRequest::OpenWatchStream))
+            && request.since() <= self.version
     }
 
     /// Receives the next request, and a slot for it. Before this waits for a slot or for the socket, it hands

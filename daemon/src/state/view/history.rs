@@ -96,6 +96,19 @@ impl View {
         Ok(EventPage { events, next: EventCursor::after(self.applied().version) })
     }
 
+    /// The keys that changed after a version, each with the version of its change, in the order of the log.
+    ///
+    /// # Errors
+    /// [`Rejection::HistoryOff`], [`Rejection::Compacted`] or [`Rejection::FutureVersion`].
+    pub fn changes_after(
+        &self,
+        after: Version,
+    ) -> Result<impl Iterator<Item = Result<(Version, Bytes), ReadError>>, Rejection> {
+        self.check_version(after.next(), self.history_start())?;
+        let changes = self.changes(ChangeId { version: after.next(), position: 0 });
+        Ok(changes.map(|change| change.map(|(id, key)| (id.version, key))))
+    }
+
     /// The changed keys, from a change on, in the order of the log.
     fn changes(&self, from: ChangeId) -> impl Iterator<Item = Result<(ChangeId, Bytes), ReadError>> {
         let stored = self.snapshot().range(self.store().changes(), from.encode()..).map(|row| {
