@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
-use quorumkv_protocol::EntryId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, PersistId};
 use quorumkv_server::logging::LogLimit;
