@@ -31,5 +31,6 @@ mod stalled_replica;
 mod transactions;
 mod two_leaders;
 mod verify_command;
+mod watch;
 mod wire;
 mod zookeeper_gone;

@@ -79,7 +79,7 @@ async fn becomes_identical(cluster: &Cluster, replica: usize, load: Load) -> Res
 }
 
 /// The sequence numbers of the oldest and the newest file of a node's log.
-fn segments(data_dir: &Path) -> Result<(u64, u64)> {
+pub(crate) fn segments(data_dir: &Path) -> Result<(u64, u64)> {
     let mut sequences = Vec::new();
     for entry in fs::read_dir(data_dir.join("log"))? {
         let name = entry?.file_name();

@@ -7,6 +7,7 @@ use quorumkv_protocol::extension::{
     AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse,
 };
 use quorumkv_protocol::hello::{Hello, HelloReply, Role, VERSIONS, VersionRange};
+use quorumkv_protocol::watch::{WatchRequest, WatchResponse};
 use quorumkv_protocol::{ClientId, Rejection, RequestId, Version, frame};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,6 +42,11 @@ impl Connection {
         let request =
             AnyRequestEnvelope { correlation: 1, timeout_ms: self.timeout_ms, body: request.into() };
         Ok(exchange::<AnyResponseEnvelope>(&mut self.stream, &request).await?.body)
+    }
+
+    /// Sends a message on a connection that has become a watch stream, and receives the next one.
+    pub(crate) async fn exchange_on_stream(&mut self, request: &WatchRequest) -> Result<WatchResponse> {
+        exchange(&mut self.stream, request).await
     }
 
     /// The request for a command, from a new client. Sending it again is a retry.
