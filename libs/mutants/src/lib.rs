@@ -253,6 +253,8 @@ mutants! {
     QuorumGetAsBarrier,
     /// A put does not carry over the creation and the count of its key while history is on.
     CreationNotTracked,
+    /// Watches get an entry before the state has applied it.
+    EventsBeforeState,
     /// The history is compacted before its retention period is over.
     HistoryCompactedEarly,
     /// The history is not compacted when it exceeds its size.

@@ -16,6 +16,7 @@ use quorumkv_replica::{
     DigestTask, Effects, Input, Keyed, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
 
+use crate::applications::Hub;
 use crate::clock::Clock;
 use crate::journal::Journal;
 use crate::links::Requests;
@@ -71,6 +72,8 @@ pub(crate) struct Process {
     pub(crate) staged: Option<Staged>,
     pub(crate) serving: BTreeMap<EntryId, Snapshot>,
     pub(crate) requests: Requests,
+    /// Only runs with applications have watches.
+    pub(crate) hub: Option<Hub>,
 }
 
 /// An asynchronous state operation.
@@ -132,7 +135,7 @@ impl Node {
 impl World {
     /// Starts a node with what it has on disk.
     pub(crate) fn start(&mut self, id: NodeId) {
-        let settings = self.plan.settings.clone();
+        let (settings, workload) = (self.plan.settings.clone(), self.plan.workload);
         let node = self.node(id);
         if node.process.is_some() || node.gone {
             return;
@@ -166,6 +169,7 @@ impl World {
             staged: None,
             serving: BTreeMap::new(),
             requests: Requests::default(),
+            hub: workload.map(|workload| Hub::new(&node.saved, workload.ring_bytes)),
         });
         if incarnation == 1 {
             self.install_release(id);
@@ -326,6 +330,7 @@ impl World {
             if self.plan.workload.is_some() {
                 self.invariants.execute_committed(self.moment(), &mut self.summary);
             }
+            mutant!(EventsBeforeState => self.publish_early(id, &effects.apply));
             self.begin(id, Job::Apply(effects.apply));
         }
         for (token, reply) in effects.replies {

@@ -67,10 +67,13 @@ pub struct Summary {
     pub(crate) upgrades: u64,
     /// Commands that were refused because of an older release.
     pub(crate) gated: u64,
+    pub(crate) watch_events: u64,
+    /// Watches that continued on a new stream.
+    pub(crate) resumptions: u64,
 }
 
 impl Summary {
-    fn counts(&mut self) -> [(&'static str, &mut u64); 48] {
+    fn counts(&mut self) -> [(&'static str, &mut u64); 50] {
         [
             ("micros", &mut self.micros),
             ("events", &mut self.events),
@@ -120,6 +123,8 @@ impl Summary {
             ("pauses", &mut self.pauses),
             ("upgrades", &mut self.upgrades),
             ("gated", &mut self.gated),
+            ("watch events", &mut self.watch_events),
+            ("resumptions", &mut self.resumptions),
         ]
     }
 

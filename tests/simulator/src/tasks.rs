@@ -69,6 +69,9 @@ impl World {
                     self.invariants.applied(id, &process.store.borrow());
                     done.extend(process.digested());
                 }
+                if let Some(hub) = &mut process.hub {
+                    hub.applied(&entries);
+                }
                 done.extend(entries.last().map(|last| Input::Applied(last.id.version)));
             }
             Job::WriteChunk(chunk) if spoil => {
@@ -84,6 +87,9 @@ impl World {
                 assert_eq!(staged.snapshot(), snapshot, "another snapshot was stored");
                 let store = process.store.borrow().restored(&staged);
                 *process.store.borrow_mut() = store.clone();
+                if let Some(hub) = &mut process.hub {
+                    hub.installed(&store);
+                }
                 self.invariants.installed(id, &store);
                 self.node(id).saved = store;
                 done.push(Input::Installed { snapshot });

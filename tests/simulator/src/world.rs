@@ -68,6 +68,8 @@ pub(crate) enum Event {
     ClientArrives(Token),
     ClientTimeout(Token),
     Replay(Box<Replay>),
+    /// A watcher reads from its stream.
+    Watch(u8),
     Fault(Occurrence),
     Restart(NodeId),
     /// A new node starts where one has lost its disk.
@@ -166,6 +168,9 @@ impl World {
         for client in 0..self.plan.clients {
             self.schedule(1000, Event::ClientStep(client));
         }
+        if self.plan.workload.is_some() {
+            self.start_watchers();
+        }
         self.schedule_faults();
         let end = self.plan.chaos;
         self.run_until(end);
@@ -216,6 +221,7 @@ impl World {
             Event::ClientArrives(token) => self.client_arrives(token),
             Event::ClientTimeout(token) => self.client_timeout(token),
             Event::Replay(replay) => self.replay(*replay),
+            Event::Watch(watcher) => self.watcher_step(watcher),
             Event::Fault(fault) => self.fault(fault),
             Event::Restart(node) => self.start(node),
             Event::StartReplacement(gone) => self.start_replacement(gone),

@@ -1,6 +1,9 @@
 //! Functions that only deliberate bugs call.
 
+use std::sync::Arc;
+
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_replica::{Input, PersistId};
 
 use crate::model::store::Store;
@@ -13,6 +16,14 @@ impl World {
         let (first, results) = (self.members.first.clone(), self.plan.results);
         *self.node(id) = Node::new(Store::new(first, results));
         self.start(id);
+    }
+
+    /// The hub gets committed entries before the state has applied them.
+    pub(crate) fn publish_early(&mut self, id: NodeId, entries: &[Arc<Entry>]) {
+        let hub = self.node(id).process.as_mut().and_then(|process| process.hub.as_mut());
+        if let Some(hub) = hub.filter(|hub| hub.version().next() == entries[0].id.version) {
+            hub.applied(entries);
+        }
     }
 
     /// The replica learns of a sync after the votes that waited for it have left.

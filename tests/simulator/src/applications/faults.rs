@@ -43,8 +43,8 @@ impl World {
 
     /// Suspends the leader's process, or a host with all nodes and the holders of leases. Clocks run on.
     pub(crate) fn pause(&mut self) {
-        let end = self.now + self.rng.u64(100_000..2_500_000);
-        let paused = if self.chance(2, 3) {
+        let end = self.now + self.rng.u64(300_000..3_000_000);
+        let paused = if self.rng.bool() {
             self.leader().into_iter().collect()
         } else {
             self.applications.leases.iter_mut().for_each(|held| held.renewal = held.renewal.max(end));

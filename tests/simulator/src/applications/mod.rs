@@ -1,4 +1,4 @@
-//! The workload of protocol version 4: transactions, queries, history and leases, in clusters of mixed releases.
+//! The workload of protocol version 4: transactions, queries, history, leases and watches, in clusters of mixed releases.
 //!
 //! Runs with odd seeds have it. Its keys are apart from those of plain writes and reads, whose histories are
 //! checked key by key.
@@ -6,7 +6,9 @@
 mod faults;
 mod generate;
 mod settle;
+mod watches;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -24,6 +26,8 @@ use crate::invariants::lifetimes::Moment;
 use crate::world::{Event, World};
 
 pub(crate) use faults::OLD_PROTOCOL;
+pub(crate) use watches::Hub;
+use watches::Watcher;
 
 /// The parameters of the workload. Intervals are means, in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +37,8 @@ pub(crate) struct Workload {
     ttl_ms: u64,
     /// The percentage of nodes that first start with an older release.
     old_nodes: u64,
+    /// The capacity of each node's ring of recent events.
+    pub(crate) ring_bytes: usize,
     pub(crate) upgrades: u64,
     pub(crate) pauses: Option<u64>,
     pub(crate) full_disks: Option<u64>,
@@ -42,10 +48,11 @@ impl Workload {
     pub(crate) fn draw(rng: &mut Rng) -> Self {
         Self {
             keys: rng.u64(2..7),
-            ttl_ms: *rng.choice(&[400, 1_200, 2_500]).expect("there are choices"),
+            ttl_ms: *rng.choice(&[400, 1_500, 3_000]).expect("there are choices"),
             old_nodes: *rng.choice(&[0, 0, 30, 70]).expect("there are choices"),
+            ring_bytes: *rng.choice(&[0, 2_000, 1 << 20]).expect("there are choices"),
             upgrades: rng.u64(100_000..800_000),
-            pauses: Some(rng.u64(500_000..4_000_000)).filter(|_| rng.bool()),
+            pauses: Some(rng.u64(1_000_000..4_000_000)).filter(|_| rng.bool()),
             full_disks: Some(rng.u64(1_000_000..5_000_000)).filter(|_| rng.u8(0..4) == 0),
         }
     }
@@ -57,6 +64,7 @@ pub(crate) struct Applications {
     /// The leases that are not known to have ended.
     leases: Vec<HeldLease>,
     granted: u64,
+    watchers: BTreeMap<u8, Watcher>,
     /// When the last pause or full disk ends.
     disturbed_until: u64,
 }
@@ -134,6 +142,8 @@ impl World {
                 self.write_failed(request.request, &reply).then_some(Version::ZERO)
             }
             (Operation::Renew(leases), Reply::Lease(answer)) => {
+                let process = self.nodes[&id].process.as_ref().expect("it just answered");
+                sent.check_leader(process.replica.status().promise);
                 for &lease in leases {
                     let is_live = answer.leases.iter().any(|status| status.id == lease);
                     self.invariants.lifetimes.renewal_answered(lease, sent, is_live);

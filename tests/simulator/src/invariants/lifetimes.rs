@@ -15,14 +15,26 @@ use crate::node::Process;
 /// The most that an outage counts against a lease.
 const OUTAGE: Duration = Duration::from_millis(500);
 
-/// A point in a run, by three measures that no node knows.
+/// A point in a run, by measures that no node knows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     /// The real time, plus all that clocks have gained on it: no timer runs faster.
     pub(super) elapsed: Duration,
     /// The time for which some leader has had a quorum.
     pub(super) available: Duration,
-    pub(super) committed: Version,
+    pub(super) committed: EntryId,
+}
+
+impl Moment {
+    /// A renewal that was sent at this moment is answered by a node with this promise. A later leader would not
+    /// know of it.
+    pub(crate) fn check_leader(&self, promise: Epoch) {
+        let established = self.committed.epoch;
+        assert!(
+            promise >= established,
+            "the leader of {promise} renews leases after {established} has begun"
+        );
+    }
 }
 
 /// The lives of all leases, whose ids are not reused.
@@ -61,7 +73,8 @@ impl Lifetimes {
 
     pub(crate) fn renewal_answered(&mut self, id: LeaseId, sent: Moment, is_live: bool) {
         let lease = self.lease(id);
-        let preceded = |version: Option<Version>| version.is_some_and(|version| version <= sent.committed);
+        let preceded =
+            |version: Option<Version>| version.is_some_and(|version| version <= sent.committed.version);
         if is_live {
             assert!(lease.granted.is_some(), "lease {id} is renewed before its grant is committed");
             assert!(!preceded(lease.ended), "lease {id} is renewed after its end");

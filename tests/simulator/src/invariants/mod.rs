@@ -19,6 +19,7 @@ mod retention;
 mod serial;
 mod states;
 mod upgrades;
+pub(crate) mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,7 +99,7 @@ impl Invariants {
 
     /// Passes the newly committed entries to the invariants of applications.
     pub(crate) fn execute_committed(&mut self, now: Moment, summary: &mut Summary) {
-        while self.serial.version() < now.committed {
+        while self.serial.version() < now.committed.version {
             let (entry, before) = (self.commits.entry(self.serial.version().next()), self.serial.settings());
             attachments::check(entry, &self.serial);
             self.serial.commit(entry);
@@ -113,7 +114,7 @@ impl Invariants {
         Moment {
             elapsed,
             available: self.lifetimes.available,
-            committed: Version::new(self.committed_entries()),
+            committed: self.commits.entries().last().map_or(EntryId::ZERO, |last| last.id),
         }
     }
 
