@@ -295,6 +295,17 @@ impl Store {
         Ok((next, copied))
     }
 
+    /// Relocates every live value, however little garbage there is.
+    #[cfg(test)]
+    pub(super) fn evacuate_all(&self) -> fjall::Result<()> {
+        let _one_at_a_time = self.moving();
+        self.values().seal()?;
+        for (file, _) in self.values().files().lengths() {
+            while !matches!(self.empty(file, 0, u64::MAX)?, (Evacuation::Intact, _)) {}
+        }
+        Ok(())
+    }
+
     /// Reads large values back, from this row of `places` on, up to so many bytes. An error may say that one
     /// is damaged.
     pub(super) fn check_values(&self, from: &[u8], max_bytes: u64) -> Result<CheckProgress, ReadError> {

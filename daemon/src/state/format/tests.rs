@@ -1,4 +1,7 @@
 use bytes::Bytes;
+use quorumkv_protocol::LeaseId;
+use quorumkv_protocol::history::Retention;
+use quorumkv_protocol::lease::LeasePhase;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
 
@@ -56,4 +59,43 @@ fn other_bytes_are_refused() {
     for bad in [&nobody_votes[..], b"\x01\x02\x03\x01\x01\x03n:1\0\0\0", b""] {
         assert!(MetaRow::decode(CONFIGURATION, bad).is_err(), "{bad:?}");
     }
+}
+
+#[test]
+fn the_rows_of_format_4_are_stable() {
+    let numbers = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    let (id, lease) = (EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(3)), LeaseId::new(7));
+    let meta = KeyMeta { created: Version::new(2), updates: 5, lease: Some(lease) };
+    assert_eq!(
+        *record_value(id, meta, b"v"),
+        [&numbers(&[0x60 << 56 | 1, 2, 3, 2, 5, 7])[..], b"v"].concat()
+    );
+    let pointer = ValuePointer { file: 8, offset: 9, length: 1, value_length: 2, checksum: 3 };
+    let in_file = [&numbers(&[0x80 << 56 | 1, 2, 3, 8, 9, 1 << 32 | 2])[..], b"\0\0\0\x03"].concat();
+    assert_eq!(*pointer_value(id, KeyMeta::default(), &pointer), in_file);
+    assert_eq!(*pointer.place(None).encode(), numbers(&[8, 9]));
+    assert_eq!(*pointer.place(Some(id.version)).encode(), numbers(&[8, 9, 3]));
+
+    assert_eq!(past_key(b"a\0b", id.version), b"a\0\xffb\0\0\0\0\0\0\0\0\0\x03");
+    assert_eq!(ChangeId { version: id.version, position: 1 }.encode(), b"\0\0\0\0\0\0\0\x03\0\0\0\x01");
+    assert_eq!(ChangeRow::new("key".into(), 25).encode(), b"\0\0\0\x19key");
+    assert_eq!(attached_key(lease, b"key"), b"\0\0\0\0\0\0\0\x07key");
+
+    assert_eq!(lease_key(lease), b"l\0\0\0\0\0\0\0\x07");
+    let phase = LeasePhase::Checkpointed { remaining_ms: 4 };
+    assert_eq!(
+        lease_value(Lease { id: lease, ttl_ms: 9, phase }),
+        b"\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0\0\x04"
+    );
+    let history = Some(Retention { keep_ms: 5, max_bytes: 6 });
+    let settings = settings_value(ClusterSettings { protocol: 4, history, compacted: id.version });
+    assert_eq!(*settings, [b"\0\x04", &numbers(&[3, 5, 6])[..]].concat());
+}
+
+#[test]
+fn the_longest_tracked_key_fits_in_past() {
+    let key = vec![0; MAX_TRACKED_LENGTH];
+    let stored = past_key(&key, Version::new(1));
+    assert!(stored.len() <= crate::state::MAX_KEY_LENGTH);
+    assert_eq!(decode_past_key(&stored), Ok((key.into(), Version::new(1))));
 }

@@ -5,6 +5,7 @@ mod concurrency;
 mod crash;
 mod damage;
 mod fuzz;
+mod history;
 mod keys;
 #[cfg(feature = "installed")]
 mod on_fuse;
@@ -13,6 +14,7 @@ mod restore;
 mod scan;
 mod tombstone_ranges;
 mod values;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::fs;
