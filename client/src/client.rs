@@ -6,8 +6,10 @@ pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod range;
 pub(crate) mod request;
+pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod transactions;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +23,9 @@ use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
 use quorumkv_protocol::membership::Change;
 
 use crate::client::builder::ClientBuilder;
+use crate::client::session::renewer::Renewer;
 use crate::client::snapshot::Snapshot;
+use crate::client::watch::Watches;
 use crate::endpoint::Endpoint;
 use crate::error::{ChangeError, NodeError, ReadError, WriteError};
 use crate::read;
@@ -35,7 +39,9 @@ use crate::write::{LeaderResponse, Operation, Proposal};
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     endpoints: Arc<[Endpoint]>,
-    pub(crate) timeout: Duration,
+    renewer: Arc<Renewer>,
+    watches: Arc<Watches>,
+    timeout: Duration,
 }
 
 /// Options for reading a key.
@@ -72,7 +78,8 @@ impl Client {
     }
 
     pub(crate) fn new(shared: Shared, endpoints: Vec<Endpoint>, timeout: Duration) -> Self {
-        Self { shared: Arc::new(shared), endpoints: endpoints.into(), timeout }
+        let (renewer, watches) = (Arc::default(), Arc::new(Watches::new(&shared.context)));
+        Self { shared: Arc::new(shared), endpoints: endpoints.into(), renewer, watches, timeout }
     }
 
     /// The endpoints that this client was given.

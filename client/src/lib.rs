@@ -70,10 +70,8 @@ mod read;
 mod recipes;
 mod route;
 mod sequences;
-mod session;
 mod shared;
 mod txn;
-mod watch;
 mod write;
 
 pub use client::builder::ClientBuilder;
@@ -81,8 +79,10 @@ pub use client::keys::Count;
 pub use client::leases::Revoked;
 pub use client::range::{RangePages, RangeQuery, RangeResponse};
 pub use client::request::RequestError;
+pub use client::session::{LeaseLost, Session};
 pub use client::snapshot::{Snapshot, SnapshotError};
 pub use client::transactions::{TxnResponse, Values};
+pub use client::watch::{Changes, Watch, WatchBuilder};
 pub use client::{Client, GetOptions, Pages, ScanOptions};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{
@@ -107,6 +107,4 @@ pub use quorumkv_protocol::{
 pub use recipes::LockError;
 pub use recipes::election::{Election, Leader, Leadership, Observer};
 pub use recipes::lock::Lock;
-pub use session::{LeaseLost, Session};
 pub use txn::{Compare, Field, IntoSpan, Op, Txn};
-pub use watch::{Changes, Watch, WatchBuilder};

@@ -13,7 +13,7 @@ use quorumkv_protocol::Rejection;
 use thiserror::Error;
 
 use crate::client::request::RequestError;
-use crate::session::LeaseLost;
+use crate::client::session::LeaseLost;
 
 /// Why a lock or a leadership was not acquired, or is no longer held.
 #[derive(Clone, Debug, Error)]

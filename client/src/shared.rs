@@ -5,8 +5,6 @@ use std::sync::Arc;
 use crate::context::Context;
 use crate::pool::Pool;
 use crate::sequences::Sequences;
-use crate::session::renewer::Renewer;
-use crate::watch::Watches;
 
 /// The parts that all clones of a client share.
 #[derive(Debug)]
@@ -14,6 +12,4 @@ pub(crate) struct Shared {
     pub(crate) context: Arc<Context>,
     pub(crate) pool: Pool,
     pub(crate) sequences: Arc<Sequences>,
-    pub(crate) renewer: Renewer,
-    pub(crate) watches: Watches,
 }

@@ -11,9 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::pool::Pool;
 use crate::sequences::Sequences;
-use crate::session::renewer::Renewer;
 use crate::shared::Shared;
-use crate::watch::Watches;
 
 /// The default timeout of an operation.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -120,12 +118,7 @@ impl ClientBuilder {
         // Two clients with the same id would get each other's results, so the id comes from the system's
         // random source.
         let sequences = Sequences::new(ClientId::new(rand::random()));
-        let watches = Watches::new(&context);
-        Ok(Client::new(
-            Shared { context, pool, sequences, renewer: Renewer::default(), watches },
-            endpoints,
-            self.timeout,
-        ))
+        Ok(Client::new(Shared { context, pool, sequences }, endpoints, self.timeout))
     }
 }
 

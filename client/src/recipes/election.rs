@@ -13,9 +13,9 @@ use super::place::Place;
 use super::queue::{Queue, proclamation_key};
 use crate::client::Client;
 use crate::client::request::RequestError;
-use crate::session::Session;
+use crate::client::session::Session;
+use crate::client::watch::Watch;
 use crate::txn::{Op, Txn};
-use crate::watch::Watch;
 
 /// An election. Candidates become the leader in the order of their arrival.
 #[derive(Clone, Debug)]

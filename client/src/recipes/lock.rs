@@ -7,7 +7,7 @@ use quorumkv_protocol::transaction::Test;
 use super::LockError;
 use super::place::Place;
 use super::queue::Queue;
-use crate::session::Session;
+use crate::client::session::Session;
 
 /// A lock that is held. Waiters acquire it in the order of their arrival.
 ///

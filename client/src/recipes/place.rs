@@ -15,7 +15,7 @@ use tracing::debug;
 use super::LockError;
 use super::queue::{Queue, proclamation_key};
 use crate::client::request::RequestError;
-use crate::session::Session;
+use crate::client::session::Session;
 use crate::txn::{Compare, Op, Txn};
 
 /// The pause before a request is repeated.

@@ -108,7 +108,7 @@ impl WatchBuilder {
     pub async fn start(self) -> Result<Watch, RequestError> {
         self.validate()?;
         let Self { client, filter, after, reports_progress } = self;
-        let handle = client.shared.watches.add(&client, filter, after, reports_progress);
+        let handle = client.watches.add(&client, filter, after, reports_progress);
         let mut watch = Watch { client, handle, after: Version::ZERO };
         let started = poll_fn(|context| watch.with_table(|table| table.poll_start(handle, context)));
         watch.after = timeout(watch.client.timeout, started)
@@ -172,7 +172,7 @@ impl Watch {
     }
 
     fn with_table<T>(&self, action: impl FnOnce(&mut Table) -> T) -> T {
-        self.client.shared.watches.change(action)
+        self.client.watches.change(action)
     }
 }
 

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
+use crate::client::session::renewer::{SessionId, Validity};
 use crate::pool::lock;
-use crate::session::renewer::{SessionId, Validity};
 
 /// A lease that is renewed until the session is closed, lost, or dropped with all its clones.
 ///
@@ -56,7 +56,7 @@ struct Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.client.shared.renewer.remove(self.id);
+        self.client.renewer.remove(self.id);
     }
 }
 
@@ -88,7 +88,7 @@ impl Client {
 
 impl Session {
     fn start(client: &Client, lease: LeaseId, ttl: Duration, sent: Instant) -> Self {
-        let (id, validity) = client.shared.renewer.add(client, lease, ttl, sent);
+        let (id, validity) = client.renewer.add(client, lease, ttl, sent);
         Self {
             registration: Arc::new(Registration {
                 client: client.clone(),
@@ -169,7 +169,7 @@ impl Session {
     /// # Errors
     /// See [`RequestError`]. A lease that has already ended is not an error.
     pub async fn close(self) -> Result<(), RequestError> {
-        self.client().shared.renewer.remove(self.registration.id);
+        self.client().renewer.remove(self.registration.id);
         match self.client().revoke(self.lease()).await {
             Err(error) if error.rejection() != Some(Rejection::LeaseNotFound(self.lease())) => Err(error),
             Ok(_) | Err(_) => Ok(()),

@@ -12,8 +12,8 @@ use tracing::debug;
 
 use crate::client::Client;
 use crate::client::leases::MAX_RENEWALS;
+use crate::client::session::LeaseLost;
 use crate::pool::lock;
-use crate::session::LeaseLost;
 
 /// The pause after a renewal that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -78,7 +78,7 @@ impl Renewer {
 }
 
 async fn run(client: Client) {
-    let renewer = &client.shared.renewer;
+    let renewer = &client.renewer;
     // Each session is in at most one of these. A slow request does not delay the others.
     let mut requests = JoinSet::new();
     loop {
@@ -105,7 +105,7 @@ async fn renew(client: Client, batch: Batch) {
     let sent = Instant::now();
     let timeout = batch.deadline.saturating_duration_since(sent).clamp(RETRY_DELAY, MAX_TIMEOUT);
     let result = client.with_timeout(timeout).renew(&batch.leases).await;
-    let mut schedule = lock(&client.shared.renewer.schedule);
+    let mut schedule = lock(&client.renewer.schedule);
     match result {
         Ok(renewed) => schedule.confirm(&batch, &renewed.iter().map(|status| status.id).collect(), sent),
         Err(error) => {
