@@ -2,6 +2,7 @@
 
 use quorumkv_protocol::client::{Evidence, Got, Members, Versioned, Written};
 use quorumkv_protocol::entry::Outcome;
+use quorumkv_protocol::watch::{Event, EventKind};
 use quorumkv_protocol::{NodeId, Version};
 
 /// A put is applied, at a version after that of the last put.
@@ -58,6 +59,20 @@ pub(super) fn local_read(got: &Got, puts: &[Versioned]) -> Result<bool, String> 
     }
 }
 
+/// A watch that has reported all earlier puts reports the latest one, exactly once.
+pub(super) fn events(events: &[Event], latest: &Versioned) -> Result<(), String> {
+    match events {
+        [Event { kind: EventKind::Put, item, .. }]
+            if item.version == latest.version && item.value == latest.value =>
+        {
+            Ok(())
+        }
+        _ => {
+            Err(format!("the watch reported {events:?}, and the only new put is {}", describe(Some(latest))))
+        }
+    }
+}
+
 /// The result of a read, for display.
 pub(super) fn describe(value: Option<&Versioned>) -> String {
     value.map_or_else(
@@ -70,6 +85,7 @@ pub(super) fn describe(value: Option<&Versioned>) -> String {
 mod tests {
     use quorumkv_protocol::client::{MemberStatus, Rule, Witness};
     use quorumkv_protocol::membership::Member;
+    use quorumkv_protocol::mutation::Effect;
     use quorumkv_protocol::{ClusterId, EntryId, Epoch};
 
     use super::*;
@@ -136,6 +152,17 @@ mod tests {
         assert!(quorum_read(&got(Some(put(4, "new")), 2), &latest, 3).is_ok());
         for wrong in [got(Some(put(2, "old")), 2), got(None, 2), got(Some(put(4, "new")), 1)] {
             assert!(quorum_read(&wrong, &latest, 3).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_watch_may_neither_lose_nor_repeat_an_event() {
+        let event =
+            |version, value: &'static str| Effect::put("k".into(), value.into()).event(Version::new(version));
+        let (old, new) = (event(2, "old"), event(4, "new"));
+        assert_eq!(events(std::slice::from_ref(&new), &put(4, "new")), Ok(()));
+        for wrong in [vec![], vec![old.clone()], vec![old, new.clone()], vec![new.clone(), new]] {
+            assert!(events(&wrong, &put(4, "new")).is_err(), "{wrong:?}");
         }
     }
 

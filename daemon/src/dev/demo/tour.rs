@@ -4,12 +4,12 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use quorumkv_client::{Client, Consistency, GetOptions};
+use quorumkv_client::{Client, ConnectError, Consistency, GetOptions, Watch};
 use quorumkv_protocol::client::{Got, NodeRole, NodeStatus, Versioned, Witness};
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_server::dev::Process;
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::checks::{self, describe};
 use crate::dev::DevError;
@@ -75,8 +75,14 @@ impl Tour<'_> {
             self.quorum_read(node).await?;
         }
 
-        heading("4. The leader is killed, and writes continue");
+        heading("4. The leader is killed: writes continue, and so does a watch that it served");
+        let mut watch = self.watch_at(first.node).await?;
+        self.put(follower, "hello, watcher").await?;
+        self.show_event(&mut watch).await?;
         let second = self.failover(first, follower).await?;
+        self.show_event(&mut watch).await?;
+        line("the watch has lost no event, and repeated none");
+        drop(watch);
 
         heading("5. The killed node returns: a local read there may be stale, a quorum read is right");
         self.stale_read(first.node, second.node).await?;
@@ -135,6 +141,38 @@ impl Tour<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// Starts a watch that this node serves. A client chooses any of its nodes, so this may take several clients.
+    async fn watch_at(&self, node: usize) -> Result<Watch, String> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while Instant::now() < deadline {
+            let client = self.client_of(0..self.shape.nodes).map_err(failed("connection", node))?;
+            let watch = client.watch(KEY).start().await.map_err(failed("watch", node))?;
+            if self.server_of(&watch) == Some(node) {
+                line(&format!("watch {KEY} at node {node}, after version {}", watch.after()));
+                return Ok(watch);
+            }
+        }
+        Err(format!("node {node} did not serve a watch within {STEP_TIMEOUT:?}"))
+    }
+
+    /// The next answer of the watch must be the latest put, and nothing else.
+    async fn show_event(&self, watch: &mut Watch) -> Result<(), String> {
+        let changes = timeout(STEP_TIMEOUT, watch.next()).await;
+        let changes = changes.map_err(|_| format!("the watch reported no event within {STEP_TIMEOUT:?}"))?;
+        checks::events(
+            changes.map_err(|error| format!("the watch failed: {error}"))?.events(),
+            self.latest(),
+        )?;
+        let server = self.server_of(watch).map(|node| format!(" from node {node}")).unwrap_or_default();
+        line(&format!("watch event{server}: {}", describe(self.puts.last())));
+        Ok(())
+    }
+
+    fn server_of(&self, watch: &Watch) -> Option<usize> {
+        let endpoint = watch.endpoint()?;
+        (0..self.shape.nodes).find(|&node| self.shape.endpoint(node) == endpoint.as_str())
     }
 
     async fn failover(&mut self, old: Leader, follower: usize) -> Result<Leader, String> {
@@ -233,8 +271,12 @@ impl Tour<'_> {
 
     /// A new client that knows only this node, so that its first request goes there.
     fn client(&self, node: usize) -> Result<Client, String> {
-        let client = Client::builder([self.shape.endpoint(node)]).name("kvd demo").connect();
-        Ok(client.map_err(failed("connection", node))?.with_timeout(STEP_TIMEOUT))
+        self.client_of([node]).map_err(failed("connection", node))
+    }
+
+    fn client_of(&self, nodes: impl IntoIterator<Item = usize>) -> Result<Client, ConnectError> {
+        let endpoints = nodes.into_iter().map(|node| self.shape.endpoint(node));
+        Client::builder(endpoints).name("kvd demo").timeout(STEP_TIMEOUT).connect()
     }
 
     fn latest(&self) -> &Versioned {
