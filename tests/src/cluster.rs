@@ -46,8 +46,8 @@ use proxy::Links;
 
 pub use crate::process::ClusterError;
 pub use crate::process::binaries::{
-    KEEPERD_VARIABLE, KVCTL_VARIABLE, KVD_VARIABLE, brokerd_binary, keeperd_binary, kvctl_binary, kvd_binary,
-    mutant_binary, sequeld_binary,
+    KEEPERD_VARIABLE, KVCTL_VARIABLE, KVD_VARIABLE, brokerd_binary, example_directory, keeperd_binary,
+    kvctl_binary, kvd_binary, mutant_binary, sequeld_binary,
 };
 pub use crate::process::wait::{WAIT_TIMEOUT, wait_until};
 pub use admin::HttpAnswer;

@@ -56,6 +56,11 @@ pub fn mutant_binary() -> Result<PathBuf, ClusterError> {
     find("kvd-mutant", &[("kvd-mutant", "MUTANT_BIN")])
 }
 
+/// The directory with these examples of the workspace, which are built first.
+pub fn example_directory(names: &[&str]) -> Result<PathBuf, ClusterError> {
+    Ok(build("--example", names)?.join("examples"))
+}
+
 /// Finds the program `name`, building its whole group if needed. Cargo's lock serialises concurrent builds.
 fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
     static FOUND: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
@@ -64,14 +69,15 @@ fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
     if !found.contains_key(name) {
         let missing: Vec<&str> =
             group.iter().map(|&(name, _)| name).filter(|name| !found.contains_key(name)).collect();
-        let folder = build(&missing)?;
+        let folder = build("--bin", &missing)?;
         found.extend(missing.into_iter().map(|name| (name, folder.join(name))));
     }
     Ok(found[name].clone())
 }
 
-/// Builds programs with the profile and target directory of the running test. Returns their directory.
-fn build(names: &[&str]) -> Result<PathBuf, ClusterError> {
+/// Builds targets of one kind with the profile and target directory of the running test. Returns the profile's
+/// directory.
+fn build(kind: &str, names: &[&str]) -> Result<PathBuf, ClusterError> {
     let executable = env::current_exe()
         .map_err(|source| ClusterError::Io { action: "find the test's own executable".to_owned(), source })?;
     let layout =
@@ -87,7 +93,7 @@ fn build(names: &[&str]) -> Result<PathBuf, ClusterError> {
     } else if names.contains(&"kvd-mutant") {
         command.args(["--features", "kvd/mutants"]);
     }
-    command.args(names.iter().flat_map(|name| ["--bin", name]));
+    command.args(names.iter().flat_map(|name| [kind, name]));
     command.arg("--target-dir").arg(&layout.target).stdin(Stdio::null());
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be

@@ -4,6 +4,7 @@
 //! So they have the same result on a slow machine.
 
 mod add_and_read;
+mod applications;
 mod backup;
 mod count;
 mod cut_off;
