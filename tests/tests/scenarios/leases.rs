@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_client::{Client, LeaseId, ReadPoint, Rejection, Retention, Span};
-use quorumkv_protocol::client::{Request, Write, WriteRequest};
+use quorumkv_protocol::client::{Request, Response, Write, WriteRequest};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseKeysRequest, LeaseQuery};
 use quorumkv_protocol::watch::EventKind;
@@ -126,6 +126,32 @@ async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_pause
         ensure!(Instant::now() >= promised_until, "the lease ended early");
         ensure!(client.renew(&[lease]).await?.is_empty() && client.revoke(lasting).await?.deleted == 1);
     }
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let cluster = Cluster::builder().nodes(3).proxied().start(&zookeeper).await?;
+    let lease = cluster.client().grant(LONG).await?;
+    let leader = cluster.leader().await?;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut connection = Connection::open(cluster.endpoint(leader)).await?;
+    // No message of the others tells it of the takeover when it wakes up.
+    for other in others {
+        cluster.cut(leader, other).await?;
+        cluster.cut(other, leader).await?;
+    }
+    cluster.pause(leader)?;
+    cluster.leader_among(&others).await?;
+    cluster.client_of(&others).revoke(lease).await?;
+
+    connection.timeout_ms = 500;
+    let renewal = connection.request(ExtensionRequest::Lease(LeaseQuery::Renew { leases: vec![lease] }));
+    let (response, resumed) = tokio::join!(biased; renewal, async { cluster.resume(leader) });
+    resumed?;
+    ensure!(matches!(response?, AnyResponse::Base(Response::Failed(_))), "the renewal was answered");
+    cluster.heal_all();
     Ok(cluster.end().await?)
 }
 
