@@ -1,10 +1,11 @@
 //! Arbitrary bytes as import input, as checkpoints and as transactions.
 
 use quorumkv_fuzzing::{Case, fuzz};
+use quorumkv_records::error::is_defect;
+use quorumkv_records::lines::{Lines, format};
 
 use crate::checkpoint::Mark;
 use crate::commands::txn::parser;
-use crate::formats::records::{Lines, format};
 use crate::formats::{self, Options};
 use crate::output::{printable, to_json};
 use crate::warnings;
@@ -60,7 +61,7 @@ fn import_formats() {
             }
             Ok(())
         });
-        assert!(read.as_ref().err().is_none_or(formats::is_defect), "{read:?}");
+        assert!(read.as_ref().err().is_none_or(is_defect), "{read:?}");
     });
 }
 

@@ -3,11 +3,9 @@
 use std::io::{self, BufWriter, StdoutLock, Write};
 use std::os::fd::AsFd;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use clap::ValueEnum;
 use comfy_table::{Cell, CellAlignment, Table, presets};
+pub(crate) use quorumkv_records::text::{from_base64, printable, shortened, text_or_base64, to_json};
 use serde::Serialize;
 use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
@@ -139,50 +137,6 @@ pub(crate) fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-/// Serializes a value as one line of JSON.
-pub(crate) fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("our own types serialize to JSON")
-}
-
-/// Bytes for JSON: as text if they are UTF-8, else in base64.
-pub(crate) fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => (Some(text), None),
-        Err(_) => (None, Some(STANDARD.encode(bytes))),
-    }
-}
-
-/// Decodes the base64 of [`text_or_base64`].
-pub(crate) fn from_base64(text: &str) -> Result<Bytes, base64::DecodeError> {
-    STANDARD.decode(text).map(Bytes::from)
-}
-
-/// Bytes as text on one line. Control characters and invalid UTF-8 are escaped.
-pub(crate) fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if c.is_control() || c == '\\' {
-                text.extend(c.escape_default());
-            } else {
-                text.push(c);
-            }
-        }
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
-    }
-    text
-}
-
-/// Like [`printable`], cut to about `limit` bytes of the original, followed by the total size.
-pub(crate) fn shortened(bytes: &[u8], limit: usize) -> String {
-    if bytes.len() <= limit {
-        return printable(bytes);
-    }
-    // A character has at most four bytes, and must not be cut in two.
-    let cut = (limit - 3..=limit).rev().find(|&at| bytes[at] & 0xC0 != 0x80).unwrap_or(limit);
-    format!("{}… ({} bytes)", printable(&bytes[..cut]), bytes.len())
-}
-
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
@@ -198,27 +152,5 @@ mod tests {
             größer     1000
         "]]
         .assert_eq(&table(&[text("KEY"), number("VERSION")], &rows));
-    }
-
-    #[test]
-    fn binary_and_text_values_round_trip() {
-        assert_eq!(text_or_base64("grün".as_bytes()), (Some("grün"), None));
-        let (text, base64) = text_or_base64(&[0xff, 0]);
-        assert_eq!((text, base64.as_deref()), (None, Some("/wA=")));
-        assert_eq!(from_base64("/wA=").unwrap().as_ref(), [0xff, 0]);
-    }
-
-    #[test]
-    fn what_is_printed_is_one_line_and_harmless_to_a_terminal() {
-        assert_eq!(printable(b"a\tb\n\x1b[31m\\ \xff\xc3"), r"a\tb\n\u{1b}[31m\\ \xff\xc3");
-        assert_eq!(printable("schön".as_bytes()), "schön");
-    }
-
-    #[test]
-    fn long_text_is_cut_at_a_character_boundary() {
-        assert_eq!(shortened(b"short", 8), "short");
-        assert_eq!(shortened("aaaaaaaö!".as_bytes(), 8), "aaaaaaa… (10 bytes)");
-        assert_eq!(shortened(&[0xff; 9], 4), r"\xff\xff\xff\xff… (9 bytes)");
-        assert_eq!(shortened(&[0x80; 9], 4), r"\x80\x80\x80\x80… (9 bytes)");
     }
 }

@@ -3,9 +3,11 @@
 
 use std::io::{self, BufRead};
 
+use quorumkv_records::error::{check_size, malformed};
+use quorumkv_records::lines::{self, Record};
+
+use super::Records;
 use super::text::{Text, is_line_end};
-use super::{Records, check_size, malformed};
-use crate::formats::records::{self, Record};
 
 /// A stream of JSON documents, each a record or an array of records.
 pub(super) struct Documents<R> {
@@ -30,7 +32,7 @@ impl<R: BufRead> Records for Documents<R> {
                 Some(b'[') if !self.is_in_array => self.is_in_array = true,
                 Some(_) => {
                     let (line, value) = self.json.value()?;
-                    let record = records::parse_object(&value).map_err(|problem| malformed(line, problem))?;
+                    let record = lines::parse_object(&value).map_err(|problem| malformed(line, problem))?;
                     check_size(&record, line)?;
                     return Ok(Some(record));
                 }

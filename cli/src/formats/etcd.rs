@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use quorumkv_records::error::{check_size, malformed};
+use quorumkv_records::lines::{self, Record};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::documents::Json;
-use super::{Options, Records, check_size, malformed};
-use crate::formats::records::{self, Record};
+use super::{Options, Records};
 use crate::output::{from_base64, shortened};
 
 /// The members of a response.
@@ -165,7 +166,7 @@ impl<R: BufRead> Responses<R> {
     fn key(&mut self) -> io::Result<()> {
         let (line, object) = self.json.value()?;
         let KeyValueJson { key, value } =
-            serde_json::from_slice(&object).map_err(|error| malformed(line, records::describe(&error)))?;
+            serde_json::from_slice(&object).map_err(|error| malformed(line, lines::describe(&error)))?;
         let decode =
             |text: &str| from_base64(text).map_err(|error| malformed(line, format!("not base64: {error}")));
         let record = Record { key: decode(&key)?, value: decode(value.as_deref().unwrap_or_default())? };

@@ -2,9 +2,12 @@
 
 use std::io::{self, BufRead};
 
+use quorumkv_records::error::malformed;
+use quorumkv_records::input::HEAD_BYTES;
+use quorumkv_records::lines::EXAMPLE;
+
 use super::rows::{self, Cell, Padding};
 use super::text::{Text, is_line_end};
-use super::{EXAMPLE, HEAD_BYTES, malformed};
 use crate::output::shortened;
 use crate::warnings::warn;
 

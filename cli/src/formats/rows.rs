@@ -5,7 +5,8 @@
 
 use std::io::{self, BufRead};
 
-use super::malformed;
+use quorumkv_records::error::malformed;
+
 use super::text::{Text, is_line_end};
 
 /// The maximum number of cells in a row, as in spreadsheets.

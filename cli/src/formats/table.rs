@@ -3,12 +3,13 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use quorumkv_records::error::{check_size, malformed};
+use quorumkv_records::lines::Record;
 
+use super::Records;
 use super::header::Header;
 use super::rows::{self, Cell, Row};
 use super::text::{Text, is_line_end};
-use super::{Records, check_size, malformed};
-use crate::formats::records::Record;
 use crate::output::from_base64;
 use crate::warnings::warn;
 

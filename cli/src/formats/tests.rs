@@ -4,9 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use quorumkv_records::lines::Lines;
 
 use super::*;
-use crate::formats::records::Lines;
 
 /// The records of an input, or its problem.
 fn import(input: impl Into<Vec<u8>>) -> Result<Vec<(String, String)>, String> {

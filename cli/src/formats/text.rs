@@ -2,7 +2,8 @@
 
 use std::io::{self, BufRead};
 
-use super::{MAX_RECORD, located, malformed};
+use quorumkv_records::error::{located, malformed};
+use quorumkv_records::lines::MAX_RECORD;
 
 /// Text whose lines end with LF, CRLF or CR.
 pub(super) struct Text<R> {

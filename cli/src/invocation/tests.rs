@@ -1,9 +1,9 @@
 use clap::Parser;
+use quorumkv_records::error::MAX_VALUE_BYTES;
 
 use super::*;
 use crate::exit::Code;
 use crate::files::Input;
-use crate::formats::MAX_VALUE_BYTES;
 
 fn parse(line: &str) -> Invocation {
     let arguments = Arguments::try_parse_from(line.split(' ')).expect("the command line is well formed");

@@ -2,11 +2,13 @@
 
 use std::io::{self, BufRead, Read};
 
+use quorumkv_records::backup::mark::{Content, Mark};
+use quorumkv_records::error::Unsupported;
+use quorumkv_records::lines::Lines;
+
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
-use crate::formats::marks::{Content, Mark};
-use crate::formats::records::Lines;
-use crate::formats::{self, Options, Unsupported};
+use crate::formats::{self, Options};
 
 /// Reads the input, which has `size` bytes if known. Returns the last line of an intact backup.
 pub(super) fn check(name: &str, input: impl Read + Send, size: Option<u64>) -> Result<Mark, Failure> {
@@ -99,7 +101,7 @@ fn read(lines: &mut Lines<impl BufRead>) -> io::Result<Result<Mark, Problem>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::formats::records::{self, Record};
+    use quorumkv_records::lines::{self, Record};
 
     /// A backup of two records, with its last line.
     fn backup() -> (String, Mark) {
@@ -107,7 +109,7 @@ mod tests {
         let (mut text, mut content) = (first.line(), Content::default());
         for (key, value) in [("a", "1"), ("b", "\u{fc}\n")] {
             let record = Record { key: key.into(), value: value.into() };
-            text.push_str(&format!("{}\n", records::format(&record.key, &record.value)));
+            text.push_str(&format!("{}\n", lines::format(&record.key, &record.value)));
             content.add(&record);
         }
         let last = first.end(&content);

@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
 use quorumkv_client::{Client, ErrorCode, Item, Scanned, Snapshot, SnapshotError};
+use quorumkv_records::backup::mark::{Content, Mark};
+use quorumkv_records::lines::{self, Record};
 use serde::Serialize;
 
 pub(crate) use arguments::{BACKUP_EXAMPLES, BackupArguments, RESTORE_EXAMPLES, RestoreArguments};
@@ -17,8 +19,6 @@ pub(crate) use restore::run as restore;
 use super::transfer::{self, Retries, is_transient};
 use crate::exit::{Code, Failure};
 use crate::files::{ExistingPartial, Input, Target};
-use crate::formats::marks::{Content, Mark};
-use crate::formats::records::{self, Record};
 use crate::output::{Format, Output};
 
 /// The maximum number of keys to request at once.
@@ -146,7 +146,7 @@ impl Backup<'_> {
             let mut text = String::new();
             for Item { key, value } in items {
                 let record = Record { key, value: value.value };
-                text.push_str(&records::format(&record.key, &record.value));
+                text.push_str(&lines::format(&record.key, &record.value));
                 text.push('\n');
                 content.add(&record);
             }

@@ -1,11 +1,11 @@
 //! The arguments of `kvctl bench`.
 
 use clap::{Args, Subcommand, ValueEnum};
+use quorumkv_records::error::MAX_VALUE_BYTES;
 
 use super::api::ApiArguments;
 use super::peers::Peer;
 use crate::exit::{Code, Failure};
-use crate::formats::MAX_VALUE_BYTES;
 use crate::options::usage;
 
 /// The workload of a benchmark

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
 use quorumkv_client::{Client, Consistency, ScanOptions};
+use quorumkv_records::lines;
 use serde::Serialize;
 
 use resume::Origin;
@@ -18,7 +19,6 @@ use crate::commands::scan::PAGE;
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
 use crate::files::{ExistingPartial, Target};
-use crate::formats::records;
 use crate::options::bytes_of;
 use crate::output::{Format, Output, shortened};
 use crate::warnings::warn;
@@ -164,7 +164,7 @@ impl Pages<'_> {
             let page = page.await.map_err(|error| self.stopped(error.into()))?;
             text.clear();
             for item in &page.items {
-                text.push_str(&records::format(&item.key, &item.value.value));
+                text.push_str(&lines::format(&item.key, &item.value.value));
                 text.push('\n');
             }
             target.write(text.as_bytes())?;

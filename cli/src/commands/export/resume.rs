@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
+use quorumkv_records::lines::Lines;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::exit::{Code, Failure};
 use crate::files::{LockedFile, Target, with_suffix};
-use crate::formats::records::Lines;
 use crate::output::to_json;
 use crate::warnings::warn;
 

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use quorumkv_records::lines::Line;
+
 use crate::checkpoint::Mark;
-use crate::formats::records::Line;
 
 /// The maximum number of lines after the mark. The pipeline waits for the oldest write when there are more.
 const MAX_OPEN_LINES: usize = 1 << 20;

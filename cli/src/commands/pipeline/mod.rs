@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use quorumkv_client::{Client, WriteError};
+use quorumkv_records::lines::Record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -22,7 +23,6 @@ pub(super) use reader::{Kind, Reader};
 use crate::checkpoint::{Checkpoint, Mark};
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
-use crate::formats::records::Record;
 
 /// The maximum number of bytes of keys and values in flight, unless a single record has more.
 const MAX_IN_FLIGHT: usize = 32 << 20;

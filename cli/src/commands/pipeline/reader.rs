@@ -4,12 +4,14 @@ use std::io::{self, BufRead, Read};
 
 use indicatif::ProgressBar;
 use quorumkv_client::ErrorCode;
+use quorumkv_records::error::{Malformed, check_size, is_defect};
+use quorumkv_records::input;
+use quorumkv_records::lines::{Line, Lines};
 use tokio::sync::mpsc;
 
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
-use crate::formats::records::{Line, Lines};
-use crate::formats::{self, Malformed, Options};
+use crate::formats::{self, Options};
 
 /// The maximum number of lines in a batch of the reader.
 const BATCH_LINES: usize = 256;
@@ -32,7 +34,7 @@ pub(crate) enum Kind {
 /// An input whose format is known.
 pub(crate) struct Reader {
     name: String,
-    lines: Lines<formats::Reader<'static>>,
+    lines: Lines<input::Reader<'static>>,
     /// The unit in which the input is counted: `line`, or `record` if it is not line-oriented.
     pub(crate) unit: &'static str,
     /// Shows the bytes that were read.
@@ -108,7 +110,7 @@ fn fill(batch: &mut Vec<Line>, lines: &mut Lines<impl BufRead>, last: u64) -> io
     {
         let Some(line) = lines.next()? else { return Ok(false) };
         if let Ok(Some(record)) = &line.record {
-            formats::check_size(record, line.number)?;
+            check_size(record, line.number)?;
         }
         bytes += lines.text().len() as u64;
         batch.push(line);
@@ -118,7 +120,7 @@ fn fill(batch: &mut Vec<Line>, lines: &mut Lines<impl BufRead>, last: u64) -> io
 
 /// The error if the input cannot be read or parsed.
 fn unreadable(name: &str, error: &io::Error) -> Failure {
-    if !formats::is_defect(error) {
+    if !is_defect(error) {
         return Failure::io(&format!("read {name}"), error);
     }
     let message = format!("{name} cannot be imported: {error}");

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorumkv_client::Client;
+use quorumkv_records::lines::Record;
 
 use super::{Limits, Reader};
 use crate::checkpoint::{Checkpoint, Mark};
 use crate::commands::transfer;
 use crate::exit::Failure;
-use crate::formats::records::Record;
 use crate::warnings::warn;
 
 /// The maximum memory for records that have to be written again.

@@ -2,10 +2,10 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::formats::records::Record;
+use crate::lines::Record;
 
 /// The maximum size of a value that nodes accept, in bytes.
-pub(crate) const MAX_VALUE_BYTES: usize = 8 << 20;
+pub const MAX_VALUE_BYTES: usize = 8 << 20;
 
 /// The maximum size of a key that nodes accept, in bytes.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
@@ -13,37 +13,40 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 /// A defect at a known line of the input.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {problem}")]
-pub(crate) struct Malformed {
-    pub(crate) line: u64,
+pub struct Malformed {
+    /// The line, counted from 1.
+    pub line: u64,
     problem: String,
     /// Whether the record is well formed, but too large for a node.
-    pub(crate) is_too_large: bool,
+    pub is_too_large: bool,
 }
 
 impl Malformed {
-    pub(crate) fn within(error: &io::Error) -> Option<&Self> {
+    /// The one that an error wraps, if any.
+    pub fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
 
-/// An input that may be intact, in a format that kvctl does not read. The text says what to do with it.
+/// An input that may be intact, in a format that is not supported. The text says what to do with it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unsupported(pub(super) &'static str);
+pub struct Unsupported(pub(crate) &'static str);
 
 impl Unsupported {
-    pub(crate) fn within(error: &io::Error) -> Option<&Self> {
+    /// The one that an error wraps, if any.
+    pub fn within(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 }
 
 /// Whether an error is caused by the input's content rather than by I/O.
-pub(crate) fn is_defect(error: &io::Error) -> bool {
+pub fn is_defect(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
 }
 
 /// Adds the line to a defect that a decoder has found.
-pub(crate) fn located(error: io::Error, line: u64) -> io::Error {
+pub fn located(error: io::Error, line: u64) -> io::Error {
     if !is_defect(&error) || Malformed::within(&error).is_some() {
         return error;
     }
@@ -51,7 +54,7 @@ pub(crate) fn located(error: io::Error, line: u64) -> io::Error {
 }
 
 /// Refuses a record that no node accepts, before it is copied or queued.
-pub(crate) fn check_size(record: &Record, line: u64) -> io::Result<()> {
+pub fn check_size(record: &Record, line: u64) -> io::Result<()> {
     let parts = [("key", record.key.len(), MAX_KEY_BYTES), ("value", record.value.len(), MAX_VALUE_BYTES)];
     let Some((name, length, limit)) = parts.into_iter().find(|(_, length, limit)| length > limit) else {
         return Ok(());
@@ -61,11 +64,11 @@ pub(crate) fn check_size(record: &Record, line: u64) -> io::Result<()> {
 }
 
 /// A defect of the input as a whole, or one whose line the caller adds.
-pub(super) fn invalid(problem: impl Into<String>) -> io::Error {
+pub fn invalid(problem: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, problem.into())
 }
 
 /// A defect in this line.
-pub(super) fn malformed(line: u64, problem: impl Into<String>) -> io::Error {
+pub fn malformed(line: u64, problem: impl Into<String>) -> io::Error {
     located(invalid(problem), line)
 }

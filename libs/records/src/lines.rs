@@ -8,34 +8,42 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::formats::marks::Mark;
-use crate::formats::{EXAMPLE, MAX_RECORD, located};
-use crate::output::{from_base64, shortened, text_or_base64, to_json};
+use crate::backup::mark::Mark;
+use crate::error::located;
+use crate::text::{from_base64, shortened, text_or_base64, to_json};
+
+/// The maximum size of a record in bytes: a value at its limit, with every byte escaped, plus overhead.
+pub const MAX_RECORD: u64 = 64 << 20;
+
+/// An example record, for error messages.
+pub const EXAMPLE: &str = r#"{"key": "user/1", "value": "Anna"}"#;
 
 /// A key with its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Record {
-    pub(crate) key: Bytes,
-    pub(crate) value: Bytes,
+pub struct Record {
+    /// The key.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
 }
 
 /// A line of input.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub struct Line {
     /// Counted from 1.
-    pub(crate) number: u64,
+    pub number: u64,
     /// Bytes from the beginning of the input to the end of this line.
-    pub(crate) end: u64,
+    pub end: u64,
     /// CRC-32C of these bytes.
-    pub(crate) checksum: u32,
+    pub checksum: u32,
     /// Whether it ends with a newline, as all but perhaps the last do.
-    pub(crate) complete: bool,
+    pub complete: bool,
     /// The record; `None` for a blank line; or the problem.
-    pub(crate) record: Result<Option<Record>, String>,
+    pub record: Result<Option<Record>, String>,
 }
 
 /// Reads JSON lines one by one.
-pub(crate) struct Lines<R> {
+pub struct Lines<R> {
     reader: R,
     /// Whether the first and the last line of a backup are expected. They have no record.
     is_backup: bool,
@@ -46,24 +54,26 @@ pub(crate) struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    pub(crate) const fn new(reader: R) -> Self {
+    /// The lines of an export, or of any other file of records.
+    pub const fn new(reader: R) -> Self {
         Self { reader, is_backup: false, number: 0, end: 0, checksum: 0, buffer: Vec::new() }
     }
 
     /// The lines of a backup.
-    pub(crate) const fn of_backup(reader: R) -> Self {
+    pub const fn of_backup(reader: R) -> Self {
         let mut lines = Self::new(reader);
         lines.is_backup = true;
         lines
     }
 
     /// The text of the last line.
-    pub(crate) fn text(&self) -> &[u8] {
+    pub fn text(&self) -> &[u8] {
         &self.buffer
     }
 
     /// The next line; `None` at the end.
-    pub(crate) fn next(&mut self) -> io::Result<Option<Line>> {
+    #[expect(clippy::should_implement_trait, reason = "callers read the text of each line between the calls")]
+    pub fn next(&mut self) -> io::Result<Option<Line>> {
         let Some(complete) = self.advance()? else { return Ok(None) };
         let record = if self.buffer.len() as u64 > MAX_RECORD {
             Err(format!("longer than {MAX_RECORD} bytes"))
@@ -109,7 +119,7 @@ struct RecordJson<'a> {
 }
 
 /// A record as a line, without its newline.
-pub(crate) fn format(key: &[u8], value: &[u8]) -> String {
+pub fn format(key: &[u8], value: &[u8]) -> String {
     let (key, key_base64) = text_or_base64(key);
     let (value, value_base64) = text_or_base64(value);
     to_json(&RecordJson {
@@ -122,7 +132,7 @@ pub(crate) fn format(key: &[u8], value: &[u8]) -> String {
 }
 
 /// The record in a line; `None` for a blank one.
-pub(crate) fn parse(line: &[u8]) -> Result<Option<Record>, String> {
+pub fn parse(line: &[u8]) -> Result<Option<Record>, String> {
     // Each of several concatenated files may begin with a byte-order mark.
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     if line.trim_ascii().is_empty() {
@@ -132,7 +142,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<Record>, String> {
 }
 
 /// The record in a JSON value.
-pub(crate) fn parse_object(text: &[u8]) -> Result<Record, String> {
+pub fn parse_object(text: &[u8]) -> Result<Record, String> {
     // An array would count as a struct with its members in order.
     if !text.trim_ascii_start().starts_with(b"{") {
         let text = shortened(text.trim_ascii(), 40);
@@ -257,7 +267,7 @@ fn blame_member(text: &[u8]) -> Option<String> {
 }
 
 /// Describes a parse error, without the parser's own line number.
-pub(crate) fn describe(error: &serde_json::Error) -> String {
+pub fn describe(error: &serde_json::Error) -> String {
     let text = error.to_string();
     let problem = text.split(" at line ").next().unwrap_or_default();
     // The parser quotes the input, which may be long.

@@ -4,7 +4,8 @@ use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::{BUFFER_BYTES, Reader, invalid};
+use crate::error::invalid;
+use crate::input::{BUFFER_BYTES, Reader};
 
 /// An encoding to convert from.
 pub(super) struct SourceEncoding {

@@ -12,8 +12,8 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::formats::records::Record;
-use crate::output::to_json;
+use crate::lines::Record;
+use crate::text::to_json;
 
 /// The prefix of both lines. No other importable input starts with it.
 const BEGINNING: &[u8] = br#"{"quorumkv_backup":"#;
@@ -26,48 +26,48 @@ const MAX_BYTES: usize = 64 << 10;
 
 /// The first line of a backup, or with `whole` the last one.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     #[serde(rename = "quorumkv_backup")]
     format: u32,
-    pub(crate) cluster: String,
+    pub cluster: String,
     /// The version of the cluster's log at which the backup was taken.
-    pub(crate) version: String,
+    pub version: String,
     /// When the backup started.
-    pub(crate) taken: String,
+    pub taken: String,
     #[serde(flatten)]
-    pub(crate) whole: Option<Totals>,
+    pub whole: Option<Totals>,
 }
 
 /// The totals of a whole backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Totals {
-    pub(crate) records: String,
-    pub(crate) checksum: String,
+pub struct Totals {
+    pub records: String,
+    pub checksum: String,
 }
 
 impl Mark {
     /// The first line.
-    pub(crate) const fn new(cluster: String, version: String, taken: String) -> Self {
+    pub const fn new(cluster: String, version: String, taken: String) -> Self {
         Self { format: FORMAT, cluster, version, taken, whole: None }
     }
 
     /// The last line of the same backup.
-    pub(crate) fn end(&self, content: &Content) -> Self {
+    pub fn end(&self, content: &Content) -> Self {
         Self { whole: Some(content.whole()), ..self.clone() }
     }
 
     /// The line with its newline.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         format!("{}\n", to_json(self))
     }
 
     /// Whether a line is the first or the last one of a backup.
-    pub(crate) fn is_in(line: &[u8]) -> bool {
+    pub fn is_in(line: &[u8]) -> bool {
         line.trim_ascii_start().starts_with(BEGINNING)
     }
 
     /// The mark in such a line.
-    pub(crate) fn parse(line: &[u8]) -> Result<Self, String> {
+    pub fn parse(line: &[u8]) -> Result<Self, String> {
         if line.len() > MAX_BYTES {
             return Err(format!("damaged: the line is longer than {MAX_BYTES} bytes"));
         }
@@ -81,13 +81,13 @@ impl Mark {
 
 /// Counts and checksums the records of a backup.
 #[derive(Default)]
-pub(crate) struct Content {
-    pub(crate) records: u64,
+pub struct Content {
+    pub records: u64,
     sum: Xxh3,
 }
 
 impl Content {
-    pub(crate) fn add(&mut self, record: &Record) {
+    pub fn add(&mut self, record: &Record) {
         self.records += 1;
         for part in [&record.key, &record.value] {
             self.sum.update(&(part.len() as u64).to_le_bytes());
@@ -95,7 +95,7 @@ impl Content {
         }
     }
 
-    pub(crate) fn whole(&self) -> Totals {
+    pub fn whole(&self) -> Totals {
         Totals { records: self.records.to_string(), checksum: format!("{:032x}", self.sum.digest128()) }
     }
 }

@@ -1,0 +1,3 @@
+//! Backup files.
+
+pub mod mark;
