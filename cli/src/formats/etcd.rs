@@ -169,7 +169,7 @@ impl<R: BufRead> Responses<R> {
             serde_json::from_slice(&object).map_err(|error| malformed(line, lines::describe(&error)))?;
         let decode =
             |text: &str| from_base64(text).map_err(|error| malformed(line, format!("not base64: {error}")));
-        let record = Record { key: decode(&key)?, value: decode(value.as_deref().unwrap_or_default())? };
+        let record = Record::new(decode(&key)?, decode(value.as_deref().unwrap_or_default())?);
         if record.key.is_empty() {
             return Err(malformed(line, "the key is empty"));
         }

@@ -84,7 +84,7 @@ impl<R: BufRead> Table<R> {
             self.check_dialect(&row, key);
             self.check_dialect(&row, value);
         }
-        let record = Record { key: self.content(&mut row, key)?, value: self.content(&mut row, value)? };
+        let record = Record::new(self.content(&mut row, key)?, self.content(&mut row, value)?);
         if record.key.is_empty() {
             return Err(malformed(row.line, "the key is empty"));
         }

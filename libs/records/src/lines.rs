@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
-use serde::de::IgnoredAny;
+use quorumkv_protocol::LeaseId;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::backup::mark::Mark;
 use crate::error::located;
 use crate::text::{from_base64, shortened, text_or_base64, to_json};
 
@@ -18,6 +18,12 @@ pub const MAX_RECORD: u64 = 64 << 20;
 /// An example record, for error messages.
 pub const EXAMPLE: &str = r#"{"key": "user/1", "value": "Anna"}"#;
 
+/// The prefix of the first and the last line of a backup. No other importable input starts with it.
+const BACKUP_BEGINNING: &[u8] = br#"{"quorumkv_backup":"#;
+
+/// Finds the record in a line, if it has one.
+type Parser = fn(&[u8]) -> Result<Option<Record>, String>;
+
 /// A key with its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
@@ -25,6 +31,16 @@ pub struct Record {
     pub key: Bytes,
     /// Its value.
     pub value: Bytes,
+    /// Its lease. Only a backup has leases.
+    pub lease: Option<LeaseId>,
+}
+
+impl Record {
+    /// A key without a lease.
+    #[must_use]
+    pub const fn new(key: Bytes, value: Bytes) -> Self {
+        Self { key, value, lease: None }
+    }
 }
 
 /// A line of input.
@@ -45,8 +61,7 @@ pub struct Line {
 /// Reads JSON lines one by one.
 pub struct Lines<R> {
     reader: R,
-    /// Whether the first and the last line of a backup are expected. They have no record.
-    is_backup: bool,
+    parser: Parser,
     number: u64,
     end: u64,
     checksum: u32,
@@ -56,14 +71,11 @@ pub struct Lines<R> {
 impl<R: BufRead> Lines<R> {
     /// The lines of an export, or of any other file of records.
     pub const fn new(reader: R) -> Self {
-        Self { reader, is_backup: false, number: 0, end: 0, checksum: 0, buffer: Vec::new() }
+        Self::with_parser(reader, parse)
     }
 
-    /// The lines of a backup.
-    pub const fn of_backup(reader: R) -> Self {
-        let mut lines = Self::new(reader);
-        lines.is_backup = true;
-        lines
+    pub(crate) const fn with_parser(reader: R, parser: Parser) -> Self {
+        Self { reader, parser, number: 0, end: 0, checksum: 0, buffer: Vec::new() }
     }
 
     /// The text of the last line.
@@ -75,19 +87,28 @@ impl<R: BufRead> Lines<R> {
     #[expect(clippy::should_implement_trait, reason = "callers read the text of each line between the calls")]
     pub fn next(&mut self) -> io::Result<Option<Line>> {
         let Some(complete) = self.advance()? else { return Ok(None) };
-        let record = if self.buffer.len() as u64 > MAX_RECORD {
-            Err(format!("longer than {MAX_RECORD} bytes"))
-        } else if self.is_backup && Mark::is_in(&self.buffer) {
-            Ok(None)
-        } else {
-            parse(&self.buffer)
-        };
+        let record = self.parse_with(self.parser);
         let Self { number, end, checksum, .. } = *self;
         Ok(Some(Line { number, end, checksum, complete, record }))
     }
 
+    /// The number of the last line, counted from 1.
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether only the start of the last line was read.
+    pub(crate) const fn is_too_long(&self) -> bool {
+        self.buffer.len() as u64 > MAX_RECORD
+    }
+
+    /// Parses the last line.
+    pub(crate) fn parse_with<T>(&self, parser: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
+        if self.is_too_long() { Err(format!("longer than {MAX_RECORD} bytes")) } else { parser(&self.buffer) }
+    }
+
     /// Reads a line into the buffer. Returns whether it is complete, or `None` at the end.
-    fn advance(&mut self) -> io::Result<Option<bool>> {
+    pub(crate) fn advance(&mut self) -> io::Result<Option<bool>> {
         self.buffer.clear();
         let mut reader = io::Read::take(&mut self.reader, MAX_RECORD + 1);
         let read =
@@ -102,10 +123,10 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// A line of the file. `kvctl scan -o json` adds `version`, which an import ignores.
-#[derive(Default, Serialize, Deserialize)]
+/// A line of the file. `kvctl scan -o json` and backups add `version`, which an import ignores.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RecordJson<'a> {
+struct RecordJson<'a, V> {
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     key: Option<Cow<'a, str>>,
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
@@ -114,12 +135,17 @@ struct RecordJson<'a> {
     value: Option<Cow<'a, str>>,
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     value_base64: Option<Cow<'a, str>>,
-    #[serde(skip_serializing, rename = "version")]
-    _version: Option<IgnoredAny>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<V>,
 }
 
 /// A record as a line, without its newline.
 pub fn format(key: &[u8], value: &[u8]) -> String {
+    format_with(key, value, None::<()>)
+}
+
+/// As [`format()`], with a `version` member.
+pub(crate) fn format_with(key: &[u8], value: &[u8], version: Option<impl Serialize>) -> String {
     let (key, key_base64) = text_or_base64(key);
     let (value, value_base64) = text_or_base64(value);
     to_json(&RecordJson {
@@ -127,33 +153,45 @@ pub fn format(key: &[u8], value: &[u8]) -> String {
         key_base64: key_base64.map(Cow::Owned),
         value: value.map(Cow::Borrowed),
         value_base64: value_base64.map(Cow::Owned),
-        _version: None,
+        version,
     })
 }
 
 /// The record in a line; `None` for a blank one.
 pub fn parse(line: &[u8]) -> Result<Option<Record>, String> {
+    content(line).map(parse_object).transpose()
+}
+
+/// The text of a line, unless it is blank.
+pub(crate) fn content(line: &[u8]) -> Option<&[u8]> {
     // Each of several concatenated files may begin with a byte-order mark.
     let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
-    if line.trim_ascii().is_empty() {
-        return Ok(None);
-    }
-    parse_object(line).map(Some)
+    (!line.trim_ascii().is_empty()).then_some(line)
+}
+
+/// Whether a line is the header of a backup, or its trailer, which begins alike.
+pub(crate) fn is_backup_header(line: &[u8]) -> bool {
+    line.trim_ascii_start().starts_with(BACKUP_BEGINNING)
 }
 
 /// The record in a JSON value.
 pub fn parse_object(text: &[u8]) -> Result<Record, String> {
+    parse_with::<IgnoredAny>(text).map(|(record, _)| record)
+}
+
+/// As [`parse_object`], with the `version` member.
+pub(crate) fn parse_with<V: DeserializeOwned>(text: &[u8]) -> Result<(Record, Option<V>), String> {
     // An array would count as a struct with its members in order.
     if !text.trim_ascii_start().starts_with(b"{") {
         let text = shortened(text.trim_ascii(), 40);
         return Err(format!("not a JSON object, but {text}; a record looks like {EXAMPLE}"));
     }
-    if Mark::is_in(text) {
+    if is_backup_header(text) {
         return Err("this file is a backup: `kvctl restore FILE` checks it, and then writes it".to_owned());
     }
-    let RecordJson { key, key_base64, value, value_base64, _version } = match serde_json::from_slice(text) {
+    let RecordJson { key, key_base64, value, value_base64, version } = match serde_json::from_slice(text) {
         Ok(record) => record,
-        Err(error) => return of_consul(text).unwrap_or_else(|| Err(explain(text, &error))),
+        Err(error) => return Ok((of_consul(text).ok_or_else(|| explain(text, &error))??, None)),
     };
     let part = |name, plain, base64| {
         one_of(name, plain, base64).map_err(|problem| blame_member(text).unwrap_or(problem))
@@ -162,7 +200,7 @@ pub fn parse_object(text: &[u8]) -> Result<Record, String> {
     if key.is_empty() {
         return Err("the key is empty".to_owned());
     }
-    Ok(Record { key, value: part("value", value, value_base64)? })
+    Ok((Record::new(key, part("value", value, value_base64)?), version))
 }
 
 fn one_of(name: &str, text: Option<Cow<'_, str>>, base64: Option<Cow<'_, str>>) -> Result<Bytes, String> {
@@ -199,7 +237,7 @@ fn of_consul(line: &[u8]) -> Option<Result<Record, String>> {
     let value = from_base64(value.as_deref().unwrap_or_default()).map_err(|error| {
         format!("the value is not base64, although there are flags, as Consul writes them: {error}")
     });
-    Some(value.map(|value| Record { key: key.into_owned().into(), value }))
+    Some(value.map(|value| Record::new(key.into_owned().into(), value)))
 }
 
 /// The members that may have caused an error. They stay unparsed, because a tree takes many times the memory
@@ -292,7 +330,7 @@ mod tests {
             for value in samples.into_iter().chain([b"".as_slice()]) {
                 let line = format(key, value);
                 assert!(!line.contains('\n'));
-                let record = Record { key: key.to_vec().into(), value: value.to_vec().into() };
+                let record = Record::new(key.to_vec().into(), value.to_vec().into());
                 assert_eq!(parse(line.as_bytes()), Ok(Some(record)), "{line}");
             }
         }

@@ -1,9 +1,12 @@
 //! Shows arbitrary bytes as text: in JSON, and on a terminal.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Serializes a value as one line of JSON.
 pub fn to_json(value: &impl Serialize) -> String {
@@ -47,6 +50,29 @@ pub fn shortened(bytes: &[u8], limit: usize) -> String {
     // A character has at most four bytes, and must not be cut in two.
     let cut = (limit - 3..=limit).rev().find(|&at| bytes[at] & 0xC0 != 0x80).unwrap_or(limit);
     format!("{}… ({} bytes)", printable(&bytes[..cut]), bytes.len())
+}
+
+/// A value that JSON holds as a string, since many parsers round 64-bit numbers.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(transparent, bound(serialize = "T: Display", deserialize = "T: FromStr<Err: Display>"))]
+pub(crate) struct AsString<T>(#[serde(with = "as_string")] pub(crate) T);
+
+/// The same for a field, with `#[serde(with)]`.
+pub(crate) mod as_string {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::{Display, FromStr};
+
+    pub(crate) fn serialize<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(value)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+    }
 }
 
 #[cfg(test)]

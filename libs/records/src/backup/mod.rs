@@ -1,3 +1,35 @@
-//! Backup files.
+//! Backup files: all keys and leases of a cluster at one version (docs/kvd/backups.md).
+//!
+//! ```text
+//! {"quorumkv_backup":2,"cluster":"…","version":"42","taken":"2026-12-21T14:00:00Z","settings":{"history":null}}
+//! {"lease":"00000000000000a7","ttl_ms":"10000"}
+//! {"key":"greeting","value":"hello","version":{"modified":"41","created":"7","count":"3"}}
+//! {"key":"lock","value":"","version":{"modified":"42","lease":"00000000000000a7"}}
+//! {"quorumkv_backup":2,…,"records":"2","checksum":"…","leases":"1","metadata_checksum":"…"}
+//! ```
+//!
+//! Leases come first, in the order of their ids; keys follow in order. The trailer repeats the header, and shows
+//! that nothing is missing. `checksum` covers keys and values only, so that clusters with the same content have
+//! the same one. `metadata_checksum` covers the leases and the `version` members.
+//!
+//! # Compatibility
+//!
+//! Earlier releases write format 1 without `settings`, `version` members, leases and the second checksum. When
+//! they read, they ignore unknown members of the header and the trailer, and whatever `version` holds. So a backup
+//! without leases still has format 1. One with leases has format 2, which they refuse: they would restore keys
+//! that never expire.
 
-pub mod mark;
+mod checksums;
+mod encoder;
+#[cfg(test)]
+mod fuzz;
+mod header;
+mod line;
+mod reader;
+#[cfg(test)]
+mod tests;
+
+pub use encoder::Encoder;
+pub use header::{Header, MetadataTotals, Settings, Summary};
+pub use line::records;
+pub use reader::{BackupError, Item, Reader};
