@@ -1,6 +1,7 @@
 //! The client and its operations.
 
 pub(crate) mod builder;
+pub(crate) mod export;
 mod history;
 pub(crate) mod keys;
 pub(crate) mod leases;

@@ -75,6 +75,7 @@ mod txn;
 mod write;
 
 pub use client::builder::ClientBuilder;
+pub use client::export::Export;
 pub use client::keys::Count;
 pub use client::leases::Revoked;
 pub use client::range::{RangePages, RangeQuery, RangeResponse};
@@ -94,9 +95,10 @@ pub use quorumkv_protocol::client::{
     NodeStatus, Rule, Scanned, SnapshotProgress, Takeover, Versioned, Witness, Write, Written,
 };
 pub use quorumkv_protocol::entry::Outcome;
+pub use quorumkv_protocol::export::ExportPage;
 pub use quorumkv_protocol::extension::{KeyItem, KeyPage};
 pub use quorumkv_protocol::history::{ClusterSettings, HistoryPage, HistoryStatus, Retention};
-pub use quorumkv_protocol::lease::LeaseStatus;
+pub use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
 pub use quorumkv_protocol::membership::{Change, Member, Refusal as ChangeRefusal};
 pub use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, ReadPoint, Span};
 pub use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction};

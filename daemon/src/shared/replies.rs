@@ -197,6 +197,9 @@ fn extension_bytes(response: &ExtensionResponse) -> usize {
         ExtensionResponse::Queried(result) => result.reads.iter().map(range).sum(),
         ExtensionResponse::Range(page) => range(&page.result),
         ExtensionResponse::Lease(answer) => size_of_val(answer.leases.as_slice()),
+        ExtensionResponse::Exported(page) => {
+            size_of_val(page.leases.as_slice()) + page.items.iter().map(item).sum::<usize>()
+        }
         ExtensionResponse::History(page) => page.events.iter().map(|event| item(&event.item)).sum(),
         _ => 0,
     }

@@ -47,6 +47,7 @@ impl ClientConnection {
             ExtensionRequest::Range(request) => Read::Range(request),
             ExtensionRequest::LeaseKeys(request) => Read::LeaseKeys(request),
             ExtensionRequest::History(request) => Read::History(request),
+            ExtensionRequest::Export(request) => Read::Export(request),
             ExtensionRequest::HistoryStatus => Read::HistoryStatus,
             ExtensionRequest::OpenWatchStream => {
                 return reply

@@ -15,6 +15,7 @@ use quorumkv_protocol::transaction::{Path, Step, TransactionResult};
 use quorumkv_protocol::{Rejection, Version};
 use quorumkv_replica::{KeyView, ResponseBudget, query, read_range};
 
+use super::export::export;
 use super::interrupt::Interruptible;
 use super::{Read, ReadFailure};
 use crate::shared::{Node, ReplyTo};
@@ -52,6 +53,7 @@ impl Read {
             Self::Range(request) => ExtensionResponse::Range(range(&keys, request)?),
             Self::LeaseKeys(request) => ExtensionResponse::Keys(lease_keys(view, request)?),
             Self::History(request) => ExtensionResponse::History(view.history(request)?),
+            Self::Export(request) => ExtensionResponse::Exported(export(node, view, request)?),
             Self::HistoryStatus => ExtensionResponse::HistoryStatus(HistoryStatus {
                 settings,
                 at,

@@ -5,6 +5,7 @@
 //! keys, and otherwise on a blocking thread.
 
 mod execute;
+mod export;
 mod interrupt;
 mod replay;
 
@@ -13,6 +14,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Failure, Response};
+use quorumkv_protocol::export::ExportRequest;
 use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::history::HistoryRequest;
 use quorumkv_protocol::lease::LeaseKeysRequest;
@@ -40,6 +42,7 @@ pub(crate) enum Read {
     LeaseKeys(LeaseKeysRequest),
     History(HistoryRequest),
     HistoryStatus,
+    Export(ExportRequest),
 }
 
 /// Why a read has no result.
@@ -64,6 +67,10 @@ impl Read {
             Self::History(request) => Span::Key(request.key.clone()).validate(),
             Self::LeaseKeys(request) => {
                 Span::range(request.after.clone().unwrap_or_default(), Bytes::new()).validate()
+            }
+            Self::Export(ExportRequest { prefix, cursor }) => {
+                let after = cursor.as_ref().and_then(|cursor| cursor.key.clone());
+                Span::range(prefix.clone(), after.unwrap_or_default()).validate()
             }
             Self::HistoryStatus => Ok(()),
         }
@@ -128,7 +135,10 @@ impl Read {
     const fn point(&self) -> ReadPoint {
         match self {
             Self::Query { at, .. } | Self::Range(RangeRequest { at, .. }) => *at,
-            Self::LeaseKeys(_) | Self::History(_) | Self::HistoryStatus => ReadPoint::Quorum,
+            Self::Export(ExportRequest { cursor: Some(cursor), .. }) => ReadPoint::Snapshot(cursor.snapshot),
+            Self::LeaseKeys(_) | Self::History(_) | Self::HistoryStatus | Self::Export(_) => {
+                ReadPoint::Quorum
+            }
         }
     }
 
@@ -140,7 +150,7 @@ impl Read {
                 are_few_keys(tested.chain(transaction.steps.iter().filter_map(span_of_get)))
             }
             Self::Range(request) => matches!(request.span, Span::Key(_)),
-            Self::LeaseKeys(_) | Self::History(_) => false,
+            Self::LeaseKeys(_) | Self::History(_) | Self::Export(_) => false,
             Self::HistoryStatus => true,
         }
     }
