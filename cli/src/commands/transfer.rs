@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorumkv_client::{
-    Certainty, Client, ErrorCode, Outcome, ReadError, ScanOptions, Scanned, Write, WriteError, Written,
+    Certainty, Client, ErrorCode, Outcome, ReadError, RequestError, ScanOptions, Scanned, Write, WriteError,
+    Written,
 };
+use quorumkv_records::lines::Record;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -63,14 +65,39 @@ pub(crate) const fn is_transient(code: Option<ErrorCode>) -> bool {
     }
 }
 
-/// Puts a value, with retries until it is confirmed or `timeout` expires.
-pub(crate) async fn put(
+/// Puts a record, with retries until it is confirmed or `timeout` expires.
+pub(crate) async fn put(client: &Client, record: Record, timeout: Duration) -> Result<(), Failure> {
+    let Record { key, value, lease } = record;
+    let Some(lease) = lease else {
+        return Ok(write(client, Write::Put { key, value }, timeout).await.map(drop)?);
+    };
+    let put = move |client: Client| {
+        let (key, value) = (key.clone(), value.clone());
+        async move { client.put_with_lease(key, value, lease).await }
+    };
+    Ok(request(client, timeout, put).await.map(drop)?)
+}
+
+/// As [`write()`], for an idempotent request of protocol version 4.
+pub(crate) async fn request<T, F: Future<Output = Result<T, RequestError>>>(
     client: &Client,
-    key: Bytes,
-    value: Bytes,
     timeout: Duration,
-) -> Result<(), WriteError> {
-    write(client, Write::Put { key, value }, timeout).await.map(drop)
+    send: impl Fn(Client) -> F,
+) -> Result<T, RequestError> {
+    let mut retries = Retries::new(timeout);
+    let mut doubt = None;
+    loop {
+        let error = match send(client.with_timeout(retries.left())).await {
+            Err(error @ (RequestError::Read(_) | RequestError::Write(_))) => error,
+            ended => return ended,
+        };
+        if !(is_transient(error.code()) && retries.wait_for_next().await) {
+            return Err(doubt.unwrap_or(error));
+        }
+        if error.certainty() == Certainty::Unknown {
+            doubt = Some(error);
+        }
+    }
 }
 
 /// Writes, with retries until it is confirmed or `timeout` expires. The write must be idempotent, because an

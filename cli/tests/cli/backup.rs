@@ -5,6 +5,7 @@ use std::process::Command;
 
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Request, Response, Write, WriteRequest};
+use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS};
 use serde_json::Value;
 
 use crate::fake::{FakeNode, failed};
@@ -194,6 +195,22 @@ fn nodes_of_the_first_release_are_not_asked_for_snapshots() {
     let new = filled(5);
     for _ in 0..4 {
         assert_eq!(kvctl_at(&[&old, &new], &["backup", path(&file)]).all(), "exit 0\n6\n");
+    }
+}
+
+#[test]
+fn nodes_without_leases_give_the_same_backup_and_take_a_restore() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("all");
+    let expected = back_up(&filled(2_500), &file);
+    for protocol in [KEEPS_SNAPSHOTS, LISTS_KEYS] {
+        let [old, empty] = [1, 2].map(|id| FakeNode::of_version(protocol, id, |_| None));
+        fill(&old, 2_500);
+        let summary = back_up(&old, &file);
+        for member in ["quorumkv_backup", "checksum", "metadata_checksum"] {
+            assert_eq!(summary[member], expected[member]);
+        }
+        assert_eq!(kvctl_at(&[&empty], &["restore", path(&file)]).all(), "exit 0\n2501\n");
     }
 }
 

@@ -12,14 +12,16 @@ use quorumkv_protocol::client::{
     Written,
 };
 use quorumkv_protocol::entry::Outcome;
+use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
 use quorumkv_protocol::extension::{
     AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, CountCursor, CountStep,
     ExtensionRequest, ExtensionResponse, KeyItem, KeyPage,
 };
 use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
-use quorumkv_protocol::history::HistoryStatus;
+use quorumkv_protocol::history::{ClusterSettings, HistoryStatus};
 use quorumkv_protocol::membership::Member;
+use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, NodeId, Version};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(7);
@@ -200,9 +202,6 @@ impl State {
                     at,
                 })
             }
-            ExtensionRequest::HistoryStatus => {
-                ExtensionResponse::HistoryStatus(HistoryStatus { settings: Default::default(), at, bytes: 0 })
-            }
             ExtensionRequest::Count { prefix, cursor, .. } => {
                 let after = cursor.map(|cursor| cursor.after);
                 let page = scan(&self.store, at, &prefix, after.as_ref(), MAX_SNAPSHOT_ITEMS);
@@ -210,8 +209,28 @@ impl State {
                 let next = last.map(|item| CountCursor { snapshot: 0, after: item.key.clone() });
                 ExtensionResponse::Counted(CountStep { keys: page.items.len() as u64, next, at })
             }
+            ExtensionRequest::HistoryStatus => ExtensionResponse::HistoryStatus(HistoryStatus {
+                settings: ClusterSettings::default(),
+                at,
+                bytes: 0,
+            }),
             other => panic!("the fake node does not know {other:?}"),
         }
+    }
+
+    /// Serves an export as a snapshot, which a script may answer.
+    fn export(&mut self, ExportRequest { prefix, cursor }: ExportRequest) -> AnyResponse {
+        let (snapshot, after) = cursor.map_or((None, None), |cursor| (Some(cursor.snapshot), cursor.key));
+        let response = self.answer(Request::ScanSnapshot { snapshot, prefix, after, limit: u32::MAX });
+        let Response::SnapshotScanned(SnapshotPage { snapshot, page }) = response else {
+            return response.into();
+        };
+        let last = page.items.last().filter(|_| page.more);
+        let next = last.map(|item| ExportCursor { snapshot, lease: None, key: Some(item.key.clone()) });
+        let item = |Item { key, value }| KeyMeta::default().item(key, value.value, value.version);
+        let (items, settings) = (page.items.into_iter().map(item).collect(), ClusterSettings::default());
+        ExtensionResponse::Exported(ExportPage { at: page.at, settings, leases: Vec::new(), items, next })
+            .into()
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) -> Outcome {
@@ -267,6 +286,7 @@ fn serve(mut stream: TcpStream, protocol: u16, state: &Mutex<State>) {
         assert!(envelope.body.since() <= protocol, "protocol version {protocol} has no {envelope:?}");
         let body: AnyResponse = match envelope.body {
             AnyRequest::Base(request) => state.lock().unwrap().answer(request).into(),
+            AnyRequest::Extension(ExtensionRequest::Export(request)) => state.lock().unwrap().export(request),
             AnyRequest::Extension(request) => state.lock().unwrap().answer_extension(request).into(),
         };
         send(&mut stream, &AnyResponseEnvelope { correlation: envelope.correlation, body });

@@ -213,7 +213,9 @@ fn the_file_behind_a_descriptor_is_appended_to_and_never_replaced() {
         );
     }
     let (code, text) = after("3>>", &["backup", "/dev/fd/3"]);
-    assert!(code == 0 && text.starts_with("before\n") && text.contains(exported.text()), "{text}");
+    // The old line, the header, the keys, and the trailer.
+    let lines = exported.text().lines().count() + 3;
+    assert!(code == 0 && text.starts_with("before\n") && text.lines().count() == lines, "{text}");
     assert_eq!(after("3<", &["backup", "/dev/fd/3"]), (2, "before\n".to_owned()));
     assert_eq!(after("3>>", &["backup", "/dev/fd/99"]), (2, "before\n".to_owned()));
     assert_eq!(after("3>>", &["import", "-", "--checkpoint", "/dev/fd/3"]), (1, "before\n".to_owned()));

@@ -14,6 +14,7 @@ pub(crate) const BACKUP_EXAMPLES: &str = "Examples:\n  kvctl backup monday.jsonl
 pub(crate) const RESTORE_EXAMPLES: &str = "Examples:\n  kvctl restore monday.jsonl.gz\n  \
     kvctl restore --merge monday.jsonl.gz\n  gpg -d monday.jsonl.gpg | kvctl restore -\n\n\
     Reads the whole file first, and writes nothing if it is damaged. A pipe is copied to TMPDIR.\n\
+    Keys get new versions. To keep their versions, make a new cluster with kvd restore.\n\
     After an interruption, rerun the same command to resume.";
 
 /// The file to back up to, or to check

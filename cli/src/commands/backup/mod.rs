@@ -1,16 +1,16 @@
-//! Backup: all keys at one version, in a file with a checksum.
+//! Backup: all keys and leases at one version, in a file with checksums.
 
 mod arguments;
 mod check;
+mod leases;
 mod restore;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
-use quorumkv_client::{Client, ErrorCode, Item, Scanned, Snapshot, SnapshotError};
-use quorumkv_records::backup::mark::{Content, Mark};
-use quorumkv_records::lines::{self, Record};
+use quorumkv_client::{Client, ErrorCode, Export, ExportPage, SnapshotError};
+use quorumkv_records::backup::{Encoder, Header, Settings, Summary};
 use serde::Serialize;
 
 pub(crate) use arguments::{BACKUP_EXAMPLES, BackupArguments, RESTORE_EXAMPLES, RestoreArguments};
@@ -20,9 +20,6 @@ use super::transfer::{self, Retries, is_transient};
 use crate::exit::{Code, Failure};
 use crate::files::{ExistingPartial, Input, Target};
 use crate::output::{Format, Output};
-
-/// The maximum number of keys to request at once.
-const PAGE: u32 = 10_000;
 
 /// The maximum number of restarts after the node with the snapshot was lost.
 const MAX_RESTARTS: u32 = 10;
@@ -34,8 +31,8 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn check(path: PathBuf, output: &mut Output) -> Result<(), Failure> {
     let input = Input::from(path);
     let source = input.open()?;
-    let mark = check::check(&input.name(), source.file, source.size)?;
-    show("is intact and contains", &input.name(), &mark, output)
+    let (summary, _) = check::check(&input.name(), source.file, source.size)?;
+    show("is intact and contains", &input.name(), &summary, output)
 }
 
 /// Writes a backup.
@@ -59,9 +56,9 @@ pub(crate) async fn run(
         }
     };
     bar.finish_and_clear();
-    let mark = ended
+    let summary = ended
         .map_err(|failure| if is_file { failure } else { failure.context("the backup is incomplete") })?;
-    if target.is_stdout() { Ok(()) } else { show("holds", &path.display().to_string(), &mark, output) }
+    if target.is_stdout() { Ok(()) } else { show("holds", &path.display().to_string(), &summary, output) }
 }
 
 /// The summary of a backup, as JSON.
@@ -69,19 +66,26 @@ pub(crate) async fn run(
 struct BackupJson<'a> {
     file: &'a str,
     #[serde(flatten)]
-    mark: &'a Mark,
+    summary: &'a Summary,
 }
 
-fn show(verb: &str, file: &str, mark: &Mark, output: &mut Output) -> Result<(), Failure> {
-    let Mark { cluster, version, taken, whole, .. } = mark;
-    let whole = whole.as_ref().expect("the last line of a backup has totals");
+fn show(verb: &str, file: &str, summary: &Summary, output: &mut Output) -> Result<(), Failure> {
+    let Summary { header: Header { cluster, version, taken, .. }, records, checksum, .. } = summary;
     match output.format {
         Format::Table => output.line(&format!(
-            "{file} {verb} {} records of cluster {cluster} at version {version}, taken {taken}; checksum {}",
-            whole.records, whole.checksum
+            "{file} {verb} {} of cluster {cluster} at version {version}, taken {taken}; checksum {checksum}",
+            contents(summary)
         )),
-        Format::Raw => output.line(&whole.records),
-        Format::Json => output.json(&BackupJson { file, mark }),
+        Format::Raw => output.line(&records.to_string()),
+        Format::Json => output.json(&BackupJson { file, summary }),
+    }
+}
+
+/// The numbers of records and leases, for a sentence.
+fn contents(summary: &Summary) -> String {
+    match summary.leases() {
+        0 => format!("{} records", summary.records),
+        leases => format!("{} records and {leases} leases", summary.records),
     }
 }
 
@@ -117,11 +121,11 @@ impl From<Failure> for CopyError {
 
 impl Backup<'_> {
     /// Writes the backup. If the snapshot is lost, a file restarts from a new one; a stream cannot.
-    async fn write(&self, target: &mut Target) -> Result<Mark, Failure> {
+    async fn write(&self, target: &mut Target) -> Result<Summary, Failure> {
         let mut restarts = 0;
         loop {
             match self.copy(target).await {
-                Ok(mark) => return target.complete().map(|()| mark),
+                Ok(summary) => return target.complete().map(|()| summary),
                 Err(CopyError::Lost(failure)) if restarts < MAX_RESTARTS && target.partial().is_some() => {
                     restarts += 1;
                     target.truncate(0)?;
@@ -134,37 +138,33 @@ impl Backup<'_> {
     }
 
     /// Writes all lines from one snapshot. Returns the last line.
-    async fn copy(&self, target: &mut Target) -> Result<Mark, CopyError> {
+    async fn copy(&self, target: &mut Target) -> Result<Summary, CopyError> {
         let taken = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let mut snapshot = self.client.with_timeout(self.timeout.min(PAGE_TIMEOUT)).snapshot("", PAGE);
-        let first = self.page(&mut snapshot, self.timeout).await.map_err(CopyError::into_failure)?;
+        let mut export = self.client.with_timeout(self.timeout.min(PAGE_TIMEOUT)).export("");
+        let first = self.page(&mut export, self.timeout).await.map_err(CopyError::into_failure)?;
         let first = first.expect("there is a first page");
-        let mark = Mark::new(self.cluster.clone(), first.at.to_string(), taken);
-        target.write(mark.line().as_bytes())?;
-        let (mut content, mut page) = (Content::default(), Some(first));
-        while let Some(Scanned { items, .. }) = page {
-            let mut text = String::new();
-            for Item { key, value } in items {
-                let record = Record { key, value: value.value };
-                text.push_str(&lines::format(&record.key, &record.value));
-                text.push('\n');
-                content.add(&record);
-            }
+        let settings = Settings { history: first.settings.history };
+        let mut encoder = Encoder::new(Header::new(self.cluster.clone(), first.at, taken, settings));
+        let (mut page, mut text) = (Some(first), String::new());
+        while let Some(ExportPage { leases, items, .. }) = page {
+            leases.iter().for_each(|lease| encoder.lease(lease, &mut text));
+            items.iter().for_each(|item| encoder.key(item, &mut text));
             target.write(text.as_bytes())?;
             self.bar.inc(text.len() as u64);
-            self.bar.set_message(format!("{} records", content.records));
-            page = self.page(&mut snapshot, self.timeout.min(PAGE_TIMEOUT)).await?;
+            self.bar.set_message(format!("{} records", encoder.records()));
+            text.clear();
+            page = self.page(&mut export, self.timeout.min(PAGE_TIMEOUT)).await?;
         }
-        let mark = mark.end(&content);
-        target.write(mark.line().as_bytes())?;
-        Ok(mark)
+        let summary = encoder.finish(&mut text);
+        target.write(text.as_bytes())?;
+        Ok(summary)
     }
 
     /// The next page, with retries until `timeout`.
-    async fn page(&self, snapshot: &mut Snapshot, timeout: Duration) -> Result<Option<Scanned>, CopyError> {
+    async fn page(&self, export: &mut Export, timeout: Duration) -> Result<Option<ExportPage>, CopyError> {
         let mut retries = Retries::new(timeout);
         loop {
-            match snapshot.next().await.transpose() {
+            match export.next().await.transpose() {
                 Ok(page) => return Ok(page),
                 Err(SnapshotError::Read(error))
                     if is_transient(error.code()) && retries.wait_for_next().await => {}

@@ -1,13 +1,14 @@
-//! Restore: writes a backup into an empty cluster, or merges it into existing keys.
+//! Restore: writes a backup into an empty cluster, or merges it into existing keys. The keys get new
+//! versions; only `kvd restore` can keep the old ones.
 
 use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_client::{Client, Consistency, ScanOptions, SnapshotError};
+use quorumkv_client::{Client, Consistency, RequestError, ScanOptions, SnapshotError, Version};
 use serde::Serialize;
 
-use super::{RestoreArguments, check};
+use super::{RestoreArguments, check, contents, leases};
 use crate::checkpoint::{Checkpoint, Mark as Progress};
 use crate::commands::pipeline::{self, Kind, Limits, Reader};
 use crate::commands::transfer::{self, Retries, is_transient};
@@ -30,48 +31,71 @@ pub(crate) async fn run(
     let (name, source) = (input.name(), input.open()?);
     let (size, path) = (source.size, source.path.clone());
     let mut recorder = Recorder::new(source).map_err(|error| input.failed("read", &error))?;
-    let whole =
-        check::check(&name, &mut recorder, size)?.whole.expect("the last line of a backup has totals");
+    let (summary, leases) = check::check(&name, &mut recorder, size)?;
     let checked = recorder.replay().map_err(|error| input.failed("read", &error))?;
     let size = checked.size();
     let reader = Reader::open(name.clone(), checked, Some(size), Kind::Backup)?;
     let mut checkpoint = Checkpoint::open(checkpoint.as_deref(), path.as_deref())?;
     let cluster = transfer::cluster_id(client, timeout).await?;
-    let mark = match checkpoint.load(&cluster, Some(&whole.checksum))? {
+    let mark = match checkpoint.load(&cluster, Some(&summary.checksum))? {
         Some(mark) => {
             warn(&format!("resuming after line {}, where an earlier restore stopped", mark.lines));
             mark
         }
-        None if !merge && !is_empty(client, timeout).await? => {
-            return Err(Failure::new(Code::PreconditionFailed, "the cluster has keys, and nothing was changed")
-                .advise(
-                    "restore into an empty one, or use --merge, which replaces the keys that the backup has and keeps all others",
-                ));
-        }
         None => {
+            if !merge {
+                check_target(client, summary.header.version, timeout).await?;
+            }
             // After an interruption the cluster is no longer empty; the checkpoint explains why.
-            let mark = Progress { cluster, lines: 0, crc32c: 0, backup: Some(whole.checksum.clone()) };
+            let mark = Progress { cluster, lines: 0, crc32c: 0, backup: Some(summary.checksum.clone()) };
             checkpoint.save(&mark)?;
             mark
         }
     };
-    pipeline::write_all(client, reader, checkpoint, mark, Limits { window: WINDOW, timeout }).await?;
-    if !merge {
-        let records = whole.records.parse().expect("the check has compared it with a number");
-        compare_count(client, records, timeout).await?;
-    }
+    let writing = async {
+        leases::grant(client, &leases, WINDOW, timeout).await?;
+        pipeline::write_all(client, reader, checkpoint, mark, Limits { window: WINDOW, timeout }).await?;
+        if merge { Ok(()) } else { compare_count(client, summary.records, timeout).await }
+    };
+    leases::keep_alive_during(client, &leases, writing).await?;
+    let (records, leases) = (summary.records.to_string(), summary.leases().to_string());
     match output.format {
-        Format::Table => output.line(&format!("restored {} records from {name}", whole.records)),
-        Format::Raw => output.line(&whole.records),
-        Format::Json => output.json(&RestoredJson { file: &name, records: &whole.records }),
+        Format::Table => output.line(&format!("restored {} from {name}", contents(&summary))),
+        Format::Raw => output.line(&records),
+        Format::Json => output.json(&RestoredJson { file: name, records, leases }),
     }
 }
 
 /// The result of a restore.
 #[derive(Serialize)]
-struct RestoredJson<'a> {
-    file: &'a str,
-    records: &'a str,
+struct RestoredJson {
+    file: String,
+    records: String,
+    leases: String,
+}
+
+/// Refuses a cluster that only `--merge` may write a backup of this version into.
+async fn check_target(client: &Client, version: Version, timeout: Duration) -> Result<(), Failure> {
+    if !is_empty(client, timeout).await? {
+        return Err(Failure::new(Code::PreconditionFailed, "the cluster has keys, and nothing was changed").advise(
+            "restore into an empty one, or use --merge, which replaces the keys that the backup has and keeps all others",
+        ));
+    }
+    // A cluster with history has clients that remember versions. They would miss changes if versions went back.
+    match transfer::request(client, timeout, |client| async move { client.history_status().await }).await {
+        Ok(status) if status.settings.history.is_some() && status.at < version => {
+            let problem = format!(
+                "versions would go back from {version} to {} in a cluster with history, and nothing was changed",
+                status.at
+            );
+            Err(Failure::new(Code::PreconditionFailed, problem).advise(
+                "`kvd restore FILE --to DIR` makes a new cluster that keeps the versions; --merge accepts new ones",
+            ))
+        }
+        // Earlier releases have no history.
+        Ok(_) | Err(RequestError::Unsupported { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn is_empty(client: &Client, timeout: Duration) -> Result<bool, Failure> {

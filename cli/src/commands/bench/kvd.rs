@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorumkv_client::{Client, Consistency, GetOptions, NodeStatus};
+use quorumkv_records::lines::Record;
 use serde_json::json;
 
 use super::system::{Facts, Load, System, Target, majority, write_concurrently};
@@ -61,7 +62,7 @@ impl System for Kvd {
     async fn fill(&self, load: &Load, keys: &[Bytes]) -> Result<(), Failure> {
         let puts = keys.iter().zip(self.clients.iter().cycle()).map(|(key, client)| async move {
             let value = load.work.value.clone();
-            transfer::put(client, key.clone(), value, load.timeout).await.map_err(Failure::from)
+            transfer::put(client, Record::new(key.clone(), value), load.timeout).await
         });
         write_concurrently(load, puts).await
     }

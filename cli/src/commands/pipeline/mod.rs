@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use quorumkv_client::{Client, WriteError};
+use quorumkv_client::Client;
 use quorumkv_records::lines::Record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -105,7 +105,7 @@ struct Completion {
     line: u64,
     key: Bytes,
     size: usize,
-    result: Result<(), WriteError>,
+    result: Result<(), Failure>,
 }
 
 impl Pipeline {
@@ -158,8 +158,7 @@ impl Pipeline {
     }
 
     async fn start(&mut self, line: u64, record: Record) -> Result<(), Failure> {
-        let Record { key, value } = record;
-        let size = key.len() + value.len();
+        let (key, size) = (record.key.clone(), record.key.len() + record.value.len());
         self.wait_until(|pipeline| {
             let fits = pipeline.in_flight + size <= MAX_IN_FLIGHT || pipeline.is_idle();
             fits && pipeline.writes.len() < pipeline.limits.window && !pipeline.keys.contains(&key)
@@ -169,7 +168,7 @@ impl Pipeline {
         self.in_flight += size;
         let (client, timeout) = (self.client.clone(), self.limits.timeout);
         self.writes.spawn(async move {
-            let result = transfer::put(&client, key.clone(), value, timeout).await;
+            let result = transfer::put(&client, record, timeout).await;
             Completion { line, key, size, result }
         });
         Ok(())
@@ -199,7 +198,7 @@ impl Pipeline {
                 self.ledger.close(line);
                 Ok(())
             }
-            Err(error) => Err(Failure::from(error).detail("line", line.to_string())),
+            Err(failure) => Err(failure.detail("line", line.to_string())),
         }
     }
 

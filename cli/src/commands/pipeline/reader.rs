@@ -5,8 +5,8 @@ use std::io::{self, BufRead, Read};
 use indicatif::ProgressBar;
 use quorumkv_client::ErrorCode;
 use quorumkv_records::error::{Malformed, check_size, is_defect};
-use quorumkv_records::input;
 use quorumkv_records::lines::{Line, Lines};
+use quorumkv_records::{backup, input};
 use tokio::sync::mpsc;
 
 use crate::commands::transfer;
@@ -62,7 +62,7 @@ impl Reader {
         })?;
         let lines = match kind {
             Kind::Records(_) => Lines::new(converted.lines),
-            Kind::Backup => Lines::of_backup(converted.lines),
+            Kind::Backup => backup::records(converted.lines),
         };
         Ok(Self { name, lines, unit: if converted.is_as_given { "line" } else { "record" }, bar })
     }

@@ -49,7 +49,8 @@ pub(super) async fn catch_up(
         };
         let mut compared = stream::iter(records).map(compare).buffered(limits.window);
         while let Some((is_equal, record)) = compared.try_next().await? {
-            is_last_deleted = is_equal.is_none();
+            // A key with a lease is expected to expire between two runs.
+            is_last_deleted = is_equal.is_none() && record.lease.is_none();
             stale.update(record, is_equal == Some(true));
         }
     }
@@ -73,14 +74,14 @@ pub(super) async fn catch_up(
             "{keys} keys of the first {lines} {unit}s are absent or differ, and are written again"
         ));
     }
-    let puts = stream::iter(stale.records).map(|(key, value)| transfer::put(client, key, value, timeout));
-    Ok(puts.buffer_unordered(limits.window).try_collect::<()>().await?)
+    let puts = stream::iter(stale.records.into_values()).map(|record| transfer::put(client, record, timeout));
+    puts.buffer_unordered(limits.window).try_collect().await
 }
 
 /// The keys whose last line so far differs from the cluster.
 #[derive(Default)]
 struct StaleKeys {
-    records: BTreeMap<Bytes, Bytes>,
+    records: BTreeMap<Bytes, Record>,
     bytes: usize,
 }
 
@@ -90,16 +91,16 @@ impl StaleKeys {
         self.bytes > MAX_STALE_BYTES
     }
 
-    fn update(&mut self, Record { key, value }: Record, is_in_cluster: bool) {
+    fn update(&mut self, record: Record, is_in_cluster: bool) {
         if self.is_full() {
             return;
         }
-        if let Some(earlier) = self.records.remove(&key) {
-            self.bytes -= RECORD_OVERHEAD + key.len() + earlier.len();
+        if let Some(earlier) = self.records.remove(&record.key) {
+            self.bytes -= RECORD_OVERHEAD + earlier.key.len() + earlier.value.len();
         }
         if !is_in_cluster {
-            self.bytes += RECORD_OVERHEAD + key.len() + value.len();
-            self.records.insert(key, value);
+            self.bytes += RECORD_OVERHEAD + record.key.len() + record.value.len();
+            self.records.insert(record.key.clone(), record);
         }
     }
 }
@@ -111,7 +112,7 @@ mod tests {
     #[test]
     fn only_the_last_line_of_a_key_takes_memory_and_an_overflow_is_final() {
         let value = Bytes::from(vec![0; MAX_STALE_BYTES / 2]);
-        let record = |key: &'static str| Record { key: key.into(), value: value.clone() };
+        let record = |key: &'static str| Record::new(key.into(), value.clone());
         let mut stale = StaleKeys::default();
         for (key, is_in_cluster) in [("a", false), ("a", false), ("a", true), ("b", false)] {
             stale.update(record(key), is_in_cluster);
