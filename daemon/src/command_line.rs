@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use crate::config::flags::Flags;
 use crate::dev::{DemoFlags, DevFlags};
-use crate::recover::RecoverFlags;
+use crate::recover::{RecoverFlags, RestoreFlags};
 
 const EXAMPLE: &str = "Examples: a cluster to try out; a node of a cluster of three on one machine\n  \
     kvd dev\n  \
@@ -55,4 +55,9 @@ pub enum Command {
     /// a new cluster's first node. Further nodes can then join. Prints which versions are kept, and which may
     /// be lost.
     Recover(RecoverFlags),
+    /// Create a new cluster from a backup, with the versions and leases that it had
+    ///
+    /// Verifies the backup, and creates from it the directory of a new cluster's first node. Further nodes can
+    /// then join. New versions begin far above those of the old cluster, so none is used twice.
+    Restore(RestoreFlags),
 }

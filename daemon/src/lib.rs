@@ -12,7 +12,7 @@
 //! | `coordination` | ZooKeeper |
 //! | `admin`, `metrics` | health and metrics |
 //! | `dev` | `kvd dev`: a whole cluster on one machine |
-//! | `recover` | `kvd recover`: a new cluster from the surviving data of an old one |
+//! | `recover` | `kvd recover`, `kvd restore`: a new cluster from the surviving data of an old one, or from a backup |
 
 mod admin;
 pub mod command_line;

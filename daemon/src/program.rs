@@ -13,7 +13,7 @@ use crate::command_line::{Command, CommandLine};
 use crate::config::{Config, PROFILE};
 use crate::dev::{self, DevError};
 use crate::files;
-use crate::recover;
+use crate::recover::{self, RecoverError};
 use crate::shell;
 
 const NAME: &str = PROFILE.name;
@@ -52,12 +52,12 @@ fn run_command() -> Outcome {
     let matches = arguments(NAME, PROFILE.command::<CommandLine>())?;
     let dev_failed =
         |error: DevError| fail(NAME, &error.to_string(), if error.is_usage() { USAGE } else { 1 });
+    let recover_failed = |error: RecoverError| fail(NAME, &error.to_string(), error.exit_code());
     match Command::from_arg_matches(&matches).expect("the first argument names a subcommand") {
         Command::Dev(flags) => runtime(NAME)?.block_on(dev::run(flags)).map_err(dev_failed)?,
         Command::Demo(flags) => runtime(NAME)?.block_on(dev::run_demo(flags)).map_err(dev_failed)?,
-        Command::Recover(flags) => {
-            recover::run(&flags).map_err(|error| fail(NAME, &error.to_string(), error.exit_code()))?;
-        }
+        Command::Recover(flags) => recover::run(&flags).map_err(recover_failed)?,
+        Command::Restore(flags) => recover::restore(&flags).map_err(recover_failed)?,
     }
     Ok(ExitCode::SUCCESS)
 }

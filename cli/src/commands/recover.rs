@@ -26,6 +26,10 @@ pub(crate) struct RecoverArguments {
     /// Advertised address of that node
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) address: String,
+    /// Number of versions to skip, so that none is used twice [default: 10^9, plus a million for each second
+    /// since the log was last written]
+    #[arg(long, value_name = "N")]
+    pub(crate) bump: Option<u64>,
     /// Only report what would be kept and what would be lost
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -37,9 +41,9 @@ pub(crate) struct RecoverArguments {
 impl RecoverArguments {
     /// Validates the arguments.
     pub(crate) fn check(self) -> Result<Recovery, Failure> {
-        let Self { directories, to, address, dry_run, force } = self;
+        let Self { directories, to, address, bump, dry_run, force } = self;
         let address = address.parse().map_err(|error| usage(format!("{error}")))?;
-        Ok(Recovery { directories, to, address, dry_run, force })
+        Ok(Recovery { directories, to, address, bump, dry_run, force })
     }
 }
 
@@ -49,15 +53,17 @@ pub(crate) struct Recovery {
     pub(crate) directories: Vec<PathBuf>,
     pub(crate) to: PathBuf,
     pub(crate) address: Endpoint,
+    pub(crate) bump: Option<u64>,
     pub(crate) dry_run: bool,
     pub(crate) force: bool,
 }
 
 pub(crate) fn run(recovery: &Recovery, output: &mut Output) -> Result<(), Failure> {
-    let Recovery { directories, to, address, dry_run, force } = recovery;
+    let Recovery { directories, to, address, bump, dry_run, force } = recovery;
     let kvd = daemon();
     let mut command = Command::new(&kvd);
     command.arg("recover").args(directories).arg("--to").arg(to).arg("--address").arg(address.as_str());
+    command.args(bump.map(|bump| format!("--bump={bump}")));
     command.args(dry_run.then_some("--dry-run")).args(force.then_some("--force"));
     command.args((output.format == Format::Json).then_some("--json"));
     // The daemon prints its progress on stderr. With JSON output, errors take the usual form.

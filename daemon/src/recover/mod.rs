@@ -5,21 +5,32 @@
 //! epoch, and then the highest version. Everything in it is kept, committed or not. Writes that were
 //! acknowledged only by missing nodes are lost. The report says whether there can be any: if the missing
 //! nodes are too few to have committed anything without one of the surviving nodes, nothing is lost.
+//!
+//! [`restore()`] creates a new cluster in the same way, from a backup.
 
+mod bump;
+mod copy;
 mod flags;
+mod loader;
 mod new;
+mod progress;
 mod report;
+mod restore;
 mod survivor;
 mod target;
 mod working_copy;
 
-pub use flags::RecoverFlags;
+pub use flags::{RecoverFlags, RestoreFlags};
+pub use restore::restore;
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
-use quorumkv_protocol::ClusterId;
+use quorumkv_protocol::{ClusterId, Version};
+use quorumkv_records::backup::BackupError;
 use thiserror::Error;
 
 use crate::coordination::{HostPort, HostPortError};
@@ -28,7 +39,7 @@ use crate::state::OpenStateError;
 use new::NewCluster;
 use report::Report;
 use survivor::Survivor;
-use target::Target;
+use target::{Operation, Target};
 
 /// Why no cluster was made. Nothing was changed.
 #[derive(Debug, Error)]
@@ -118,6 +129,28 @@ pub enum RecoverError {
         "the node of {0} had no vote when it last ran (it was removed, or never promoted), so it may lack much; --force uses it anyway"
     )]
     NoVoter(PathBuf),
+    /// A backup cannot be read, or is not intact.
+    #[error("{name} {source}{}", source.advice().map(|advice| format!("; {advice}")).unwrap_or_default())]
+    Backup {
+        /// The name of the file.
+        name: String,
+        /// Its defect.
+        source: BackupError,
+    },
+    /// The header of a backup has no valid time.
+    #[error("the backup does not say when it was taken, so --bump has no default: give one")]
+    UnknownAge,
+    /// The log would begin too late.
+    #[error(
+        "--bump {bump} after version {last} exceeds {}, the highest version at which a log begins",
+        bump::MAX_VERSION
+    )]
+    Bump {
+        /// The last version that is kept.
+        last: Version,
+        /// The number of versions to skip.
+        bump: u64,
+    },
     /// The new directory would be inside one of the old ones.
     #[error("{to} is inside {inside}, which must not be changed: choose another directory")]
     Inside {
@@ -148,6 +181,8 @@ impl RecoverError {
             Self::Address(_)
             | Self::Unspecified(_)
             | Self::NoDataDir(_)
+            | Self::UnknownAge
+            | Self::Bump { .. }
             | Self::Inside { .. }
             | Self::Occupied(_) => 2,
             Self::InUse(_)
@@ -161,9 +196,14 @@ impl RecoverError {
             | Self::State { .. }
             | Self::Copy { .. }
             | Self::Log { .. }
+            | Self::Backup { .. }
             | Self::Make(_)
             | Self::Output(_) => 1,
         }
+    }
+
+    fn make(error: impl Display) -> Self {
+        Self::Make(error.to_string())
     }
 }
 
@@ -172,13 +212,10 @@ impl RecoverError {
 /// # Errors
 /// See [`RecoverError`].
 pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
-    let address: HostPort = flags.address.parse()?;
-    if address.host().parse::<IpAddr>().is_ok_and(|host| host.is_unspecified()) {
-        return Err(RecoverError::Unspecified(address));
-    }
+    let address = parse_address(&flags.address)?;
     target::check(&flags.to, &flags.directories)?;
     check_distinct(&flags.directories)?;
-    let target = (!flags.dry_run).then(|| Target::claim(&flags.to)).transpose()?;
+    let target = (!flags.dry_run).then(|| Target::claim(&flags.to, Operation::Recover)).transpose()?;
     let scratch = target.as_ref().map_or_else(std::env::temp_dir, Target::work_directory);
     let survivors = flags
         .directories
@@ -189,7 +226,9 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     // Among equal logs, prefers the one with an undamaged state.
     let worth = |survivor: &&Survivor| (survivor.last, survivor.state_doubt.is_none());
     let best = survivors.iter().max_by_key(worth).expect("clap demands one directory");
-    let report = Report::new(&survivors, best);
+    let bump = flags.bump.unwrap_or_else(|| bump::default(best.written, SystemTime::now()));
+    let skipped_to = bump::apply(best.last.version, bump)?;
+    let report = Report::new(&survivors, best, bump);
     match report.present_voters() {
         _ if flags.force => {}
         0 => return Err(RecoverError::NoVoter(best.path.clone())),
@@ -197,7 +236,8 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
         _ => {}
     }
     let built = scratch.join("new");
-    let made = target.is_some().then(|| NewCluster::make(best, &survivors, &address, &built)).transpose()?;
+    let fill = |state: &_| copy::fill(state, best, &survivors, skipped_to);
+    let made = target.is_some().then(|| NewCluster::make(&built, Some(&address), fill)).transpose()?;
     let text = if flags.json { report.json(made.as_ref()) } else { report.text(made.as_ref(), &flags.to) };
     // Their working copies are in the work directory, and have to be closed before it is removed.
     drop(survivors);
@@ -214,6 +254,15 @@ impl From<DataDirError> for RecoverError {
             other => Self::DataDir(other),
         }
     }
+}
+
+/// Parses `--address`.
+fn parse_address(text: &str) -> Result<HostPort, RecoverError> {
+    let address: HostPort = text.parse()?;
+    if address.host().parse::<IpAddr>().is_ok_and(|host| host.is_unspecified()) {
+        return Err(RecoverError::Unspecified(address));
+    }
+    Ok(address)
 }
 
 /// Checks that no directory is given twice.

@@ -1,114 +1,126 @@
 //! Makes the directory of the new cluster's first node.
 
-use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use quorumkv_protocol::entry::Reconfiguration;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::mutation::{Body, Entry};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
+use quorumkv_protocol::mutation::{Body, Control, Entry, Mutation};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 use quorumkv_wal as wal;
+use serde_json::{Value, json};
 
 use super::RecoverError;
-use super::survivor::Survivor;
 use crate::coordination::HostPort;
 use crate::data_dir::{DataDir, Membership};
-use crate::state::{Options, SnapshotSource, Staging, State};
+use crate::state::{Options, State};
 use crate::storage::{mark, wal_epoch};
 
-/// The bytes of the state to copy at once, and the entries to apply at once.
-const CHUNK_BYTES: usize = 4 << 20;
-const BATCH: usize = 1024;
+/// The address of a node that was given none. At its first start, the node replaces it as if it had moved. It has
+/// no port, so nothing is contacted there.
+const NO_ADDRESS: &str = "unassigned";
+
+/// What a new cluster takes over from the old one, besides the content of its state.
+pub(super) struct Inheritance {
+    /// The highest counter of an epoch so far.
+    pub(super) epoch: u64,
+    /// The last version that the new cluster must not use.
+    pub(super) skipped_to: Version,
+    /// The settings; `None` if the old cluster never logged any, so that nodes of its release can still join.
+    pub(super) settings: Option<ClusterSettings>,
+    /// The leases to add to the state, or to replace in it.
+    pub(super) leases: Vec<Lease>,
+}
 
 /// A new cluster of one node.
 #[derive(Debug)]
 pub(super) struct NewCluster {
-    pub(super) cluster: ClusterId,
-    pub(super) node: NodeId,
-    /// The address of the node.
-    pub(super) address: String,
-    /// The entry that makes the node the only member.
-    pub(super) opening: EntryId,
+    cluster: ClusterId,
+    node: NodeId,
+    /// The address of the node, if it is known.
+    address: Option<String>,
+    /// The entry that makes the node the only member. The log begins after it.
+    opening: EntryId,
 }
 
 impl NewCluster {
-    /// Creates the directory `to` from the best survivor: its state, with its whole log applied, and one more
-    /// entry.
+    /// Creates the directory `to`. `fill` gets its empty state, and leaves the old cluster's content in it.
     pub(super) fn make(
-        best: &Survivor,
-        survivors: &[Survivor],
-        address: &HostPort,
         to: &Path,
+        address: Option<&HostPort>,
+        fill: impl FnOnce(&State) -> Result<Inheritance, RecoverError>,
     ) -> Result<Self, RecoverError> {
-        let failed = |error: &dyn std::fmt::Display| RecoverError::Make(error.to_string());
         let mut data_dir = DataDir::open(to)?;
-        let node = data_dir.identity().node;
-        let highest = survivors.iter().map(|survivor| survivor.promise.counter()).max().unwrap_or(0);
-        let opening = EntryId::new(Epoch::new(highest + 1, node), best.last.version.next());
-        let member = Member { node, address: address.to_string() };
-        let configuration = Configuration { id: opening, ..Configuration::first(vec![member]) };
-        fill_state(best, &data_dir, opening, &configuration).map_err(|error| failed(&error))?;
-        write_log(&data_dir, opening).map_err(|error| failed(&error))?;
+        let (node, address) = (data_dir.identity().node, address.map(HostPort::to_string));
+        let state = State::open(&data_dir.state(), Options::default()).map_err(RecoverError::make)?;
+        let member = Member { node, address: address.as_deref().unwrap_or(NO_ADDRESS).to_owned() };
+        let configuration = open(&state, fill(&state)?, member).map_err(RecoverError::make)?;
+        drop(state);
+        let opening = configuration.id;
+        write_log(&data_dir, opening).map_err(RecoverError::make)?;
         let cluster = ClusterId::new(rand::random());
         data_dir.join(Membership { cluster, configuration })?;
-        Ok(Self { cluster, node, address: address.to_string(), opening })
+        Ok(Self { cluster, node, address, opening })
+    }
+
+    /// The last lines of a report: what was made in the directory `to`, and the next steps.
+    pub(super) fn text(&self, bump: u64, to: &Path, old_cluster: &str) -> String {
+        let Self { cluster, node, address, opening } = self;
+        let (at, advertise) = address
+            .as_ref()
+            .map(|address| (format!(" at {address}"), format!(" and --advertise {address}")))
+            .unwrap_or_default();
+        let (to, opening) = (to.display(), opening.version);
+        format!(
+            "versions: {bump} are skipped, and new writes get versions above {opening}\n\
+             made: cluster {cluster} with node {node}{at}, in {to}\n\
+             next: start kvd with --data-dir {to}{advertise}, and with another root in --zookeeper than the old \
+             cluster had; then add nodes with empty directories: `kvctl member add HOST:PORT`. Do not start nodes \
+             of the old cluster {old_cluster}."
+        )
+    }
+
+    /// The member `made` of a report in JSON.
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "cluster": self.cluster.to_string(),
+            "node": self.node.to_string(),
+            "address": self.address,
+            "opening": self.opening.version.to_string(),
+        })
     }
 }
 
-/// Copies the state, applies the entries after it, and makes the node of `configuration` the only member.
-fn fill_state(
-    best: &Survivor,
-    data_dir: &DataDir,
-    opening: EntryId,
-    configuration: &Configuration,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let state = State::open(&data_dir.state(), Options::default())?;
-    let source = SnapshotSource::open(&best.state)?;
-    let mut staging = Staging::begin(&state, source.identity())?;
-    let total = best.state.disk_bytes()?;
-    let mut progress = Progress::new();
-    while let Some(position) = staging.position() {
-        let chunk = source.chunk(&position.cursor, CHUNK_BYTES)?;
-        progress.copied(chunk.data.len() as u64, total);
-        staging.write(&chunk)?;
+/// Skips versions, and then applies the first entries of the new cluster: the inherited settings and leases, and
+/// the configuration in which `member` is alone. Returns that configuration.
+fn open(
+    state: &State,
+    inheritance: Inheritance,
+    member: Member,
+) -> Result<Configuration, Box<dyn std::error::Error>> {
+    let Inheritance { epoch, skipped_to, settings, leases } = inheritance;
+    let epoch = Epoch::new(epoch + 1, member.node);
+    let next = || EntryId::new(epoch, state.applied().version.next());
+    state.skip_to(skipped_to)?;
+    // Watches and reads from before the gap must fail, because the old cluster may have gone on.
+    let settings = settings.map(|settings| ClusterSettings { compacted: next().version, ..settings });
+    let controls: Vec<_> = settings
+        .map(Control::Settings)
+        .into_iter()
+        .chain(leases.into_iter().map(Control::PutLease))
+        .collect();
+    if !controls.is_empty() {
+        let body = Body::Write(Mutation { controls, ..Mutation::default() });
+        state.apply(&[Entry { id: next(), body: body.into() }])?;
     }
-    staging.install()?;
-    for entries in best.unapplied.chunks(BATCH) {
-        state.apply(entries)?;
-    }
+    let configuration = Configuration { id: next(), ..Configuration::first(vec![member]) };
     let change = Reconfiguration { asked: None, configuration: configuration.clone() };
-    state.apply(&[Entry { id: opening, body: Body::Configure(Box::new(change)).into() }])?;
+    state.apply(&[Entry { id: configuration.id, body: Body::Configure(Box::new(change)).into() }])?;
     state.persist()?;
-    Ok(())
-}
-
-/// Reports the progress to the user, once a second.
-struct Progress {
-    copied: u64,
-    told: Instant,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self { copied: 0, told: Instant::now() }
-    }
-
-    fn copied(&mut self, bytes: u64, total: u64) {
-        self.copied += bytes;
-        if self.told.elapsed() >= Duration::from_secs(1) && std::io::stderr().is_terminal() {
-            self.told = Instant::now();
-            // Stderr may be closed.
-            let _ = writeln!(
-                std::io::stderr(),
-                "kvd: copied {} MiB of about {} MiB",
-                self.copied >> 20,
-                total.max(self.copied) >> 20
-            );
-        }
-    }
+    Ok(configuration)
 }
 
 /// Makes a log that continues the state.

@@ -16,11 +16,13 @@ pub(super) struct Report<'a> {
     best: &'a Survivor,
     /// The configurations in which the best log was, or may have been, committed. The newest is last.
     configurations: Vec<Configuration>,
+    /// The number of versions that the new cluster skips.
+    bump: u64,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(survivors: &'a [Survivor], best: &'a Survivor) -> Self {
-        Self { survivors, best, configurations: best.configurations() }
+    pub(super) fn new(survivors: &'a [Survivor], best: &'a Survivor, bump: u64) -> Self {
+        Self { survivors, best, configurations: best.configurations(), bump }
     }
 
     /// The newest configuration of the best log, which is in effect.
@@ -84,17 +86,7 @@ impl<'a> Report<'a> {
         let _ = writeln!(text, "kept: {}", self.kept());
         let _ = writeln!(text, "may be lost: {}", self.lost());
         match made {
-            Some(NewCluster { cluster, node, address, .. }) => {
-                let _ = write!(
-                    text,
-                    "made: cluster {cluster} with node {node} at {address}, in {}\nnext: start kvd with --data-dir {} and --advertise \
-                     {address}, and with another root in --zookeeper than the old cluster had; then add nodes with empty directories: \
-                     `kvctl member add HOST:PORT`. Do not start nodes of the old cluster {}.",
-                    to.display(),
-                    to.display(),
-                    best.cluster
-                );
-            }
+            Some(made) => text.push_str(&made.text(self.bump, to, &best.cluster.to_string())),
             None => text.push_str("nothing was made: leave out --dry-run"),
         }
         text
@@ -156,12 +148,8 @@ impl<'a> Report<'a> {
             "kept_to": best.last.version.to_string(),
             "committed_to": best.applied.version.to_string(),
             "may_be_lost_after": lost_after,
-            "made": made.map(|made| json!({
-                "cluster": made.cluster.to_string(),
-                "node": made.node.to_string(),
-                "address": made.address,
-                "opening": made.opening.version.to_string(),
-            })),
+            "bump": self.bump.to_string(),
+            "made": made.map(NewCluster::json),
         })
         .to_string()
     }

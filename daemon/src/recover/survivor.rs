@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
@@ -38,6 +39,8 @@ pub(super) struct Survivor {
     pub(super) is_older_copy: bool,
     /// Why the state may be wrong, if it may.
     pub(super) state_doubt: Option<String>,
+    /// When the log was last written, according to its files. Without a log, when the node got its identity.
+    pub(super) written: SystemTime,
     /// The entries after the state.
     pub(super) unapplied: Vec<Arc<Entry>>,
     /// The lock that keeps a daemon from using the directory.
@@ -75,6 +78,7 @@ impl Survivor {
             log_lost: None,
             is_older_copy: data_dir.is_older_copy(),
             state_doubt,
+            written: last_written(&data_dir.log(), &path.join("node.json")),
             unapplied: Vec::new(),
             _held: data_dir,
             _copy: copy,
@@ -123,6 +127,12 @@ impl Survivor {
         let logged = self.unapplied.iter().filter_map(|entry| entry.configuration().cloned());
         std::iter::once(self.state.configuration()).chain(logged).collect()
     }
+}
+
+fn last_written(log: &Path, identity: &Path) -> SystemTime {
+    let files = log.read_dir().into_iter().flatten().flatten();
+    let newest = files.filter_map(|file| file.metadata().ok()?.modified().ok()).max();
+    newest.or_else(|| identity.metadata().ok()?.modified().ok()).unwrap_or_else(SystemTime::now)
 }
 
 fn check_state(path: &Path, state: &State) -> Result<(), RecoverError> {

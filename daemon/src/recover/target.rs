@@ -1,6 +1,6 @@
-//! The directory that a recovery fills. It may be a mount point, so it is filled in place and never replaced.
+//! The directory that a recovery or a restore fills. It may be a mount point, so it is filled in place and never replaced.
 //!
-//! From the first write to the last, `node.json` holds a [placeholder](UNFINISHED) with which no build of kvd
+//! From the first write to the last, `node.json` holds a [placeholder](Operation::placeholder) with which no build of kvd
 //! starts. The data is built in a work directory inside and moved up. The real `node.json` replaces the
 //! placeholder last.
 
@@ -20,9 +20,30 @@ const WORK: &str = ".kvd-recover";
 /// The folders of a node's data.
 const DATA: [&str; 2] = ["log", "state"];
 
-/// The content of `node.json` during a recovery. A node quotes the unknown field when it refuses to start.
-const UNFINISHED: &str =
-    "{\"the recovery into this directory did not finish: run kvd recover again\": true}\n";
+/// The command that fills a directory.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    Recover,
+    Restore,
+}
+
+impl Operation {
+    /// The content of `node.json` meanwhile. A node quotes the unknown field when it refuses to start.
+    const fn placeholder(self) -> &'static [u8] {
+        match self {
+            Self::Recover => {
+                b"{\"the recovery into this directory did not finish: run kvd recover again\": true}\n"
+            }
+            Self::Restore => {
+                b"{\"the restore into this directory did not finish: run kvd restore again\": true}\n"
+            }
+        }
+    }
+
+    fn is_placeholder(text: &[u8]) -> bool {
+        [Self::Recover, Self::Restore].iter().any(|operation| operation.placeholder() == text)
+    }
+}
 
 /// A locked directory with the placeholder. Dropping it before [`finish`](Self::finish) removes all that the
 /// recovery has written.
@@ -60,7 +81,7 @@ fn check_free(to: &Path) -> Result<(), RecoverError> {
     };
     let identity = fs::read(to.join(IDENTITY)).ok();
     let is_leftover = |name: &str| match &identity {
-        Some(text) if text == UNFINISHED.as_bytes() => name == IDENTITY || DATA.contains(&name),
+        Some(text) if Operation::is_placeholder(text) => name == IDENTITY || DATA.contains(&name),
         // The interruption came before the placeholder was written, and so before any data.
         Some(text) if text.is_empty() => name == IDENTITY,
         Some(_) | None => false,
@@ -73,7 +94,7 @@ fn check_free(to: &Path) -> Result<(), RecoverError> {
 
 impl Target {
     /// Creates the directory if necessary, locks it, and clears what an interrupted recovery has left.
-    pub(super) fn claim(path: &Path) -> Result<Self, RecoverError> {
+    pub(super) fn claim(path: &Path, operation: Operation) -> Result<Self, RecoverError> {
         let is_created = match DirBuilder::new().mode(0o700).create(path) {
             Ok(()) => true,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
@@ -89,7 +110,7 @@ impl Target {
         // Another process may have filled it between the first check and the lock.
         check_free(path)?;
         let target = Self { path: path.to_owned(), is_created, is_finished: false, _lock: lock };
-        target.prepare().map_err(failed(path))?;
+        target.prepare(operation).map_err(failed(path))?;
         Ok(target)
     }
 
@@ -105,10 +126,10 @@ impl Target {
         Ok(())
     }
 
-    fn prepare(&self) -> io::Result<()> {
+    fn prepare(&self, operation: Operation) -> io::Result<()> {
         self.remove_data()?;
         let mut placeholder = File::create(self.path.join(IDENTITY))?;
-        placeholder.write_all(UNFINISHED.as_bytes())?;
+        placeholder.write_all(operation.placeholder())?;
         placeholder.sync_all()?;
         sync(&self.path)?;
         if self.is_created {
@@ -188,7 +209,7 @@ mod tests {
             let volume = tempfile::tempdir().unwrap();
             let path = volume.path();
             fs::create_dir(path.join("lost+found")).unwrap();
-            let mut target = Target::claim(path).unwrap();
+            let mut target = Target::claim(path, Operation::Recover).unwrap();
             let built = build(&target);
             DATA[..moved].iter().for_each(|name| fs::rename(built.join(name), path.join(name)).unwrap());
             // A killed process releases its lock and cleans nothing up.
@@ -198,12 +219,12 @@ mod tests {
             assert!(refusal.contains("run kvd recover again"), "{refusal}");
 
             check(path, &[]).unwrap();
-            let target = Target::claim(path).unwrap();
+            let target = Target::claim(path, Operation::Restore).unwrap();
             let built = build(&target);
             target.finish(&built).unwrap();
             assert_eq!(names(path), ["LOCK", "log", "lost+found", "node.json", "state"]);
             drop(DataDir::open(path).unwrap());
-            assert!(matches!(Target::claim(path), Err(RecoverError::Occupied(_))));
+            assert!(matches!(Target::claim(path, Operation::Recover), Err(RecoverError::Occupied(_))));
             assert_eq!(names(path).len(), 5, "a finished directory is left alone");
         }
     }
@@ -212,7 +233,7 @@ mod tests {
     fn a_failed_recovery_leaves_the_directory_as_it_was() {
         let volume = tempfile::tempdir().unwrap();
         for path in [volume.path().to_owned(), volume.path().join("absent")] {
-            build(&Target::claim(&path).unwrap());
+            build(&Target::claim(&path, Operation::Recover).unwrap());
             assert_eq!(names(volume.path()), [""; 0]);
         }
     }
@@ -220,8 +241,8 @@ mod tests {
     #[test]
     fn a_second_recovery_into_the_same_directory_is_refused() {
         let volume = tempfile::tempdir().unwrap();
-        let first = Target::claim(volume.path()).unwrap();
-        assert!(matches!(Target::claim(volume.path()), Err(RecoverError::InUse(_))));
+        let first = Target::claim(volume.path(), Operation::Recover).unwrap();
+        assert!(matches!(Target::claim(volume.path(), Operation::Recover), Err(RecoverError::InUse(_))));
         assert!(first.work_directory().is_dir());
     }
 

@@ -45,6 +45,7 @@ mod reserve;
 mod restore;
 mod row_cache;
 mod scrub;
+mod skip;
 mod snapshot;
 mod state_dir;
 mod store;

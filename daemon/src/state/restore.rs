@@ -9,9 +9,9 @@ use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
 use super::error::{InstallError, RestoreError};
 use super::format::Malformed;
-use super::snapshot;
+use super::snapshot::{self, StoredRow, Table};
 use super::store::Store;
-use super::{Shared, State};
+use super::{Record, Shared, State};
 
 /// A snapshot that is being received. If this is dropped before it is installed, nothing remains.
 #[derive(Debug)]
@@ -92,17 +92,27 @@ impl Staging {
         if next.as_ref().is_some_and(|next| *next <= position.cursor) {
             return Err(Malformed("a cursor that does not advance").into());
         }
-        if !self.shared.space.permits_restore() {
-            return Err(RestoreError::NoSpace);
-        }
-        match self.store.restore(snapshot::decode(data.clone(), self.identity)?) {
-            Err(RestoreError::Database(error)) if self.shared.space.explains(&error) => {
-                return Err(RestoreError::NoSpace);
-            }
-            restored => restored?,
-        }
+        self.store_rows(snapshot::decode(data.clone(), self.identity)?)?;
         self.next.clone_from(next);
         Ok(if next.is_some() { Progress::Continues } else { Progress::Complete })
+    }
+
+    /// Stores keys from a source that has no chunks, such as a backup. Each key must be valid, occur once, and be
+    /// no later than the [identity](Self::identity).
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn load(&mut self, records: Vec<(Bytes, Record)>) -> Result<(), RestoreError> {
+        let row = |(key, record)| StoredRow { table: Table::Data(record), key, value: Bytes::new() };
+        self.store_rows(records.into_iter().map(row).collect())
+    }
+
+    /// As [`install`](Self::install), after the last [`load`](Self::load).
+    ///
+    /// # Errors
+    /// See [`InstallError`].
+    pub fn install_loaded(self) -> Result<(), InstallError> {
+        Self { next: None, ..self }.install()
     }
 
     /// Makes the snapshot the state, durably. All handles to the state see it from then on. Open views
@@ -112,6 +122,18 @@ impl Staging {
     /// See [`InstallError`].
     pub fn install(self) -> Result<(), InstallError> {
         self.install_in_steps(|_| ())
+    }
+
+    fn store_rows(&self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
+        if !self.shared.space.permits_restore() {
+            return Err(RestoreError::NoSpace);
+        }
+        match self.store.restore(rows) {
+            Err(RestoreError::Database(error)) if self.shared.space.explains(&error) => {
+                Err(RestoreError::NoSpace)
+            }
+            restored => restored,
+        }
     }
 
     /// Calls `after` at each point where a crash would leave something different.

@@ -24,7 +24,7 @@ async fn write_in_turn(client: Client) -> Result<()> {
     Ok(())
 }
 
-async fn kvctl(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
+pub(crate) async fn kvctl(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
     let ended = cluster.kvctl(&[arguments, &["-o", "json"]].concat()).await?;
     ensure!(ended.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&ended.stderr));
     Ok(serde_json::from_slice(&ended.stdout)?)

@@ -27,6 +27,7 @@ mod recover;
 mod rejections;
 mod restart;
 mod restore;
+mod restore_backup;
 mod stale_read;
 mod stalled_replica;
 mod transactions;

@@ -33,6 +33,9 @@ async fn a_cluster_is_recovered_from_one_stale_node() -> Result<()> {
     // Writes in flight when the node was killed may count either way.
     ensure!(kept >= 250 && missing >= 250, "{kept} writes are kept, {missing} are lost: {report}");
     check_serving(&new, &[0, 1, 2]).await?;
+    let status = new.client().history_status().await?;
+    ensure!(status.at.get() > kept_to + 1_000_000_000, "lost versions may be used again: {status:?}");
+    ensure!(status.settings.protocol == 0, "nodes of earlier releases can no longer join: {status:?}");
     Ok(new.end().await?)
 }
 
@@ -94,7 +97,7 @@ async fn an_invalid_recovery_is_refused_and_creates_nothing() -> Result<()> {
 }
 
 /// Makes the first node's directory of `new` from those of `left`; returns the report.
-async fn recover(old: &Cluster, left: &[usize], new: &Cluster, more: &[&str]) -> Result<Value> {
+pub(crate) async fn recover(old: &Cluster, left: &[usize], new: &Cluster, more: &[&str]) -> Result<Value> {
     let paths: Vec<String> = left.iter().map(|&i| old.data_dir(i).display().to_string()).collect();
     let output = run(&paths, new, more).await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -110,8 +113,10 @@ async fn run(directories: &[String], new: &Cluster, more: &[&str]) -> Result<Out
 }
 
 /// Starts the new cluster, adds its other nodes, and returns what all of them hold.
-async fn grow(new: &Cluster) -> Result<quorumkv_tests::cluster::compare_states::Contents> {
-    new.start_node(0)?;
+pub(crate) async fn grow(new: &Cluster) -> Result<quorumkv_tests::cluster::compare_states::Contents> {
+    if new.running().is_empty() {
+        new.start_node(0)?;
+    }
     new.wait_node_ready(0).await?;
     for i in 1..new.size() {
         new.start_node(i)?;
@@ -122,6 +127,6 @@ async fn grow(new: &Cluster) -> Result<quorumkv_tests::cluster::compare_states::
     wait_identical(new).await
 }
 
-fn text<'a>(report: &'a Value, name: &str) -> Result<&'a str> {
+pub(crate) fn text<'a>(report: &'a Value, name: &str) -> Result<&'a str> {
     report[name].as_str().with_context(|| format!("{name} in {report}"))
 }

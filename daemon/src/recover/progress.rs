@@ -1,0 +1,40 @@
+//! Reports the progress of long work on stderr.
+
+use std::fmt::Arguments;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+/// The pause between two reports on a terminal.
+const TERMINAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause between two reports to a file or a pipe.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Limits the rate of reports.
+pub(super) struct Progress {
+    /// `None` if nothing is reported.
+    interval: Option<Duration>,
+    reported: Instant,
+}
+
+impl Progress {
+    /// Reports only on a terminal, for a command whose stderr a program takes for the error.
+    pub(super) fn on_terminal() -> Self {
+        Self { interval: io::stderr().is_terminal().then_some(TERMINAL_INTERVAL), reported: Instant::now() }
+    }
+
+    /// Reports anywhere, but less often if not on a terminal.
+    pub(super) fn anywhere() -> Self {
+        let progress = Self::on_terminal();
+        Self { interval: progress.interval.or(Some(LOG_INTERVAL)), ..progress }
+    }
+
+    /// Prints a line, if one is due.
+    pub(super) fn report(&mut self, line: Arguments<'_>) {
+        if self.interval.is_some_and(|interval| self.reported.elapsed() >= interval) {
+            self.reported = Instant::now();
+            // Stderr may be closed.
+            let _ = writeln!(io::stderr(), "kvd: {line}");
+        }
+    }
+}

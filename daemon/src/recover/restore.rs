@@ -1,0 +1,125 @@
+//! `kvd restore`: creates a new cluster, offline, from a backup (docs/kvd/backups.md).
+//!
+//! The file is read once, so it may be a pipe. Its checksums are at its end; until they have matched, the
+//! [target](super::target) holds nothing that a node would start with.
+
+use std::fmt::Write as _;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::SystemTime;
+
+use quorumkv_protocol::Version;
+use quorumkv_records::backup::{BackupError, Header, Item, Reader, Summary};
+use serde_json::json;
+
+use super::flags::RestoreFlags;
+use super::loader::Loader;
+use super::new::{Inheritance, NewCluster};
+use super::target::{self, Operation, Target};
+use super::{RecoverError, bump, parse_address};
+use crate::state::State;
+
+/// Makes the first node of a new cluster from a backup.
+///
+/// # Errors
+/// See [`RecoverError`].
+pub fn restore(flags: &RestoreFlags) -> Result<(), RecoverError> {
+    let address = flags.address.as_deref().map(parse_address).transpose()?;
+    target::check(&flags.to, &[])?;
+    let mut backup = Backup::open(&flags.file)?;
+    let header = backup.reader.header();
+    let bump = flags.bump.map_or_else(|| default_bump(header), Ok)?;
+    let skipped_to = bump::apply(header.version, bump)?;
+    let target = Target::claim(&flags.to, Operation::Restore)?;
+    let built = target.work_directory().join("new");
+    let mut summary = None;
+    let made = NewCluster::make(&built, address.as_ref(), |state| {
+        let (inheritance, verified) = backup.load(state, skipped_to)?;
+        summary = Some(verified);
+        Ok(inheritance)
+    })?;
+    target.finish(&built)?;
+    let restored = Restored { file: &backup.name, summary: summary.expect("it was loaded"), bump, made };
+    let text = if flags.json { restored.json() } else { restored.text(&flags.to) };
+    writeln!(io::stdout(), "{text}").map_err(RecoverError::Output)
+}
+
+fn default_bump(header: &Header) -> Result<u64, RecoverError> {
+    let taken = humantime::parse_rfc3339(&header.taken).map_err(|_| RecoverError::UnknownAge)?;
+    Ok(bump::default(taken, SystemTime::now()))
+}
+
+/// A backup whose header was read.
+struct Backup {
+    name: String,
+    reader: Reader<'static>,
+}
+
+impl Backup {
+    fn open(path: &Path) -> Result<Self, RecoverError> {
+        let is_stdin = path.as_os_str() == "-";
+        let name = if is_stdin { "stdin".to_owned() } else { path.display().to_string() };
+        let failed = |source| RecoverError::Backup { name: name.clone(), source };
+        let file: Box<dyn Read + Send> = if is_stdin {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path).map_err(BackupError::Io).map_err(failed)?)
+        };
+        Ok(Self { reader: Reader::open(file).map_err(failed)?, name })
+    }
+
+    /// Reads the rest into an empty state.
+    fn load(&mut self, state: &State, skipped_to: Version) -> Result<(Inheritance, Summary), RecoverError> {
+        let mut loader = Loader::begin(state, self.reader.header().version)?;
+        let failed = |source| RecoverError::Backup { name: self.name.clone(), source };
+        loop {
+            match self.reader.next_item().map_err(failed)? {
+                Item::Lease(lease) => loader.add_lease(lease),
+                Item::Key(item) => loader.add_key(item)?,
+                Item::End(summary) => {
+                    let history = summary.header.settings.and_then(|settings| settings.history);
+                    return Ok((loader.finish(history, skipped_to)?, summary));
+                }
+            }
+        }
+    }
+}
+
+/// The result of a restore.
+struct Restored<'a> {
+    file: &'a str,
+    summary: Summary,
+    bump: u64,
+    made: NewCluster,
+}
+
+impl Restored<'_> {
+    fn text(&self, to: &Path) -> String {
+        let Self { file, summary, bump, made } = self;
+        let Header { cluster, version, taken, settings, .. } = &summary.header;
+        let mut text = format!(
+            "restored: {} keys and {} leases from {file}, of cluster {cluster} at version {version}, taken {taken}\n",
+            summary.records,
+            summary.leases()
+        );
+        if settings.is_none() {
+            let _ = writeln!(
+                text,
+                "note: an earlier release took this backup, without versions, leases and settings. All keys have \
+                 version {version}, history is off, and keys that had a lease no longer expire"
+            );
+        }
+        text + &made.text(*bump, to, cluster)
+    }
+
+    fn json(&self) -> String {
+        json!({
+            "file": self.file,
+            "backup": self.summary,
+            "bump": self.bump.to_string(),
+            "made": self.made.json(),
+        })
+        .to_string()
+    }
+}
