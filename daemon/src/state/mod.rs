@@ -86,7 +86,7 @@ pub use reclaim::Reclaimer;
 pub use restore::{Progress, Staging};
 pub use scrub::{Scrub, Scrubbed};
 pub use snapshot::SnapshotSource;
-pub use view::{EventCursor, EventPage, HistoryError, Page, Values, View};
+pub use view::{HistoryError, Page, Values, View};
 
 use disk_space::DiskSpace;
 use state_dir::StateDir;

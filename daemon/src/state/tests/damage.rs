@@ -9,7 +9,7 @@ use super::*;
 use crate::state::{Progress, Scrub, Scrubbed, SnapshotSource, Staging};
 
 /// The digests of all parts of a state, of which each has at most so many bytes.
-fn digests(state: &State, max_bytes: usize) -> Vec<Digest> {
+pub(super) fn digests(state: &State, max_bytes: usize) -> Vec<Digest> {
     let view = state.view().expect("view");
     let (mut digests, mut next) = (Vec::new(), Some(Bytes::new()));
     while let Some(begin) = next {

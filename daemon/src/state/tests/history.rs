@@ -8,27 +8,17 @@ use fastrand::Rng;
 use quorumkv_protocol::Rejection;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::Control;
-use quorumkv_protocol::peer::Digest;
 use quorumkv_protocol::range::{Order, Projection, Span};
 use tempfile::tempdir;
 
+use super::damage::digests;
 use super::versions::{Versions, entry_of, scanned};
 use super::*;
 use crate::state::worker::Mode;
-use crate::state::{Pruner, Reclaimer, Scrub, Scrubbed, SnapshotSource, Staging};
+use crate::state::{Cause, Pruner, Reclaimer, Scrub, Scrubbed, SnapshotSource, Staging, View};
 
 fn prune(state: &State) {
     Pruner::new(state).run_after(Duration::ZERO, &AtomicBool::new(false)).expect("prune");
-}
-
-fn digests(state: &State) -> Vec<Digest> {
-    let (view, mut digests, mut cursor) = (state.view().expect("view"), Vec::new(), Some(Bytes::new()));
-    while let Some(from) = cursor {
-        let (digest, next) = view.digest(&from, 3000).expect("digest");
-        digests.push(digest);
-        cursor = next;
-    }
-    digests
 }
 
 fn restore(from: &State, to: &State) {
@@ -109,7 +99,8 @@ fn run_model(seed: u64) {
         }
         [&state, &lazy, &restored].into_iter().for_each(|state| model.check_state(state, random));
         if random.u8(..10) == 0 {
-            assert_eq!([digests(&state), digests(&restored)], [digests(&lazy), digests(&lazy)], "at {upto}");
+            let [pruned, lazy, restored] = [&state, &lazy, &restored].map(|state| digests(state, 3000));
+            assert!(pruned == lazy && restored == lazy, "the digests differ at {upto}");
         }
     }
     assert_eq!(Scrub::new(&state).step(u64::MAX).expect("scrub"), Scrubbed::Intact);
@@ -169,6 +160,16 @@ fn a_reader_moves_nothing_and_pins_values_only_while_it_lives() {
 }
 
 #[test]
+fn a_malformed_row_that_is_to_be_replaced_counts_as_damage() {
+    let dir = tempdir().expect("a directory");
+    let state = open(dir.path());
+    start_history(&state, true);
+    state.store().data().insert("key", "no row").expect("insert");
+    next_entry(&state, vec![put("key", "value")], Vec::new());
+    assert_eq!(state.move_to_database().expect_err("it is malformed").cause(), Cause::Damage);
+}
+
+#[test]
 fn a_replaced_large_value_is_kept_until_it_is_compacted() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
@@ -179,9 +180,7 @@ fn a_replaced_large_value_is_kept_until_it_is_compacted() {
     let file_bytes = || state.store().values().files().bytes();
     assert_eq!(file_bytes(), 8 << 20, "no value is copied for the history");
     state.store().evacuate_all().expect("collect values");
-    let old = |view: Result<crate::state::View, _>| {
-        view.map(|view| view.get(b"key").expect("get").expect("present").value)
-    };
+    let old = |view: Result<View, _>| view.map(|view| view.get(b"key").expect("get").expect("present").value);
     assert_eq!(old(state.reader().at(first)).as_ref(), Ok(&values[0]));
 
     start_history(&state, true);

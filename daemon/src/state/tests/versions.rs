@@ -7,12 +7,12 @@ use quorumkv_protocol::history::{ClusterSettings, HistoryRequest, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Control, KeyMeta};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_protocol::watch::{Event, WatchFilter};
+use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{LeaseId, Rejection};
 use quorumkv_replica::KeyView;
 
 use super::*;
-use crate::state::{EventCursor, HistoryError, View};
+use crate::state::View;
 
 const LEASES: [LeaseId; 3] = [LeaseId::new(0), LeaseId::new(7), LeaseId::new(u64::MAX)];
 
@@ -197,28 +197,29 @@ impl Versions {
         }
     }
 
+    /// Builds events as a watch does that catches up.
     fn check_events(&self, view: &View, random: &mut Rng) {
         let (oldest, newest) = (view.settings().compacted, view.applied().version);
-        let filter = WatchFilter { spans: vec![any_span(random), any_span(random)], previous: random.bool() };
-        let after = Version::new(random.u64(oldest.get() - 1..=newest.get()));
-        let events = self.moments[index(after) + 1..=index(newest)].iter().flat_map(|moment| &moment.events);
-        let matching = events.filter(|event| filter.spans.iter().any(|span| span.contains(&event.item.key)));
-        let requested = |event: &Event| Event {
-            previous: event.previous.clone().filter(|_| filter.previous),
-            ..event.clone()
-        };
-        let expected = Vec::from_iter(matching.map(requested));
-        let (mut found, mut cursor) = (Vec::new(), EventCursor::after(after));
-        while cursor.upto < newest {
-            let page = view.events(&filter, cursor, random.usize(..3000)).expect("events");
-            found.extend(page.events);
-            cursor = page.next;
-            assert!(expected.get(found.len()).is_none_or(|next| next.item.version > cursor.upto));
+        let after = Version::new(random.u64(oldest.get() - 1..newest.get()));
+        let expected =
+            self.moments[index(after) + 1..=index(newest)].iter().flat_map(|moment| &moment.events);
+        let found = view.changes_after(after).expect("they are kept").map(|change| change.expect("read"));
+        let found = Vec::from_iter(found);
+        assert_eq!(
+            found,
+            Vec::from_iter(expected.clone().map(|event| (event.item.version, event.item.key.clone())))
+        );
+        for ((version, key), expected) in found.into_iter().zip(expected).take(20) {
+            let item = |view: Result<View, _>| {
+                view.expect("it is kept").item(&key, Projection::Values).expect("read")
+            };
+            let event =
+                item(view.at(version)).map_or_else(|| Event::delete(key.clone(), version), Event::put);
+            assert_eq!(Event { previous: item(view.before(version)).map(Box::new), ..event }, *expected);
         }
-        assert_eq!(found, expected, "after {after}");
         if oldest.get() > 1 {
-            let refused = view.events(&filter, EventCursor::after(oldest.previous().previous()), 1);
-            assert!(matches!(refused, Err(HistoryError::Rejected(Rejection::Compacted { .. }))));
+            let refused = view.changes_after(oldest.previous().previous()).err();
+            assert_eq!(refused, Some(Rejection::Compacted { oldest }));
         }
     }
 

@@ -7,7 +7,7 @@
 //! | `stored` | the keys of the database at a version |
 //! | `overlay` | merges them with those of the batches |
 //! | `page` | pages and counts by prefix |
-//! | `history` | events for watches, and the changes of one key |
+//! | `history` | the changes after a version, and those of one key |
 //! | `leases` | leases and their keys |
 
 mod history;
@@ -26,7 +26,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, Rejection, Version};
 use quorumkv_replica::{KeyView, Visitor};
 
-pub use history::{EventCursor, EventPage, HistoryError};
+pub use history::HistoryError;
 pub use page::Page;
 
 use super::Record;
