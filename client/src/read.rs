@@ -8,7 +8,7 @@ use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
 
 use crate::connection::{ExchangeError, WaitPolicy};
 use crate::endpoint::Endpoint;
-use crate::error::{Cause, NodeError, ReadError, Refusal};
+use crate::error::{Cause, ConnectionFailure, NodeError, ReadError, Refusal};
 use crate::hedging::OverdueRequests;
 use crate::pool::Node;
 use crate::route::Route;
@@ -35,7 +35,7 @@ pub(crate) async fn read_by_version(
     timeout: Duration,
 ) -> Result<(Endpoint, AnyResponse), ReadError> {
     let mut route = Route::new(timeout, shared.context.timeouts.hedge());
-    let mut overdue = OverdueRequests::default();
+    let (mut overdue, mut last_refusal) = (OverdueRequests::default(), None);
     loop {
         let node = shared.pool.any(&route.tried);
         let attempt = attempt(shared, &route, &node, &request);
@@ -71,6 +71,7 @@ pub(crate) async fn read_by_version(
                         continue;
                     }
                 }
+                last_refusal = Some(Box::new(refusal.clone()));
                 Cause::Refused(refusal)
             }
             Err(ExchangeError::TooLarge(error)) => return Err(ReadError::TooLarge(error)),
@@ -84,7 +85,7 @@ pub(crate) async fn read_by_version(
         };
         shared.pool.end_turn();
         if !route.wait_for_retry(&shared.pool).await {
-            return Err(final_error(cause));
+            return Err(final_error(cause, last_refusal));
         }
     }
 }
@@ -117,7 +118,13 @@ fn refused(refusal: Refusal) -> ReadError {
 }
 
 /// The error of a read whose last attempt failed with `cause`.
-fn final_error(cause: Cause) -> ReadError {
+fn final_error(cause: Cause, last_refusal: Option<Box<Refusal>>) -> ReadError {
+    // The last attempt may have had no time left to connect, which says less than a node's answer.
+    if let (Cause::Connection(error), Some(refusal)) = (&cause, last_refusal)
+        && matches!(error.failure, ConnectionFailure::HelloTimedOut(_))
+    {
+        return ReadError::Refused(*refusal);
+    }
     match cause {
         Cause::Connection(error) => ReadError::Unreachable(error),
         Cause::Refused(refusal) => ReadError::Refused(refusal),
@@ -161,5 +168,21 @@ pub(crate) async fn request_node_any(
         }
         // The only keys in these requests are ones that this node has accepted or returned before.
         Err(ExchangeError::TooLarge(_)) => Err(NodeError::UnexpectedAnswer(endpoint.clone())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ConnectionError;
+
+    #[test]
+    fn a_refusal_takes_precedence_over_an_attempt_without_time_to_connect() {
+        let endpoint: Endpoint = "n:1".parse().unwrap();
+        let failure = ConnectionFailure::HelloTimedOut(Duration::from_micros(12));
+        let cause = Cause::Connection(ConnectionError { endpoint: endpoint.clone(), failure });
+        let refusal = Refusal { endpoint, code: ErrorCode::NotReady, message: String::new(), evidence: None };
+        assert!(matches!(final_error(cause.clone(), Some(Box::new(refusal))), ReadError::Refused(_)));
+        assert!(matches!(final_error(cause, None), ReadError::Unreachable(_)));
     }
 }

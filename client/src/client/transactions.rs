@@ -5,7 +5,7 @@ use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::range::{KeyValue, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, Step, Transaction, TransactionResult};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{Limit, Rejection, Version};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
@@ -97,6 +97,10 @@ impl Client {
         at: ReadPoint,
     ) -> Result<Values, RequestError> {
         let keys: Vec<Bytes> = keys.into_iter().map(Into::into).collect();
+        if let Err(reason) = Limit::Steps.check(keys.len()) {
+            let message = format!("at most {} keys can be read at once", Limit::Steps.value());
+            return Err(RequestError::Rejected { reason, message });
+        }
         let (mut items, mut at) = (Vec::with_capacity(keys.len()), at);
         loop {
             let gets = Txn::new().then(keys[items.len()..].iter().cloned().map(Op::get));
