@@ -98,6 +98,13 @@ fn usage_failure(error: &clap::Error) -> Failure {
         return Failure::new(Code::Usage, format!("get reads single keys, and has no option {option}"))
             .advise(instead);
     }
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
+        && error.kind() == ErrorKind::UnknownArgument
+        && !word.starts_with('-')
+        && matches!(usage.split_whitespace().nth(1), Some("lock" | "elect"))
+    {
+        return failure.advise("put -- before the command to run");
+    }
     // Each form of the command is on a separate line.
     let ways: Vec<_> = usage.lines().map(words).filter(|way| !way.is_empty()).collect();
     if ways.is_empty() { failure } else { failure.advise(format!("usage: {}", ways.join(", or "))) }

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, value_parser};
-use quorumkv_client::{Client, Event, EventKind, RequestError, Span, Version};
+use quorumkv_client::{Client, Event, EventKind, Rejection, RequestError, Span, Version};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
@@ -41,6 +41,9 @@ pub(crate) struct WatchArguments {
     /// Begin with the changes after this version [default: now]
     #[arg(long, value_name = "VERSION")]
     after: Option<u64>,
+    /// Accepted for etcdctl users: begins with this version, or now if it is 0
+    #[arg(long, hide = true, conflicts_with = "after")]
+    rev: Option<u64>,
     /// Also show the previous value; needs history
     #[arg(long, alias = "prev-kv")]
     previous: bool,
@@ -68,11 +71,11 @@ pub(crate) struct Watch {
 
 impl WatchArguments {
     pub(crate) fn check(self) -> Result<Watch, Failure> {
-        let Self { keys, prefix, after, previous, progress, count, command } = self;
+        let Self { keys, prefix, after, rev, previous, progress, count, command } = self;
         let span = |key| if prefix { Ok(Span::prefix(bytes_of(key))) } else { key_of(key).map(Span::Key) };
         Ok(Watch {
             spans: keys.into_iter().map(span).collect::<Result<_, _>>()?,
-            after: after.map(Version::new),
+            after: after.or_else(|| rev?.checked_sub(1)).map(Version::new),
             previous,
             progress,
             count: count.unwrap_or(u64::MAX),
@@ -82,14 +85,14 @@ impl WatchArguments {
 }
 
 pub(crate) async fn run(client: &Client, options: Watch, output: &mut Output) -> Result<(), Failure> {
-    let mut watch = start(client, &options).await?;
+    let mut watch = start(client, &options).await.map_err(failure)?;
     let (mut left, mut shown) = (options.count, watch.after());
     if options.progress {
         show_progress(shown, output)?;
     }
     loop {
         let changes = tokio::select! {
-            changes = watch.next() => changes?,
+            changes = watch.next() => changes.map_err(failure)?,
             () = reader_gone() => return Err(Failure::BrokenPipe),
         };
         for event in changes.events() {
@@ -115,6 +118,16 @@ async fn start(client: &Client, options: &Watch) -> Result<quorumkv_client::Watc
     let watch = if let Some(version) = options.after { watch.after(version) } else { watch };
     let watch = if options.previous { watch.with_previous() } else { watch };
     if options.progress { watch.with_progress() } else { watch }.start().await
+}
+
+fn failure(error: RequestError) -> Failure {
+    let is_compacted = matches!(error.rejection(), Some(Rejection::Compacted { .. }));
+    let failure = Failure::from(error);
+    if is_compacted {
+        failure.advise("start a watch without --after, then read the keys again")
+    } else {
+        failure
+    }
 }
 
 fn show_progress(version: Version, output: &mut Output) -> Result<(), Failure> {

@@ -57,7 +57,7 @@ fn every_rejection_has_its_exit_code_and_its_reason() {
     let node = FakeNode::start();
     for (reason, code) in [
         (Rejection::LeaseNotFound(LeaseId::new(1)), 3),
-        (Rejection::HistoryOff, 4),
+        (Rejection::HistoryOff, 1),
         (Rejection::Compacted { oldest: Version::new(9) }, 4),
         (Rejection::LimitExceeded(Limit::ChangedKeys), 9),
     ] {
@@ -80,8 +80,9 @@ fn an_older_node_is_named_by_the_commands_that_it_lacks() {
         &["history", "--", "on"],
         &["lease", "list"],
         &["lock", "name"],
+        &["watch", "k", "--rev", "3"],
     ] {
         let ran = kvctl_at(&[&node], arguments);
-        assert!(ran.code == 1 && ran.stderr.contains("upgrade kvd"), "{arguments:?}: {}", ran.all());
+        assert!(ran.code == 4 && ran.stderr.contains("upgrade kvd"), "{arguments:?}: {}", ran.all());
     }
 }

@@ -15,7 +15,9 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorumkv_client::{Client, Projection, RangeOptions, RangeResult, Step, Transaction, TxnResponse};
+use quorumkv_client::{
+    Client, Projection, RangeOptions, RangeResult, Rejection, Step, Transaction, TxnResponse,
+};
 use serde::Serialize;
 
 use crate::commands::items::{self, Fields, ItemJson};
@@ -54,6 +56,9 @@ pub(crate) struct TxnArguments {
     /// Read the transaction from a file
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Accepted for etcdctl users: a terminal is always read interactively
+    #[arg(short = 'i', long = "interactive", hide = true)]
+    _interactive: bool,
 }
 
 impl TxnArguments {
@@ -81,7 +86,10 @@ pub(crate) async fn run(
     transaction: Transaction,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let response = client.txn(transaction.clone()).await?;
+    let response = client.txn(transaction.clone()).await.map_err(|error| match error.rejection() {
+        Some(Rejection::HistoryOff) => needs_history(&transaction),
+        Some(_) | None => error.into(),
+    })?;
     let executed = transaction.steps_on(response.path);
     let options = executed.iter().filter_map(|step| match step {
         Step::Get { options, .. } => Some(*options),
@@ -110,6 +118,18 @@ pub(crate) async fn run(
     let has_written = executed.iter().any(|step| !matches!(step, Step::Get { .. }));
     let effect = if has_written { "the remaining operations were executed" } else { "nothing changed" };
     Err(Failure::new(Code::PreconditionFailed, format!("the condition failed; {effect}")))
+}
+
+/// Its exit code is not 4, which a script would take for a condition that failed.
+fn needs_history(transaction: &Transaction) -> Failure {
+    let (step, instead) = if transaction.has_gets() && !transaction.is_read_only() {
+        ("a get in a transaction that also writes", "read the key afterwards")
+    } else {
+        ("a test of a key's creation or count against a number other than 0", "test its version (etcd's mod)")
+    };
+    Failure::new(Code::Other, format!("{step} needs history, which is off; nothing changed"))
+        .advise(format!("run `kvctl history on`, or {instead}"))
+        .detail("reason", Rejection::HistoryOff.name())
 }
 
 /// A get that was executed.

@@ -341,6 +341,11 @@ impl<'a> Parser<'a> {
                 continue;
             };
             let name = option.split('=').next().unwrap_or(option);
+            if name == "--ttl" {
+                return Err(self
+                    .scanner
+                    .error(word.at, "a transaction has no --ttl: use `kvctl lease grant` and --lease"));
+            }
             let known = OPTIONS
                 .into_iter()
                 .find(|&(known, has_value)| known == name && (has_value || name == option));

@@ -71,7 +71,7 @@ fn the_form_of_etcdctl_has_its_meanings() {
 #[test]
 fn errors_name_the_line_the_column_and_the_cause() {
     let (deep, long) = ("if exists(a) then ".repeat(100_000), "get a\n".repeat(2000));
-    let texts: [&[u8]; 20] = [
+    let texts: [&[u8]; 21] = [
         b"",
         b"put a",
         b"put a hello world",
@@ -81,6 +81,7 @@ fn errors_name_the_line_the_column_and_the_cause() {
         b"put a \xe9",
         b"put a 1 --limit 2",
         b"put a 1 --ttl 2",
+        b"put a --b",
         b"put '' 1",
         b"put a 1\n  del --prefix a",
         b"del --prefix ''",
@@ -103,7 +104,8 @@ fn errors_name_the_line_the_column_and_the_cause() {
         line 1, column 10: invalid escape: use \\, \", \n, \r, \t, \xHH, \uHHHH or \u{H…}, or single quotes
         line 1, column 7: this is not text in UTF-8: save the file as UTF-8, and write other bytes as "\xHH"
         line 1, column 17: --limit does not apply here, or is repeated
-        line 1, column 9: unknown option: quote a key or value that begins with --
+        line 1, column 9: a transaction has no --ttl: use `kvctl lease grant` and --lease
+        line 1, column 7: unknown option: quote a key or value that begins with --
         line 1, column 5: a key has 1 to 65535 bytes
         line 1, column 1: another operation on the same path also puts or deletes this key
         line 1, column 5: this matches all keys: to delete them all, use --all
