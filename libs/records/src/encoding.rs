@@ -1,11 +1,10 @@
 //! Text that is not plain UTF-8: it begins with a byte-order mark, or is UTF-16 without one.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, Cursor, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 use crate::error::invalid;
-use crate::input::{BUFFER_BYTES, Reader};
 
 /// An encoding to convert from.
 pub(super) struct SourceEncoding {
@@ -27,14 +26,16 @@ pub(super) fn of(head: &[u8]) -> Option<SourceEncoding> {
 
 impl SourceEncoding {
     /// The text as UTF-8, without a byte-order mark.
-    pub(super) fn decode(self, mut input: Reader<'_>) -> io::Result<Reader<'_>> {
+    pub(super) fn decode<'a>(
+        self,
+        mut input: impl BufRead + Send + 'a,
+    ) -> io::Result<Box<dyn Read + Send + 'a>> {
         input.read_exact(&mut [0; 3][..self.mark_bytes])?;
         if self.encoding == UTF_8 {
-            return Ok(input);
+            return Ok(Box::new(input));
         }
         let decoder = self.encoding.new_decoder_without_bom_handling();
-        let utf16 = Utf16 { input, decoder, decoded: Cursor::default(), state: State::Open };
-        Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, utf16)))
+        Ok(Box::new(Utf16 { input, decoder, decoded: Cursor::default(), state: State::Open }))
     }
 }
 

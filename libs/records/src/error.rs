@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::lines::Record;
+use crate::record::Record;
 
 /// The maximum size of a value that nodes accept, in bytes.
 pub const MAX_VALUE_BYTES: usize = 8 << 20;

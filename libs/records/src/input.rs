@@ -29,7 +29,8 @@ pub fn open<'a>(input: impl Read + Send + 'a) -> io::Result<(Vec<u8>, Reader<'a>
         return Err(io::Error::new(io::ErrorKind::InvalidData, Unsupported(refusal)));
     }
     if let Some(encoding) = encoding::of(&head) {
-        (head, input) = look_ahead(encoding.decode(input)?)?;
+        (head, input) =
+            look_ahead(Box::new(BufReader::with_capacity(BUFFER_BYTES, encoding.decode(input)?)))?;
     }
     if let Some(nul) = head.iter().position(|&byte| byte == 0) {
         let line = head[..nul].split(|&byte| byte == b'\n').count() as u64;

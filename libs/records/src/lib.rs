@@ -13,4 +13,5 @@ mod encoding;
 pub mod error;
 pub mod input;
 pub mod lines;
+mod record;
 pub mod text;

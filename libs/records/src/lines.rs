@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
-use quorumkv_protocol::LeaseId;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::located;
+pub use crate::record::Record;
 use crate::text::{from_base64, shortened, text_or_base64, to_json};
 
 /// The maximum size of a record in bytes: a value at its limit, with every byte escaped, plus overhead.
@@ -23,25 +23,6 @@ const BACKUP_BEGINNING: &[u8] = br#"{"quorumkv_backup":"#;
 
 /// Finds the record in a line, if it has one.
 type Parser = fn(&[u8]) -> Result<Option<Record>, String>;
-
-/// A key with its value.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Record {
-    /// The key.
-    pub key: Bytes,
-    /// Its value.
-    pub value: Bytes,
-    /// Its lease. Only a backup has leases.
-    pub lease: Option<LeaseId>,
-}
-
-impl Record {
-    /// A key without a lease.
-    #[must_use]
-    pub const fn new(key: Bytes, value: Bytes) -> Self {
-        Self { key, value, lease: None }
-    }
-}
 
 /// A line of input.
 #[derive(Debug)]
