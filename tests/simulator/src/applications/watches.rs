@@ -180,7 +180,7 @@ impl World {
         });
         let store = self.nodes[&node].process.as_ref().expect("it has just answered").store.borrow();
         for response in responses {
-            self.summary.watch_events += self.invariants.watched(&mut watcher.watches, response, &store);
+            self.summary.watch_events += self.invariants.watched(&mut watcher.watches, &response, &store);
         }
         if is_drained {
             watcher.watches.values().for_each(|cursor| cursor.check_caught_up(&store));

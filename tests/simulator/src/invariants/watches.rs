@@ -55,12 +55,12 @@ impl Invariants {
     pub(crate) fn watched(
         &self,
         cursors: &mut BTreeMap<WatchId, Cursor>,
-        response: WatchResponse,
+        response: &WatchResponse,
         store: &Store,
     ) -> u64 {
         let mut completed = 0;
         for (id, cursor) in cursors.iter_mut() {
-            match &response {
+            match response {
                 WatchResponse::Created { watch, after } if watch == id => {
                     assert_eq!(*cursor.upto.get_or_insert(*after), *after, "a watch starts elsewhere");
                     cursor.is_created = true;
@@ -77,7 +77,7 @@ impl Invariants {
             }
         }
         if let WatchResponse::Ended { watch, .. } = response {
-            cursors.remove(&watch);
+            cursors.remove(watch);
         }
         completed
     }
