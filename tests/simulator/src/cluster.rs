@@ -1,5 +1,7 @@
 //! What the keeper and broker simulations share: the driver's host, with a model disk, and the faults.
 
+mod wires;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::Write;
@@ -14,10 +16,10 @@ use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, Snaps
 use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::{Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
 
-use crate::links::Requests;
 use crate::model::disk::Disk;
 use crate::network::{Network, Pair};
-use crate::wires::{Wire, Wires};
+use crate::requests::Requests;
+use wires::{Wire, Wires};
 
 /// A scheduled event.
 pub(crate) enum ClusterEvent<S: StateMachine> {

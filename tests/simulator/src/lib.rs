@@ -5,36 +5,17 @@
 //! worst. In the liveness phase all faults heal, and the cluster must converge, answer every request and
 //! serve new ones. The `invariants` are checked throughout.
 
-mod applications;
 pub mod brokers;
-mod clients;
-mod clock;
 mod cluster;
 pub mod databases;
 mod disk;
-mod faults;
-mod healing;
-mod invariants;
-mod journal;
+mod failure;
 pub mod keepers;
-mod links;
-mod members;
+mod kvd;
 mod model;
 mod network;
-mod node;
-mod operations;
-mod plan;
 mod queue;
-mod run;
-mod shrink;
-mod summary;
-mod tasks;
-mod wires;
-mod world;
-#[cfg(feature = "mutants")]
-mod wrong;
+mod requests;
 
-pub use run::{Failure, nodes, run, trace_hash};
-pub use shrink::{Reduction, Shrunk, shrink};
-pub use summary::Summary;
-pub use world::Trace;
+pub use failure::Failure;
+pub use kvd::{Reduction, Shrunk, Summary, Trace, nodes, run, shrink, trace_hash};

@@ -21,7 +21,7 @@ mod world;
 use std::fmt;
 use std::ops::Range;
 
-use crate::run::{Failure, caught, run_all};
+use crate::failure::{Failure, caught, run_all};
 use world::World;
 
 /// The statistics of a run.

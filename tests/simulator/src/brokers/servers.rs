@@ -23,8 +23,8 @@ use super::history::{Records, append};
 use super::members::GROUP;
 use super::world::{Event, World};
 use crate::cluster::{Cluster, ClusterEvent, Storage};
-use crate::links::Requests;
 use crate::network::Network;
+use crate::requests::Requests;
 
 /// A checkpoint.
 #[derive(Clone)]

@@ -21,8 +21,8 @@ use quorumkv_replica as replica;
 use super::operator::SUPER;
 use super::world::{Event, TICK, World};
 use crate::cluster::{Cluster, ClusterEvent, Storage};
-use crate::links::Requests;
 use crate::network::Network;
+use crate::requests::Requests;
 
 /// The offset between the wall clocks of two servers.
 const DATES_APART_MS: i64 = 5 * 60 * 60 * 1000;

@@ -9,8 +9,8 @@ use quorumkv_protocol::peer::{Append, PeerMessage, Propagate, PropagateReply, Vo
 use quorumkv_protocol::{NodeId, Version};
 use quorumkv_replica::Outgoing;
 
-use crate::applications::OLD_PROTOCOL;
-use crate::node::Node;
+use crate::kvd::applications::OLD_PROTOCOL;
+use crate::kvd::node::Node;
 
 /// The first committed version that older releases cannot read.
 #[derive(Default)]

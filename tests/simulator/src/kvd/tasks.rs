@@ -5,10 +5,10 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
 use quorumkv_replica::{Input, LogRead, Outgoing, Task};
 
+use crate::kvd::node::{ChunkRequest, Job};
+use crate::kvd::plan::Plan;
+use crate::kvd::world::{Event, World};
 use crate::model::store::Staged;
-use crate::node::{ChunkRequest, Job};
-use crate::plan::Plan;
-use crate::world::{Event, World};
 
 impl Job {
     /// How long it takes at most, in microseconds.

@@ -15,9 +15,9 @@ use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{NodeId, Version};
 use quorumkv_watch::{History, Output, Page, Ring, Router, Stream, StreamId};
 
-use crate::invariants::watches::Cursor;
+use crate::kvd::invariants::watches::Cursor;
+use crate::kvd::world::{Event, World};
 use crate::model::store::Store;
-use crate::world::{Event, World};
 
 const WATCHERS: u8 = 3;
 const WATCHES_PER_STREAM: usize = 2;

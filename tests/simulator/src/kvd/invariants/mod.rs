@@ -32,10 +32,10 @@ use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{LogRecord, Outgoing, Settings};
 
+use crate::kvd::node::{Node, Process};
+use crate::kvd::summary::Summary;
 use crate::model::disk::Image;
 use crate::model::store::Store;
-use crate::node::{Node, Process};
-use crate::summary::Summary;
 use accepts::Accepts;
 use commits::Commits;
 use entries::Entries;

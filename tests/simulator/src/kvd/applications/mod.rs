@@ -21,9 +21,9 @@ use quorumkv_protocol::transaction::{Path, Transaction};
 use quorumkv_protocol::{ErrorCode, LeaseId, NodeId, Rejection, Version};
 use quorumkv_replica::{EvaluationError, Input, Reply, Timestamp, Token, query, replay_gets};
 
-use crate::invariants::history::Response;
-use crate::invariants::lifetimes::Moment;
-use crate::world::{Event, World};
+use crate::kvd::invariants::history::Response;
+use crate::kvd::invariants::lifetimes::Moment;
+use crate::kvd::world::{Event, World};
 
 pub(crate) use faults::OLD_PROTOCOL;
 pub(crate) use watches::Hub;

@@ -11,19 +11,19 @@ use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Election, Input, LogRead, PersistId, Timestamp, Token};
 
-use crate::applications::{Applications, Replay};
-use crate::clients::Clients;
-use crate::faults::{Fault, Occurrence};
-use crate::invariants::Invariants;
-use crate::members::Members;
+use crate::kvd::applications::{Applications, Replay};
+use crate::kvd::clients::Clients;
+use crate::kvd::faults::{Fault, Occurrence};
+use crate::kvd::invariants::Invariants;
+use crate::kvd::members::Members;
+use crate::kvd::node::{ChunkRequest, Node};
+use crate::kvd::plan::Plan;
+use crate::kvd::shrink::Reduction;
+use crate::kvd::summary::Summary;
 use crate::model::configuration;
 use crate::model::store::Store;
 use crate::network::{ConnectionId, Network, Pair, Way};
-use crate::node::{ChunkRequest, Node};
-use crate::plan::Plan;
 use crate::queue::Queue;
-use crate::shrink::Reduction;
-use crate::summary::Summary;
 
 /// One run in this many uses the built-in election.
 const OWN_ELECTIONS: u64 = 4;

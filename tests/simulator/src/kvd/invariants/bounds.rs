@@ -4,8 +4,8 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::mutation::Body;
 use quorumkv_replica::Settings;
 
+use crate::kvd::node::Process;
 use crate::model::disk::Image;
-use crate::node::Process;
 
 /// Maximum number of parked samples, and maximum sizes of a client entry and of an epoch's opening entry.
 const PARKED: usize = 4096;

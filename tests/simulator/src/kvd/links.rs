@@ -1,37 +1,12 @@
 //! Message delivery and connection management between nodes.
 
-use std::collections::BTreeMap;
-
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Input, Outgoing};
 
+use crate::kvd::world::{Event, World};
 use crate::network::{ConnectionId, Fate, Pair, Way};
-use crate::world::{Event, World};
-
-/// Unanswered inbound requests and their origins, keyed by the correlation id given to the replica.
-///
-/// These ids are never reused. A restarted peer restarts its own ids, so a delayed reply could otherwise be
-/// matched with a later request.
-#[derive(Default)]
-pub(crate) struct Requests {
-    open: BTreeMap<u64, (Pair, ConnectionId, u64)>,
-    received: u64,
-}
-
-impl Requests {
-    pub(crate) fn receive(&mut self, pair: Pair, id: ConnectionId, correlation: u64) -> u64 {
-        self.received += 1;
-        self.open.insert(self.received, (pair, id, correlation));
-        self.received
-    }
-
-    /// The connection and original correlation id for the reply to a request.
-    pub(crate) fn answer(&mut self, correlation: u64) -> Option<(Pair, ConnectionId, u64)> {
-        self.open.remove(&correlation)
-    }
-}
 
 impl World {
     /// Sends a request over the node's own connection, a reply over the one that its request came on.

@@ -9,7 +9,7 @@ use quorumkv_protocol::peer::{PeerMessage, VoteReply};
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::Outgoing;
 
-use crate::node::Node;
+use crate::kvd::node::Node;
 
 /// A leader's opening entry is committed: a majority of its voters would remember their promise after a
 /// crash.

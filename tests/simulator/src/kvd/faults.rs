@@ -5,9 +5,9 @@ use fastrand::Rng;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica::Input;
 
+use crate::kvd::world::{Event, World};
 use crate::model::store::DAMAGED;
 use crate::network::Pair;
-use crate::world::{Event, World};
 
 /// A kind of recurring fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -5,9 +5,9 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::Member;
 use quorumkv_replica::{Input, Membership, Status};
 
+use crate::kvd::plan::Plan;
+use crate::kvd::world::World;
 use crate::model::render;
-use crate::plan::Plan;
-use crate::world::World;
 
 /// Polling interval, in microseconds.
 const STEP: u64 = 50_000;

@@ -5,7 +5,7 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{Input, Outgoing};
 
-use crate::cluster::{Cluster, ClusterEvent};
+use super::{Cluster, ClusterEvent};
 use crate::network::{ConnectionId, Fate, Pair, Way};
 
 /// A scheduled connection event.

@@ -12,14 +12,14 @@ use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{Certainty, ClientId, ErrorCode, NodeId, RequestId, Version};
 use quorumkv_replica::{Input, Reply, Token};
 
-use crate::applications::Operation;
-use crate::invariants::history::{History, Response};
-use crate::invariants::lifetimes::Moment;
+use crate::kvd::applications::Operation;
+use crate::kvd::invariants::history::{History, Response};
+use crate::kvd::invariants::lifetimes::Moment;
+use crate::kvd::node::Process;
+use crate::kvd::operations::Operations;
+use crate::kvd::world::{Event, World};
 use crate::model::render;
 use crate::model::store::DAMAGED;
-use crate::node::Process;
-use crate::operations::Operations;
-use crate::world::{Event, World};
 
 /// Maximum number of attempts per request.
 const MAX_SENDS: u32 = 8;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::faults::Occurrence;
-use crate::run::{self, Failure};
+use crate::kvd::faults::Occurrence;
+use crate::kvd::run::{self, Failure};
 
 /// The parts that are left out of a run.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorumkv_protocol::{Epoch, NodeId, Version};
 
-use crate::node::Node;
+use crate::kvd::node::Node;
 
 /// The high-water marks of each node.
 #[derive(Default)]

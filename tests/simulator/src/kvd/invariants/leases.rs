@@ -7,7 +7,7 @@ use std::ops::Bound;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::Timestamp;
 
-use crate::node::{Node, Process};
+use crate::kvd::node::{Node, Process};
 
 /// The times on the clocks of all nodes when an epoch was established.
 #[derive(Default)]

@@ -4,7 +4,7 @@
 use quorumkv_protocol::{Epoch, NodeId};
 
 use super::commits::Commits;
-use crate::node::Node;
+use crate::kvd::node::Node;
 
 /// The opening entry of this node's epoch is committed.
 pub(super) fn check_holds_all(id: NodeId, epoch: Epoch, node: &Node, commits: &Commits) {

@@ -13,10 +13,10 @@ use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
 use quorumkv_replica::{Input, Membership, Reply, Token};
 
+use crate::kvd::node::Node;
+use crate::kvd::world::{Event, World};
 use crate::model;
 use crate::model::store::Store;
-use crate::node::Node;
-use crate::world::{Event, World};
 
 /// Maximum number of nodes in a run, including those that are gone.
 const MAX_NODES: usize = 14;

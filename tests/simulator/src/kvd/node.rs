@@ -16,14 +16,14 @@ use quorumkv_replica::{
     DigestTask, Effects, Input, Keyed, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
 
-use crate::applications::Hub;
-use crate::clock::Clock;
-use crate::journal::Journal;
-use crate::links::Requests;
+use crate::kvd::applications::Hub;
+use crate::kvd::clock::Clock;
+use crate::kvd::journal::Journal;
+use crate::kvd::world::{Event, World};
 use crate::model::disk::Disk;
 use crate::model::render;
 use crate::model::store::{Shared, Snapshot, Staged, Store};
-use crate::world::{Event, World};
+use crate::requests::Requests;
 
 /// One node: what survives its crashes, and its process while it runs.
 pub(crate) struct Node {

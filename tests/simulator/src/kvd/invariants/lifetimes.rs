@@ -10,7 +10,7 @@ use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
 use quorumkv_replica::Timestamp;
 
 use super::attachments::ended_by;
-use crate::node::Process;
+use crate::kvd::node::Process;
 
 /// The most that an outage counts against a lease.
 const OUTAGE: Duration = Duration::from_millis(500);

@@ -3,7 +3,7 @@
 
 use quorumkv_replica::Input;
 
-use crate::world::World;
+use crate::kvd::world::World;
 
 /// How long each leader stays, in microseconds: several checkpoints of leases, and less than the longest TTL.
 const TENURE: u64 = 1_200_000;

@@ -8,7 +8,7 @@ use quorumkv_protocol::peer::{AppendReply, PeerMessage, PropagateReply, VoteRepl
 use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::Outgoing;
 
-use crate::node::Node;
+use crate::kvd::node::Node;
 
 /// Whether the entry would survive a crash of the node, in its log or its checkpoint.
 fn keeps(node: &Node, id: EntryId) -> bool {

@@ -6,9 +6,9 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_replica::{Input, PersistId};
 
+use crate::kvd::node::Node;
+use crate::kvd::world::{Event, World};
 use crate::model::store::Store;
-use crate::node::Node;
-use crate::world::{Event, World};
 
 impl World {
     /// Restarts a node that lost its disk under its old identity.

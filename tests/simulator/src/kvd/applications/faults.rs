@@ -5,7 +5,7 @@ use quorumkv_protocol::hello::{LISTS_KEYS, TRANSACTIONS};
 use quorumkv_replica::Input;
 
 use super::Workload;
-use crate::world::{Event, World};
+use crate::kvd::world::{Event, World};
 
 /// The protocol version of the last release without transactions.
 pub(crate) const OLD_PROTOCOL: u16 = LISTS_KEYS;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use quorumkv_replica::Settings;
 
-use crate::applications::Workload;
-use crate::shrink::Reduction;
+use crate::kvd::applications::Workload;
+use crate::kvd::shrink::Reduction;
 
 /// The usual size of an entry in memory.
 const ENTRY: usize = 250;

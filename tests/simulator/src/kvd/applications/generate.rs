@@ -10,7 +10,7 @@ use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transactio
 use quorumkv_protocol::{LeaseId, Version};
 
 use super::{HeldLease, Operation};
-use crate::world::World;
+use crate::kvd::world::World;
 
 /// The number of leases that are in use at a time.
 const LEASES: usize = 3;

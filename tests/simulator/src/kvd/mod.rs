@@ -1,0 +1,26 @@
+//! Clusters of kvd: their nodes, clients, faults and invariants.
+
+mod applications;
+mod clients;
+mod clock;
+mod faults;
+mod healing;
+mod invariants;
+mod journal;
+mod links;
+mod members;
+mod node;
+mod operations;
+mod plan;
+mod run;
+mod shrink;
+mod summary;
+mod tasks;
+mod world;
+#[cfg(feature = "mutants")]
+mod wrong;
+
+pub use run::{nodes, run, trace_hash};
+pub use shrink::{Reduction, Shrunk, shrink};
+pub use summary::Summary;
+pub use world::Trace;
