@@ -16,5 +16,4 @@ pub mod recorder;
 pub mod report;
 pub mod run;
 pub mod testbed;
-mod transactional;
 mod verdict;

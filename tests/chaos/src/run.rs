@@ -1,5 +1,7 @@
 //! A run: bursts of faults, a quiet period after each, and a final check.
 
+mod transactional;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +21,6 @@ use crate::faults::{Context, FaultOutcome, Kind, Log, Plan, Schedule};
 use crate::recorder::Recorder;
 use crate::report::{Report, Skipped};
 use crate::testbed::Testbed;
-use crate::transactional;
 use crate::verdict;
 
 /// Spare nodes that can become members.

@@ -11,8 +11,8 @@ use quorumkv_tests::cluster::wait_until;
 use quorumkv_workload::{Settings, Workload};
 use tokio::task::spawn_blocking;
 
+use super::Options;
 use crate::cluster::Cluster;
-use crate::run::Options;
 
 /// So small that compactions race with reads, watches and snapshots.
 const RETENTION: Retention = Retention { keep_ms: 10_000, max_bytes: 1 << 20 };
