@@ -102,3 +102,8 @@ pub(crate) fn run_all<S: Default + Send>(
     let (total, failure) = ended.into_inner().expect("no run panics");
     failure.map_or(Ok(total), Err)
 }
+
+fn message(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
+}

@@ -50,9 +50,9 @@ async fn survives_failures(has_history: bool) -> Result<()> {
         written.extend(put_all(&client, 20, 10).await?);
         expect(&mut watch, &written).await.context(failure)?;
         if failure == "pause" {
-            cluster.resume(node)?
+            cluster.resume(node)?;
         } else {
-            cluster.start_node(node)?
+            cluster.start_node(node)?;
         }
         cluster.wait_ready().await?;
     }

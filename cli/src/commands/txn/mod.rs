@@ -200,7 +200,7 @@ fn show(
             Projection::Count => output.line(&read.result.count.to_string())?,
             _ if is_table && read.result.items.is_empty() => output.line("no keys")?,
             Projection::Values | Projection::Keys => {
-                items::show(&read.result.items, read.fields(false), true, output)?
+                items::show(&read.result.items, read.fields(false), true, output)?;
             }
         }
     }

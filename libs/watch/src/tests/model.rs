@@ -144,10 +144,10 @@ fn run(seed: u64) -> (usize, usize) {
             50..56 => client.receive(node, progress(&client.stream)),
             56 if random.bool() => node.install(),
             57 if !keeps_everything && random.bool() => {
-                node.switch_history(node.state.settings.history.is_none())
+                node.switch_history(node.state.settings.history.is_none());
             }
             58 if !keeps_everything => {
-                node.compact(Version::new(random.u64(node.state.settings.compacted.get()..=applied)))
+                node.compact(Version::new(random.u64(node.state.settings.compacted.get()..=applied)));
             }
             _ => {
                 let responses = node.step(&mut client.stream);

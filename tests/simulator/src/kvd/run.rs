@@ -7,11 +7,6 @@ use crate::kvd::shrink::Reduction;
 use crate::kvd::summary::Summary;
 use crate::kvd::world::{Trace, World};
 
-fn message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
-}
-
 /// Runs a seed to its end.
 ///
 /// # Errors
