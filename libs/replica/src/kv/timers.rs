@@ -4,7 +4,7 @@
 //! starts at confirmed time *t* can be trusted, because every later leader starts its own timers after *t*. And a
 //! leader that was paused or had no quorum expires nothing for the time in which no client could renew.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
@@ -26,8 +26,8 @@ pub(super) struct Timers {
     timers: BTreeMap<LeaseId, Timer>,
     /// The running timers by their deadlines on `clock`.
     deadlines: BTreeSet<(Timestamp, LeaseId)>,
-    /// The stopped timers, each with the moment of its grant or renewal, oldest first.
-    restarts: VecDeque<(Timestamp, LeaseId)>,
+    /// The stopped timers, each with the moment of its grant or renewal.
+    restarts: BTreeSet<(Timestamp, LeaseId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ impl Timers {
             timers.insert(id, Timer { ttl_ms, state: TimerState::Running { deadline }, is_checkpointed });
             deadlines.insert((deadline, id));
         }
-        Self { clock: Timestamp::ZERO, confirmed: now, timers, deadlines, restarts: VecDeque::new() }
+        Self { clock: Timestamp::ZERO, confirmed: now, timers, deadlines, restarts: BTreeSet::new() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -78,14 +78,11 @@ impl Timers {
         let step = confirmed.since(self.confirmed);
         self.clock = self.clock + mutant!(PauseExpiresLeases => step, else step.min(MAX_STEP));
         self.confirmed = self.confirmed.max(confirmed);
-        while let Some((since, id)) = self.restarts.pop_front_if(|&mut (since, _)| since <= confirmed) {
-            if let Some(timer) = self.timers.get_mut(&id)
-                && timer.state == (TimerState::Stopped { since })
-            {
-                let deadline = self.clock + Duration::from_millis(timer.ttl_ms);
-                timer.state = TimerState::Running { deadline };
-                self.deadlines.insert((deadline, id));
-            }
+        for (_, id) in self.restarts.extract_if(..=(confirmed, LeaseId::new(u64::MAX)), |_| true) {
+            let timer = self.timers.get_mut(&id).expect("a stopped timer exists");
+            let deadline = self.clock + Duration::from_millis(timer.ttl_ms);
+            timer.state = TimerState::Running { deadline };
+            self.deadlines.insert((deadline, id));
         }
     }
 
@@ -93,7 +90,7 @@ impl Timers {
     pub(super) fn grant(&mut self, id: LeaseId, ttl_ms: u64, now: Timestamp) {
         self.timers
             .insert(id, Timer { ttl_ms, state: TimerState::Stopped { since: now }, is_checkpointed: false });
-        self.restarts.push_back((now, id));
+        self.restarts.insert((now, id));
     }
 
     /// Renews a lease, if it is live. Returns the lease as it has to be logged, if the next leader would otherwise
@@ -111,9 +108,10 @@ impl Timers {
 
     fn remove_timer(&mut self, id: LeaseId) -> Option<Timer> {
         let timer = self.timers.remove(&id)?;
-        if let TimerState::Running { deadline } = timer.state {
-            self.deadlines.remove(&(deadline, id));
-        }
+        match timer.state {
+            TimerState::Running { deadline } => self.deadlines.remove(&(deadline, id)),
+            TimerState::Stopped { since } => self.restarts.remove(&(since, id)),
+        };
         Some(timer)
     }
 
