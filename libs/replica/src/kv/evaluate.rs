@@ -167,6 +167,9 @@ impl<S: StateView> Evaluation<'_, S> {
                 _ => {}
             }
         }
+        if self.state.is_exhausted() {
+            return Err(Rejection::LimitExceeded(Limit::TestedKeys).into());
+        }
         check_size(&self.mutation.effects)?;
         Ok(path)
     }

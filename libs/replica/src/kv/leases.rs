@@ -4,6 +4,7 @@
 //! a later leader has renewed the lease, that entry can no longer be committed.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
@@ -20,6 +21,10 @@ use crate::machine::{LeaderTurn, LeaseRequest, Unreadable};
 use crate::time::Timestamp;
 
 const FIRST_LEASE: LeaseId = LeaseId::new(0);
+
+/// A new leader's first checkpoint comes this soon, and the pauses double from there up to the interval.
+/// Otherwise leaders that change more often than the interval would never log one.
+const FIRST_CHECKPOINT: Duration = Duration::from_secs(2);
 
 /// The leases of an established leader.
 #[derive(Debug)]
@@ -58,7 +63,8 @@ impl Lessor {
             }
         };
         let timers = Timers::new(turn.now, state.leases().inspect(note_ending));
-        let checkpoint = (Timestamp::ZERO + turn.settings.lease_checkpoint, FIRST_LEASE);
+        let first = turn.settings.lease_checkpoint.min(FIRST_CHECKPOINT);
+        let checkpoint = (Timestamp::ZERO + first, FIRST_LEASE);
         Self { timers, answers: VecDeque::new(), last_change, ending, checkpoint }
     }
 
@@ -154,10 +160,11 @@ impl Lessor {
             return state.lease(id).map(end).transpose();
         }
         // Without checkpoints, takeovers would keep a lease with a long TTL alive for ever.
-        let ((due, from), interval) = (self.checkpoint, turn.settings.lease_checkpoint);
+        let (due, from) = self.checkpoint;
         if mutant!(LeasesNotCheckpointed => true, else due > self.timers.clock()) {
             return Ok(None);
         }
+        let interval = due.since(Timestamp::ZERO).min(turn.settings.lease_checkpoint);
         let (leases, next) = self.timers.checkpoint(from, MAX_EFFECTS, interval / 2);
         self.checkpoint = next.map_or((self.timers.clock() + interval, FIRST_LEASE), |next| (due, next));
         Ok(put_leases(leases))

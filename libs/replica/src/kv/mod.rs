@@ -21,6 +21,7 @@ mod timers;
 mod transaction;
 mod view;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -98,7 +99,7 @@ impl<S: StateView> Machine for Keyed<S> {
         now: Timestamp,
         settings: &Settings,
     ) -> Result<Mutation, Unreadable> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log };
+        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
         let count = self.lessor.as_ref().map_or(0, Lessor::count);
         let leases = LeaseBounds { count, keys_per_entry: settings.lease_keys_per_entry };
         let mutation = evaluate::evaluate(request, &state, leases)?;
@@ -124,7 +125,7 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 
     fn lead(&mut self, log: &Log, turn: &mut LeaderTurn) -> Result<Option<Mutation>, Unreadable> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log };
+        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
         let lessor = self.lessor.get_or_insert_with(|| Lessor::new(&state, turn));
         // Renewals come first: a lease that is due is still live until its expiry is logged.
         let mut mutation = None;

@@ -1,5 +1,6 @@
 //! The state after the last entry of the log, committed or not, against which a leader evaluates requests.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -17,11 +18,17 @@ use super::view::{KeyView, Visitor, scan_layered};
 use crate::log::Log;
 use crate::machine::Unreadable;
 
+/// The most unapplied changes that the ranges of one command pass. Deleted keys are among them, which no other
+/// limit counts.
+const MAX_PASSED_CHANGES: usize = 16 * MAX_EFFECTS;
+
 /// The applied state with the unapplied entries on top.
 pub(super) struct NewestState<'a, S> {
     pub(super) state: &'a S,
     pub(super) overlay: &'a Overlay,
     pub(super) log: &'a Log,
+    /// The unapplied changes that ranges have passed.
+    pub(super) passed: Cell<usize>,
 }
 
 /// The keys of a lease, as many as one entry can delete.
@@ -32,6 +39,11 @@ pub(super) struct AttachedKeys {
 }
 
 impl<S: StateView> NewestState<'_, S> {
+    /// Whether ranges have passed too many changes. They are then cut short, and their results are void.
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.passed.get() > MAX_PASSED_CHANGES
+    }
+
     /// The version of the entry that is being evaluated.
     pub(super) fn next_version(&self) -> Version {
         self.log.last().next()
@@ -108,7 +120,11 @@ impl<S: StateView> KeyView for NewestState<'_, S> {
         }
         let change =
             |key: &Bytes| self.touched(key).map(|(id, effect)| (key.clone(), effect.item(id.version)));
-        let changes = self.overlay.keys_in(span, self.log).filter_map(change);
+        if self.is_exhausted() {
+            return Ok(());
+        }
+        let keys = self.overlay.keys_in(span, self.log).inspect(|_| self.passed.update(|passed| passed + 1));
+        let changes = keys.filter_map(change);
         let below = |visit: Visitor| self.state.scan(span, order, projection, visit);
         match order {
             Order::Ascending => scan_layered(order, changes, below, visit),
