@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::task::Poll;
 
+use quorumkv_protocol::Rejection;
 use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::AnyResponse;
+use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 
 use crate::connection::ExchangeError;
 use crate::connection::overdue::OverdueRequest;
@@ -41,7 +42,7 @@ impl OverdueRequests {
             tokio::select! {
                 biased;
                 ended = self.next() => match ended {
-                    (node, Ok(response)) if !matches!(response, AnyResponse::Base(Response::Failed(_))) => return (node, Ok(response)),
+                    (node, Ok(response)) if !is_refusal(&response) => return (node, Ok(response)),
                     failed => self.failed.push(failed),
                 },
                 ended = &mut attempt => return (Arc::clone(node), ended),
@@ -76,4 +77,13 @@ impl OverdueRequests {
     pub(crate) fn avoid(&self) {
         self.waiting.iter().for_each(|(node, _)| node.avoid_long());
     }
+}
+
+/// Whether a response concerns only its own attempt, and so leaves the outcome of a concurrent one open.
+const fn is_refusal(response: &AnyResponse) -> bool {
+    matches!(
+        response,
+        AnyResponse::Base(Response::Failed(_))
+            | AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
+    )
 }

@@ -1,5 +1,6 @@
 //! Commands, ranges and sessions: their retries, and what their errors guarantee.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use quorumkv_protocol::command::CommandResult;
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::RangePage;
+use tokio::task::block_in_place;
 
 use crate::fake::{FakeNode, alone, client, failed};
 
@@ -36,7 +38,7 @@ fn rejected(reason: Rejection) -> Option<AnyResponse> {
     Some(ExtensionResponse::from(reason).into())
 }
 
-fn renewed(request: ExtensionRequest, ttl_ms: u64) -> Option<AnyResponse> {
+pub(crate) fn renewed(request: ExtensionRequest, ttl_ms: u64) -> Option<AnyResponse> {
     let ExtensionRequest::Lease(LeaseQuery::Renew { leases }) = request else { panic!("{request:?}") };
     let leases = leases.into_iter().map(|id| LeaseStatus { id, ttl_ms, remaining_ms: ttl_ms }).collect();
     Some(ExtensionResponse::Lease(LeaseAnswer { leases, more: false }).into())
@@ -83,6 +85,31 @@ async fn only_a_logged_rejection_settles_an_attempt_that_is_in_doubt() {
     }
     let node = FakeNode::extended(|_| rejected(Rejection::NotUpgraded)).await;
     assert_eq!(client(&[&node]).txn(swap()).await.unwrap_err().rejection(), Some(Rejection::NotUpgraded));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_unlogged_rejection_does_not_cancel_the_hedge() {
+    let attempts = Arc::new(AtomicUsize::new(0));
+    let script = || {
+        let attempts = Arc::clone(&attempts);
+        move |_| {
+            block_in_place(|| {
+                if attempts.fetch_add(1, Ordering::SeqCst) == 1 {
+                    std::thread::sleep(Duration::from_millis(100));
+                    return executed(false);
+                }
+                // The first attempt is answered while the hedge is in flight.
+                let started = Instant::now();
+                while attempts.load(Ordering::SeqCst) < 2 && started.elapsed() < Duration::from_secs(30) {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                rejected(Rejection::NotUpgraded)
+            })
+        }
+    };
+    let nodes = [FakeNode::extended(script()).await, FakeNode::extended(script()).await];
+    let response = client(&[&nodes[0], &nodes[1]]).txn(swap()).await.unwrap();
+    assert_eq!(response.version, Version::new(700));
 }
 
 #[tokio::test]
