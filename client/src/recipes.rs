@@ -4,6 +4,7 @@
 //! history, and the first is the holder. Every other one watches only its predecessor, so a release wakes one
 //! waiter.
 
+pub(crate) mod claims;
 pub(crate) mod election;
 pub(crate) mod lock;
 mod place;

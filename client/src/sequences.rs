@@ -47,6 +47,11 @@ impl Sequences {
         self.lock().floor()
     }
 
+    /// The number of the next request.
+    pub(crate) fn next(&self) -> u64 {
+        self.lock().next
+    }
+
     fn finish(&self, sequence: u64) {
         let mut unfinished = self.lock();
         let place = sequence - unfinished.floor();

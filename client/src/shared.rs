@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::context::Context;
 use crate::pool::Pool;
+use crate::recipes::claims::Claims;
 use crate::sequences::Sequences;
 
 /// The parts that all clones of a client share.
@@ -12,4 +13,5 @@ pub(crate) struct Shared {
     pub(crate) context: Arc<Context>,
     pub(crate) pool: Pool,
     pub(crate) sequences: Arc<Sequences>,
+    pub(crate) claims: Claims,
 }

@@ -10,6 +10,7 @@ use crate::context::{Context, Timeouts};
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::pool::Pool;
+use crate::recipes::claims::Claims;
 use crate::sequences::Sequences;
 use crate::shared::Shared;
 
@@ -118,7 +119,11 @@ impl ClientBuilder {
         // Two clients with the same id would get each other's results, so the id comes from the system's
         // random source.
         let sequences = Sequences::new(ClientId::new(rand::random()));
-        Ok(Client::new(Shared { context, pool, sequences }, endpoints, self.timeout))
+        Ok(Client::new(
+            Shared { claims: Claims::default(), context, pool, sequences },
+            endpoints,
+            self.timeout,
+        ))
     }
 }
 

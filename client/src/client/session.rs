@@ -2,20 +2,17 @@
 
 pub(crate) mod renewer;
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorumkv_protocol::{LeaseId, Rejection};
 use thiserror::Error;
-use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
 use crate::client::session::renewer::{SessionId, Validity};
-use crate::pool::lock;
 
 /// A lease that is renewed until the session is closed, lost, or dropped with all its clones.
 ///
@@ -50,8 +47,6 @@ struct Registration {
     id: SessionId,
     lease: LeaseId,
     ttl: Duration,
-    /// The keys of the locks that users of this session hold or wait for.
-    claims: Mutex<HashMap<Bytes, Weak<AsyncMutex<()>>>>,
 }
 
 impl Drop for Registration {
@@ -89,29 +84,7 @@ impl Client {
 impl Session {
     fn start(client: &Client, lease: LeaseId, ttl: Duration, sent: Instant) -> Self {
         let (id, validity) = client.renewer.add(client, lease, ttl, sent);
-        Self {
-            registration: Arc::new(Registration {
-                client: client.clone(),
-                id,
-                lease,
-                ttl,
-                claims: Mutex::default(),
-            }),
-            validity,
-        }
-    }
-
-    /// The mutex for the users of this session who contend with the same key.
-    pub(crate) fn claim(&self, key: &Bytes) -> Arc<AsyncMutex<()>> {
-        let mut claims = lock(&self.registration.claims);
-        if claims.len() == claims.capacity() {
-            claims.retain(|_, claim| claim.strong_count() > 0);
-        }
-        claims.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let claim = Arc::default();
-            claims.insert(key.clone(), Arc::downgrade(&claim));
-            claim
-        })
+        Self { registration: Arc::new(Registration { client: client.clone(), id, lease, ttl }), validity }
     }
 
     /// The lease.

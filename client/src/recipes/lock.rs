@@ -36,7 +36,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Waits for the lock, through any failure that the session survives. Tasks that share a session exclude each
+    /// Waits for the lock, through any failure that the session survives. Tasks that share a lease exclude each
     /// other too: the lock is not reentrant.
     ///
     /// Cancel safe: if this future is dropped, the contender leaves the queue in the background.

@@ -1,12 +1,12 @@
 //! A contender's place in the queue of a lock or an election.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::range::{KeyValue, ReadPoint};
 use quorumkv_protocol::transaction::Test;
-use quorumkv_protocol::{ErrorCode, Rejection, Version};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Version};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::sleep;
@@ -16,6 +16,8 @@ use super::LockError;
 use super::queue::{Queue, proclamation_key};
 use crate::client::request::RequestError;
 use crate::client::session::Session;
+use crate::client::transactions::TxnResponse;
+use crate::pool::lock;
 use crate::txn::{Compare, Op, Txn};
 
 /// The pause before a request is repeated.
@@ -36,16 +38,26 @@ struct Contender {
     value: Bytes,
     /// The version of the key, once its put is answered.
     version: OnceLock<Version>,
-    /// Excludes other users of the session, who would have the same key, until the key is deleted.
+    /// Set while a put is in flight, and for good once one is cancelled or its outcome is unknown: a version that
+    /// was committed before that put was sent.
+    in_doubt_since: Mutex<Option<Version>>,
+    /// Excludes the client's other users of the lease, who would have the same key, until the key is deleted.
     _claim: OwnedMutexGuard<()>,
+}
+
+/// The result of an attempt to join the queue.
+enum Joined {
+    /// The contender's key has this version.
+    At(Version),
+    /// Somebody else has written the key, such as another client with the same lease.
+    Occupied(KeyValue),
 }
 
 impl Place {
     /// Joins the queue, and waits until no contender is ahead.
     pub(super) async fn acquire(session: &Session, queue: Queue, value: Bytes) -> Result<Self, LockError> {
-        let claim =
-            while_alive(session, async { Ok(session.claim(&queue.key(session.lease())).lock_owned().await) });
-        let claim = claim.await?;
+        let claim = session.client().shared.claims.get(&queue.key(session.lease()));
+        let claim = while_alive(session, async { Ok(claim.lock_owned().await) }).await?;
         let place = Self::new(session, queue, value, claim);
         while let Some(predecessor) = place.contender.predecessor().await? {
             place.contender.changed(&predecessor.key, predecessor.version).await?;
@@ -55,7 +67,8 @@ impl Place {
 
     /// Joins the queue, and leaves it again if a contender is ahead.
     pub(super) async fn try_acquire(session: &Session, queue: Queue) -> Result<Option<Self>, LockError> {
-        let Ok(claim) = session.claim(&queue.key(session.lease())).try_lock_owned() else { return Ok(None) };
+        let claim = session.client().shared.claims.get(&queue.key(session.lease()));
+        let Ok(claim) = claim.try_lock_owned() else { return Ok(None) };
         let place = Self::new(session, queue, Bytes::new(), claim);
         match place.contender.predecessor().await? {
             None => Ok(Some(place)),
@@ -65,7 +78,15 @@ impl Place {
 
     fn new(session: &Session, queue: Queue, value: Bytes, claim: OwnedMutexGuard<()>) -> Self {
         let (session, key) = (session.clone(), queue.key(session.lease()));
-        let contender = Contender { session, queue, key, value, version: OnceLock::new(), _claim: claim };
+        let contender = Contender {
+            session,
+            queue,
+            key,
+            value,
+            version: OnceLock::new(),
+            in_doubt_since: Mutex::default(),
+            _claim: claim,
+        };
         Self { contender: Arc::new(contender), has_left: false }
     }
 
@@ -107,27 +128,56 @@ impl Drop for Place {
 }
 
 impl Contender {
-    /// Writes the key unless it exists, and returns its version.
-    async fn join(&self) -> Result<Version, LockError> {
+    /// Writes the key unless it exists.
+    async fn join(&self) -> Result<Joined, LockError> {
         if let Some(version) = self.version.get() {
-            return Ok(*version);
+            return Ok(Joined::At(*version));
         }
-        let put = Op::put_with_lease(self.key.clone(), self.value.clone(), self.session.lease());
-        let txn = Txn::new().when([Compare::absent(&self.key)]).then([put]);
-        let response = self.retry(|| self.session.client().txn(txn.clone())).await?;
-        let version = if response.succeeded {
-            response.version
-        } else {
-            // An earlier attempt, whose outcome was unknown, has written it.
+        let version = loop {
+            let response = self.retry(|| self.put()).await?;
+            if response.succeeded {
+                break response.version;
+            }
             let read = || self.session.client().get_at(self.key.clone(), ReadPoint::Quorum);
-            self.retry(read).await?.ok_or(LockError::KeyDeleted)?.version
+            match self.retry(read).await? {
+                Some(item) if self.may_have_written(&item) => break item.version,
+                Some(item) => return Ok(Joined::Occupied(item)),
+                None => {}
+            }
         };
-        Ok(*self.version.get_or_init(|| version))
+        Ok(Joined::At(*self.version.get_or_init(|| version)))
     }
 
-    /// The contender directly ahead. The same read proves that this one is still in the queue.
+    /// Sends one conditional put. It stays in doubt if this future is dropped.
+    async fn put(&self) -> Result<TxnResponse, RequestError> {
+        let client = self.session.client();
+        let put = Op::put_with_lease(self.key.clone(), self.value.clone(), self.session.lease());
+        let earlier = self.in_doubt_since();
+        *lock(&self.in_doubt_since) = earlier.or_else(|| Some(client.seen_version()));
+        let result = client.txn(Txn::new().when([Compare::absent(&self.key)]).then([put])).await;
+        if result.as_ref().err().is_none_or(|error| error.certainty() == Certainty::NotApplied) {
+            *lock(&self.in_doubt_since) = earlier;
+        }
+        result
+    }
+
+    fn in_doubt_since(&self) -> Option<Version> {
+        *lock(&self.in_doubt_since)
+    }
+
+    /// Whether a put that is in doubt can have written this key.
+    fn may_have_written(&self, item: &KeyValue) -> bool {
+        item.lease == Some(self.session.lease())
+            && self.in_doubt_since().is_some_and(|since| item.version > since)
+    }
+
+    /// The key to wait for: that of the contender directly ahead, or of one that occupies this one's key. The same
+    /// read proves that this one is still in the queue.
     async fn predecessor(&self) -> Result<Option<KeyValue>, LockError> {
-        let version = self.join().await?;
+        let version = match self.join().await? {
+            Joined::At(version) => version,
+            Joined::Occupied(item) => return Ok(Some(item)),
+        };
         let keys =
             self.retry(|| self.session.client().range(self.queue.span()).keys_only().fetch()).await?.items;
         if !keys.iter().any(|item| item.key == self.key && item.version == version) {
@@ -155,21 +205,50 @@ impl Contender {
         .await
     }
 
-    /// Deletes the key. The delete names its version, so a delayed one cannot remove the session's next key.
+    /// Deletes the key, if this contender has written it or may have.
     async fn leave(&self) -> Result<(), LockError> {
-        // After a cancelled put, only another put settles whether the key exists.
         let result = async {
-            let is_own = Compare::version(&self.key).equals(self.join().await?);
-            let txn = Txn::new()
-                .when([is_own])
-                .then([Op::delete(&self.key), Op::delete(proclamation_key(&self.key))]);
-            self.retry(|| self.session.client().txn(txn.clone())).await
+            let in_doubt_since = self.in_doubt_since();
+            if in_doubt_since.is_some() {
+                // A delayed put must not recreate the key after the delete.
+                self.expire_abandoned_requests().await?;
+            }
+            match (self.version.get(), in_doubt_since) {
+                (Some(version), _) => self.delete([Compare::version(&self.key).equals(*version)]).await,
+                (None, Some(since)) => {
+                    let has_lease = Compare::lease(&self.key).equals(self.session.lease());
+                    self.delete([has_lease, Compare::version(&self.key).greater_than(since)]).await?;
+                    // This delete names no version, so a delayed one could remove the lease's next key.
+                    self.expire_abandoned_requests().await
+                }
+                (None, None) => Ok(()),
+            }
         };
         match result.await {
             // The key ends with a lease that is no longer renewed.
-            Ok(_) | Err(LockError::LeaseLost(_) | LockError::KeyDeleted) => Ok(()),
+            Ok(()) | Err(LockError::LeaseLost(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    async fn delete(&self, tests: impl IntoIterator<Item = Test>) -> Result<(), LockError> {
+        let txn =
+            Txn::new().when(tests).then([Op::delete(&self.key), Op::delete(proclamation_key(&self.key))]);
+        self.retry(|| self.session.client().txn(txn.clone())).await.map(drop)
+    }
+
+    /// Waits until the client's floor has passed all its requests so far. Its next write carries that floor, so the
+    /// cluster refuses any of them that arrives later.
+    async fn expire_abandoned_requests(&self) -> Result<(), LockError> {
+        let sequences = &self.session.client().shared.sequences;
+        let next = sequences.next();
+        while_alive(&self.session, async {
+            while sequences.floor() < next {
+                sleep(RETRY_DELAY).await;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Repeats an idempotent request after transient failures, for as long as the session lives.

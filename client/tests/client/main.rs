@@ -4,5 +4,6 @@ mod commands;
 mod connections;
 mod fake;
 mod keepalive;
+mod locks;
 mod reads;
 mod writes;
