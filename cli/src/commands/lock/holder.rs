@@ -64,7 +64,9 @@ async fn acquire_and_hold(
             Ok(Some(held)) => held,
             Ok(None) => return Err(taken(format!("{name} is held"))),
             Err(LockError::Request(error)) => return Err(error.into()),
-            Err(LockError::LeaseLost(reason)) => return Err(lease::lost(session.lease(), reason)),
+            Err(LockError::LeaseLost(reason)) => {
+                return Err(lease::lost(session.lease(), reason).context(&format!("cannot acquire {name}")));
+            }
             Err(error) => return Err(Failure::new(Code::Other, format!("cannot acquire {name}: {error}"))),
         },
         () = sleep(hold.timeout.unwrap_or_default()), if hold.timeout.is_some() => {

@@ -35,6 +35,10 @@ pub(super) async fn run(
 ) -> Result<End, Failure> {
     // In a group of its own, signals reach the command's children too. But such a group cannot read the terminal.
     let has_group = !io::stdin().is_terminal();
+    if has_group {
+        // Job control would suspend only kvctl and its renewals, and the command would outlive the lock.
+        Signals::discard_job_control()?;
+    }
     let mut child = command.spawn(|command| {
         command.envs(variables);
         if has_group {
