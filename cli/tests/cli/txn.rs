@@ -45,6 +45,14 @@ fn a_failed_condition_prints_its_reads_and_exits_with_4() {
 }
 
 #[test]
+fn an_else_branch_that_writes_is_reported_as_committed() {
+    let node = FakeNode::start();
+    node.answer_with(executed(0, Vec::new(), false));
+    let ran = kvctl_at(&[&node], &["txn", "-o", "table", "if absent(k) then put k new else put k old end"]);
+    assert!(ran.all().starts_with("exit 4\ncommitted at version 42\n"), "{}", ran.all());
+}
+
+#[test]
 fn lost_reads_are_reported_as_a_committed_transaction() {
     let node = FakeNode::start();
     node.answer_with(executed(0, Vec::new(), true));

@@ -99,7 +99,8 @@ pub(crate) async fn run(
         options.zip(&response.reads).map(|(options, result)| Read { options, result }).collect();
     let is_conditional = transaction.steps.iter().any(|step| matches!(step, Step::If { .. }));
     let succeeded = !is_conditional || response.path.held(0);
-    show(&response, succeeded, transaction.is_read_only(), &reads, output)?;
+    let has_written = executed.iter().any(|step| !matches!(step, Step::Get { .. }));
+    show(&response, succeeded, has_written, &reads, output)?;
     if reads.iter().any(Read::is_truncated) {
         warn(
             "the keys that were read exceed the size of one response, so some are missing: use `kvctl scan`",
@@ -115,7 +116,6 @@ pub(crate) async fn run(
     if succeeded {
         return Ok(());
     }
-    let has_written = executed.iter().any(|step| !matches!(step, Step::Get { .. }));
     let effect = if has_written { "the remaining operations were executed" } else { "nothing changed" };
     Err(Failure::new(Code::PreconditionFailed, format!("the condition failed; {effect}")))
 }
@@ -174,7 +174,7 @@ impl<'a> From<&Read<'a>> for ReadJson<'a> {
 fn show(
     response: &TxnResponse,
     succeeded: bool,
-    is_query: bool,
+    has_written: bool,
     reads: &[Read],
     output: &mut Output,
 ) -> Result<(), Failure> {
@@ -186,7 +186,7 @@ fn show(
         }
         Format::Raw => output.line(&version)?,
         Format::Table => {
-            let done = if is_query || !succeeded { "evaluated" } else { "committed" };
+            let done = if has_written { "committed" } else { "evaluated" };
             let deleted = if deleted > 0 { format!("; keys deleted: {deleted}") } else { String::new() };
             output.line(&format!("{done} at version {version}{deleted}"))?;
         }
