@@ -16,6 +16,7 @@ use crate::commands::events;
 use crate::exit::{Code, Failure};
 use crate::options::{bytes_of, key_of};
 use crate::output::{Format, Output, reader_gone};
+use crate::warnings::warn;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -86,6 +87,7 @@ impl WatchArguments {
 
 pub(crate) async fn run(client: &Client, options: Watch, output: &mut Output) -> Result<(), Failure> {
     let mut watch = start(client, &options).await.map_err(failure)?;
+    warn_if_in_future(client, &options).await;
     let (mut left, mut shown) = (options.count, watch.after());
     if options.progress {
         show_progress(shown, output)?;
@@ -118,6 +120,19 @@ async fn start(client: &Client, options: &Watch) -> Result<quorumkv_client::Watc
     let watch = if let Some(version) = options.after { watch.after(version) } else { watch };
     let watch = if options.previous { watch.with_previous() } else { watch };
     if options.progress { watch.with_progress() } else { watch }.start().await
+}
+
+/// A mistyped version, or one of another cluster, would otherwise look like keys that never change.
+async fn warn_if_in_future(client: &Client, options: &Watch) {
+    let Some(after) = options.after.filter(|after| *after > client.seen_version()) else { return };
+    // The connected node may lag, but a watch without a version begins at the current one.
+    if let Ok(current) = client.watch_all(options.spans.clone()).start().await.map(|watch| watch.after())
+        && after > current
+    {
+        warn(&format!(
+            "version {after} is in the future: the cluster is at {current}; no change up to {after} is shown"
+        ));
+    }
 }
 
 fn failure(error: RequestError) -> Failure {
