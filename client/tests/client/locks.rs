@@ -6,7 +6,7 @@ use quorumkv_client::{ErrorCode, KeyValue, LeaseId, Lock, Path, RangeResult, Ste
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::transaction::TransactionResult;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
 use crate::commands::renewed;
@@ -33,12 +33,12 @@ fn condition_failed() -> AnyResponse {
 }
 
 /// A node on which the key of [`LEASE`] exists, and the commands that it receives.
-async fn occupied(answer_put: fn() -> AnyResponse) -> (FakeNode, UnboundedReceiver<CommandRequest>) {
-    let (sender, commands) = unbounded_channel();
+async fn occupied(answer_put: fn() -> AnyResponse) -> (FakeNode, Receiver<CommandRequest>) {
+    let (sender, commands) = channel(1024);
     let node = FakeNode::extended(move |request| match request {
         ExtensionRequest::Command(command) => {
             let response = if is_put(&command) { answer_put() } else { condition_failed() };
-            sender.send(command).ok().map(|()| response)
+            sender.try_send(command).ok().map(|()| response)
         }
         ExtensionRequest::Query { .. } => {
             let (key, at) = (format!("lock/{LEASE}").into(), Version::new(600));
