@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::failure::Failure;
 use crate::kvd::faults::Occurrence;
-use crate::kvd::run::{self, Failure};
+use crate::kvd::run;
 
 /// The parts that are left out of a run.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
