@@ -54,6 +54,7 @@
 
 mod attempts;
 mod backoff;
+mod claims;
 mod client;
 mod connection;
 mod connection_task;

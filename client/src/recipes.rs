@@ -4,7 +4,6 @@
 //! history, and the first is the holder. Every other one watches only its predecessor, so a release wakes one
 //! waiter.
 
-pub(crate) mod claims;
 pub(crate) mod election;
 pub(crate) mod lock;
 mod place;

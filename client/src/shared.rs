@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::claims::Claims;
 use crate::context::Context;
 use crate::pool::Pool;
-use crate::recipes::claims::Claims;
 use crate::sequences::Sequences;
 
 /// The parts that all clones of a client share.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorumkv_protocol::{ClientId, ClusterId};
 
+use crate::claims::Claims;
 use crate::client::Client;
 use crate::context::{Context, Timeouts};
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::pool::Pool;
-use crate::recipes::claims::Claims;
 use crate::sequences::Sequences;
 use crate::shared::Shared;
 

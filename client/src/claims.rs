@@ -14,7 +14,7 @@ pub(crate) struct Claims(Mutex<HashMap<Bytes, Weak<AsyncMutex<()>>>>);
 
 impl Claims {
     /// The mutex for the contenders with this key.
-    pub(super) fn get(&self, key: &Bytes) -> Arc<AsyncMutex<()>> {
+    pub(crate) fn get(&self, key: &Bytes) -> Arc<AsyncMutex<()>> {
         let mut claims = lock(&self.0);
         if claims.len() == claims.capacity() {
             claims.retain(|_, claim| claim.strong_count() > 0);
