@@ -103,7 +103,8 @@ async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
     }
     let odd = (cluster.leader().await? + 1) % 3;
     let expected = wait_identical(&cluster).await?;
-    cluster.kill(odd)?;
+    // Unlike a kill, a stop flushes the write buffer, which may still hold the value.
+    cluster.terminate(odd).await?;
     forge(cluster.data_dir(odd), b"the value of key 042", b"the VALUE of key 042")?;
     cluster.start_node(odd)?;
     let found = repaired(&cluster, odd, DamagedPart::State).await?;
