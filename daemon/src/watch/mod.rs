@@ -6,6 +6,7 @@ mod history;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use quorumkv_node::budget::Budget;
 use quorumkv_protocol::EntryId;
@@ -33,8 +34,8 @@ const HISTORY_MEMORY: usize = 128 << 20;
 /// The number of streams that are woken before other tasks get their turn. The owner may share their thread.
 const WOKEN_AT_ONCE: usize = 32;
 
-/// A node whose state has not been up to date for this many milliseconds serves no watches.
-const MAX_AGE_MS: u64 = 5000;
+/// A node whose state has not been up to date for this long serves no watches.
+const MAX_STALENESS: Duration = Duration::from_secs(5);
 
 /// The watches of a node. No task holds both of its locks, and the owner only takes that of the ring.
 #[derive(Debug)]
@@ -97,11 +98,16 @@ impl Hub {
             "the state of this node is damaged"
         } else if node.is_cut_off() {
             "this node does not reach a majority of the members"
-        } else if node.age_ms().is_some_and(|age| age > MAX_AGE_MS) {
+        } else if self.staleness() > MAX_STALENESS {
             "this node is not up to date with a leader"
         } else {
             return None;
         })
+    }
+
+    /// A node that has never caught up as a follower has no age. That includes a first leader that was deposed.
+    fn staleness(&self) -> Duration {
+        self.node.age_ms().map_or_else(|| self.node.started.elapsed(), Duration::from_millis)
     }
 
     /// Routes a bounded number of events.

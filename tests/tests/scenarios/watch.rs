@@ -66,8 +66,15 @@ async fn a_watch_leaves_a_node_that_is_cut_off_or_drained() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().proxied().start(&zookeeper).await?;
     let client = cluster.client();
-    let mut watch = client.watch(Span::prefix("key/")).start().await?;
-    let node = node_of(&cluster, &watch).await?;
+    // The first leader is the hard case: it has never been up to date as a follower.
+    let node = cluster.leader().await?;
+    let mut watch = loop {
+        // Each client begins at a random node.
+        let watch = cluster.client().watch(Span::prefix("key/")).start().await?;
+        if node_of(&cluster, &watch).await? == node {
+            break watch;
+        }
+    };
     let others = [(node + 1) % 3, (node + 2) % 3];
     for other in others {
         cluster.cut(node, other).await?;
