@@ -1,4 +1,4 @@
-//! Reads keys. A plain read of one key is in [`values`](super::values).
+//! Reads keys. A plain read of one key is in [`values`].
 
 use std::ffi::OsString;
 

@@ -1,7 +1,7 @@
 //! `kvd restore`: creates a new cluster, offline, from a backup (docs/kvd/backups.md).
 //!
 //! The file is read once, so it may be a pipe. Its checksums are at its end; until they have matched, the
-//! [target](super::target) holds nothing that a node would start with.
+//! [target] holds nothing that a node would start with.
 
 use std::fmt::Write as _;
 use std::fs::File;

@@ -60,7 +60,7 @@ impl State {
         self.store().search(stop)
     }
 
-    /// Whether the database has to be reopened, and is waiting for long-lived [`View`]s to be dropped.
+    /// Whether the database has to be reopened, and is waiting for long-lived views to be dropped.
     #[must_use]
     pub fn is_reopen_pending(&self) -> bool {
         self.shared.is_reopen_pending.load(Ordering::Relaxed)

@@ -98,7 +98,7 @@ impl Reader {
     /// Checks that nothing is left.
     ///
     /// # Errors
-    /// [`Malformed::Long`].
+    /// [`CodecError::Long`].
     pub const fn end(&self) -> Result<(), CodecError> {
         if self.bytes.is_empty() { Ok(()) } else { Err(CodecError::Long(self.bytes.len())) }
     }
@@ -277,7 +277,7 @@ pub trait Value: Sized {
     /// Decodes a value.
     ///
     /// # Errors
-    /// [`Malformed`].
+    /// [`CodecError`].
     fn read(input: &mut Reader) -> Result<Self, CodecError>;
 
     /// Encodes the value.

@@ -358,7 +358,7 @@ impl Response {
     /// Decodes a frame, without its length prefix.
     ///
     /// # Errors
-    /// [`Malformed`].
+    /// [`CodecError`].
     pub fn decode(frame: Bytes, key: Key, version: i16) -> Result<(i32, Self), CodecError> {
         let mut input = Reader::new(frame, version, key.is_flexible(version));
         let correlation = i32::read(&mut input)?;

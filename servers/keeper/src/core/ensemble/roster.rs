@@ -82,7 +82,7 @@ impl Roster {
         voters.steps(&others, me)
     }
 
-    /// See [`TargetMembers::found`].
+    /// See [`TargetMembers::change_for`].
     #[must_use]
     pub fn change_for(&self, members: &Configuration, server: u8, node: NodeId) -> Option<Change> {
         // An observer must not inherit the vote of an unlisted server whose address it has.
