@@ -165,7 +165,9 @@ fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
         thread::sleep(Duration::from_millis(rng.u64(100..1_500)));
         for at in 0..3 {
             servers.expect_to_run(at)?;
-            ensure!(!servers.log(at).contains(" differ"), "server {at} has found a difference");
+            // The table has no key, which `sequeld check` reports with the word "different".
+            let reports_difference = |line: &str| line.contains(" differ") && !line.contains("sequeld check");
+            ensure!(!servers.log(at).lines().any(reports_difference), "server {at} has found a difference");
         }
         fault(&mut servers, zookeeper, &mut rng)?;
         faults += 1;
