@@ -1,1 +1,4 @@
 //! etcd's v3 API.
+
+pub mod status;
+pub mod store;

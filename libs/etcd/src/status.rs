@@ -1,0 +1,152 @@
+//! gRPC statuses, with etcd's codes and texts. Its clients recognise errors by their text.
+
+use std::borrow::Cow;
+
+use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::rejection::Limit;
+use quorumkv_protocol::{ErrorCode, Rejection};
+use thiserror::Error;
+
+/// A gRPC status code. The discriminants are the wire format.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[expect(missing_docs, reason = "gRPC defines them")]
+pub enum Code {
+    Ok = 0,
+    Canceled = 1,
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    AlreadyExists = 6,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    Aborted = 10,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    DataLoss = 15,
+    Unauthenticated = 16,
+}
+
+/// Why a call failed.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[error("{message}")]
+pub struct Status {
+    /// The code.
+    pub code: Code,
+    /// The text.
+    pub message: Cow<'static, str>,
+}
+
+macro_rules! statuses {
+    ($($name:ident = $code:ident $text:literal;)*) => {$(
+        #[doc = concat!("`etcdserver: ", $text, "`")]
+        pub const $name: Self = Self { code: Code::$code, message: Cow::Borrowed(concat!("etcdserver: ", $text)) };
+    )*};
+}
+
+impl Status {
+    statuses! {
+        EMPTY_KEY = InvalidArgument "key is not provided";
+        KEY_NOT_FOUND = InvalidArgument "key not found";
+        VALUE_PROVIDED = InvalidArgument "value is provided";
+        LEASE_PROVIDED = InvalidArgument "lease is provided";
+        TOO_MANY_OPERATIONS = InvalidArgument "too many operations in txn request";
+        DUPLICATE_KEY = InvalidArgument "duplicate key given in txn request";
+        INVALID_SORT_OPTION = InvalidArgument "invalid sort option";
+        INVALID_API_VERSION = InvalidArgument "invalid client api version";
+        REQUEST_TOO_LARGE = InvalidArgument "request is too large";
+        COMPACTED = OutOfRange "mvcc: required revision has been compacted";
+        FUTURE_REVISION = OutOfRange "mvcc: required revision is a future revision";
+        NO_SPACE = ResourceExhausted "mvcc: database space exceeded";
+        TOO_MANY_REQUESTS = ResourceExhausted "too many requests";
+        LEASE_NOT_FOUND = NotFound "requested lease not found";
+        LEASE_EXISTS = FailedPrecondition "lease already exists";
+        LEASE_TTL_TOO_LARGE = OutOfRange "too large lease TTL";
+        AUTH_NOT_ENABLED = FailedPrecondition "authentication is not enabled";
+        NO_LEADER = Unavailable "no leader";
+        STOPPED = Unavailable "server stopped";
+        TIMED_OUT = Unavailable "request timed out";
+        OUTCOME_UNKNOWN = Unavailable "request timed out, possibly due to connection lost";
+        UNHEALTHY = Unavailable "unhealthy cluster";
+        CORRUPT = DataLoss "corrupt cluster";
+    }
+
+    /// A status with any text.
+    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { code, message: message.into() }
+    }
+}
+
+impl Code {
+    const ALL: [Self; 17] = [
+        Self::Ok,
+        Self::Canceled,
+        Self::Unknown,
+        Self::InvalidArgument,
+        Self::DeadlineExceeded,
+        Self::NotFound,
+        Self::AlreadyExists,
+        Self::PermissionDenied,
+        Self::ResourceExhausted,
+        Self::FailedPrecondition,
+        Self::Aborted,
+        Self::OutOfRange,
+        Self::Unimplemented,
+        Self::Internal,
+        Self::Unavailable,
+        Self::DataLoss,
+        Self::Unauthenticated,
+    ];
+
+    /// The code with this number, or [`Unknown`](Self::Unknown).
+    #[must_use]
+    pub fn from_number(number: usize) -> Self {
+        Self::ALL.get(number).copied().unwrap_or(Self::Unknown)
+    }
+}
+
+impl From<Rejection> for Status {
+    fn from(reason: Rejection) -> Self {
+        match reason {
+            Rejection::NotUpgraded | Rejection::HistoryOff => Self::UNHEALTHY,
+            Rejection::DuplicateKey { .. } => Self::DUPLICATE_KEY,
+            Rejection::Compacted { .. } => Self::COMPACTED,
+            Rejection::FutureVersion { .. } => Self::FUTURE_REVISION,
+            Rejection::LeaseNotFound(_) => Self::LEASE_NOT_FOUND,
+            Rejection::LeaseExists(_) => Self::LEASE_EXISTS,
+            Rejection::LimitExceeded(Limit::Steps | Limit::Tests | Limit::Nesting | Limit::Conditions) => {
+                Self::TOO_MANY_OPERATIONS
+            }
+            Rejection::LimitExceeded(Limit::MaxTtl) => Self::LEASE_TTL_TOO_LARGE,
+            Rejection::LimitExceeded(Limit::Leases | Limit::Watches | Limit::WatchBytes) => {
+                Self::TOO_MANY_REQUESTS
+            }
+            Rejection::LimitExceeded(_) => Self::REQUEST_TOO_LARGE,
+            _ => Self::new(Code::InvalidArgument, format!("kvd: {reason}")),
+        }
+    }
+}
+
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Self {
+        match failure.code {
+            ErrorCode::NotLeader => Self::NO_LEADER,
+            ErrorCode::NoQuorum | ErrorCode::ReadTimedOut | ErrorCode::Conflict | ErrorCode::Superseded => {
+                Self::TIMED_OUT
+            }
+            ErrorCode::OutcomeUnknown | ErrorCode::RequestExpired => Self::OUTCOME_UNKNOWN,
+            ErrorCode::ShuttingDown => Self::STOPPED,
+            ErrorCode::NotReady | ErrorCode::NotMember | ErrorCode::UnsupportedVersion => Self::UNHEALTHY,
+            ErrorCode::Overloaded => Self::TOO_MANY_REQUESTS,
+            ErrorCode::DiskFull => Self::NO_SPACE,
+            ErrorCode::TooLarge => Self::REQUEST_TOO_LARGE,
+            ErrorCode::Corruption => Self::CORRUPT,
+            ErrorCode::Malformed | ErrorCode::WrongCluster | ErrorCode::NotPermitted => {
+                Self::new(Code::Internal, format!("kvd: {}", failure.message))
+            }
+        }
+    }
+}

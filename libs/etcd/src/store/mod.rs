@@ -1,0 +1,108 @@
+//! What the API needs from a node, in the terms of the native protocol.
+
+use std::ops::ControlFlow;
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorumkv_protocol::Version;
+use quorumkv_protocol::command::{Command, CommandResult};
+use quorumkv_protocol::ids::LeaseId;
+use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+
+use crate::status::Status;
+
+/// The result of a call that may wait.
+pub type Pending<'a, T> = BoxFuture<'a, Result<T, Status>>;
+
+/// The replicated keys and leases, as one node serves them. History is on.
+pub trait Store: Send + Sync {
+    /// The fields of a response header. They never go back.
+    fn position(&self) -> Position;
+
+    /// Executes a command exactly once, retrying through changes of the leader until the deadline. It returns
+    /// when this node has applied the command. The gets of a transaction are not executed: read them from
+    /// [`View::before`].
+    fn execute(&self, command: Command, deadline: Instant) -> Pending<'_, CommandResult>;
+
+    /// Renews or lists leases at the leader, retrying as [`execute`](Self::execute) does.
+    fn leases(&self, query: LeaseQuery, deadline: Instant) -> Pending<'_, LeaseAnswer>;
+
+    /// Waits until this node's state includes every write that was acknowledged before this call.
+    fn barrier(&self, deadline: Instant) -> Pending<'_, ()>;
+
+    /// One key of this node's state, and the version of that state. It is cheaper than a view.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<(Option<KeyValue>, Version), Status>;
+
+    /// This node's state now. Its scans fail after the deadline.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn view(&self, deadline: Instant) -> Result<Box<dyn View>, Status>;
+
+    /// Runs a job on one of the node's threads for long reads, unless none is free before the deadline.
+    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>, deadline: Instant) -> Pending<'_, ()>;
+}
+
+/// A node, and how far it has applied the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Position {
+    /// The cluster's identity, folded into 64 bits.
+    pub cluster: u64,
+    /// The node's identity, folded into 64 bits.
+    pub member: u64,
+    /// The last applied version.
+    pub version: Version,
+    /// The counter of that entry's epoch.
+    pub term: u64,
+}
+
+/// The keys at one version. Single keys may be read in a task; ranges need [`Store::spawn_blocking`].
+pub trait View: Send + Sync {
+    /// The version at which keys are read.
+    fn version(&self) -> Version;
+
+    /// The compaction mark.
+    fn compacted(&self) -> Version;
+
+    /// The keys at another version, up to the newest that the node had when the first view was taken.
+    ///
+    /// # Errors
+    /// The version is compacted, or in the future.
+    fn at(&self, version: Version) -> Result<Box<dyn View>, Status>;
+
+    /// The keys just before the entry at a version. This also works for some seconds after that was compacted.
+    ///
+    /// # Errors
+    /// The history no longer has it.
+    fn before(&self, version: Version) -> Result<Box<dyn View>, Status>;
+
+    /// Visits the keys of a span, which may be empty, until the visitor breaks.
+    ///
+    /// # Errors
+    /// The state cannot be read, the deadline has passed, or the node stops.
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<(), Status>;
+
+    /// The number of keys in a span.
+    ///
+    /// # Errors
+    /// As for [`scan`](Self::scan).
+    fn count(&self, span: &Span) -> Result<u64, Status>;
+
+    /// Visits the keys of a lease in order, at the newest version, until the visitor breaks.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    fn attached(&self, lease: LeaseId, visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>)
+    -> Result<(), Status>;
+}
