@@ -1,5 +1,7 @@
 //! What the API needs from a node, in the terms of the native protocol.
 
+mod events;
+
 use std::ops::ControlFlow;
 use std::time::Instant;
 
@@ -11,6 +13,7 @@ use quorumkv_protocol::ids::LeaseId;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 
+pub use self::events::{Events, Feed};
 use crate::status::Status;
 
 /// The result of a call that may wait.
