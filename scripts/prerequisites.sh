@@ -10,6 +10,7 @@ missing_packages() {
         command -v "${pair%%=*}" >/dev/null || echo "${pair#*=}"
     done
     python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
+    command -v openssl >/dev/null || echo openssl
     [[ -e /usr/share/java/zookeeper.jar ]] || echo libzookeeper-java
     [[ -e /usr/include/zookeeper/zookeeper.h ]] || printf '%s\n' libzookeeper-mt-dev libc6-dev
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo postgresql-15
@@ -57,6 +58,17 @@ install_postgres_18() {
     runs_postgres_18 "$KV_TEST_POSTGRES_18" || fail "the user postgres cannot run PostgreSQL 18 from $KV_TEST_POSTGRES_18"
 }
 
+install_kubernetes() {
+    local advice="name the directory of kube-apiserver, kube-controller-manager and kube-scheduler 1.34 in KV_TEST_KUBERNETES"
+    [[ $("$KV_TEST_KUBERNETES/kube-apiserver" --version 2>/dev/null) == *v1.34* ]] && { echo "it is in $KV_TEST_KUBERNETES"; return; }
+    [[ $KV_TEST_KUBERNETES == "$(kubernetes_directory)" ]] || fail "$KV_TEST_KUBERNETES has no kube-apiserver 1.34"
+    command -v micromamba >/dev/null || fail "Kubernetes is missing: install micromamba, or $advice"
+    micromamba create -q -y -p "${KV_TEST_KUBERNETES%/bin}" -c conda-forge kubernetes-server=1.34.3 </dev/null ||
+        fail "cannot install Kubernetes from conda-forge; $advice"
+}
+
+kubernetes_directory() { echo "$(realpath "$CARGO_TARGET_DIR")/kubernetes-1.34/bin"; }
+
 # A daemon that this starts is a job of the calling script, and ends with it.
 start_docker() {
     local log=$CARGO_TARGET_DIR/dockerd.log tries=0 pid
@@ -79,6 +91,9 @@ prepare_machine() {
     KV_TEST_POSTGRES_18=${KV_TEST_POSTGRES_18:-$(postgres_18_directory)}
     export KV_TEST_POSTGRES_18
     section "PostgreSQL 18" install_postgres_18
+    KV_TEST_KUBERNETES=${KV_TEST_KUBERNETES:-$(kubernetes_directory)}
+    export KV_TEST_KUBERNETES
+    section "Kubernetes 1.34" install_kubernetes
     start_docker
     section "ZooKeeper image" tests/zookeeper-image/build
 }

@@ -60,6 +60,16 @@ class Cluster:
         with open(self.directory / f"{name}.log", "ab") as log:
             self.processes[name] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
+    def kill(self, name: str) -> None:
+        process = self.processes.pop(name)
+        process.kill()
+        process.wait()
+
+    def check_running(self) -> None:
+        for name, process in list(self.processes.items()):
+            if process.poll() is not None and self.processes.get(name) is process:
+                raise ChildProcessError(f"{self.name}: {name} has exited with status {process.returncode}")
+
     def ports(self) -> range:
         return range(self.base, self.base + self.nodes)
 
@@ -121,7 +131,10 @@ class Kvd(Cluster):
             address(self.keeper_port),
         ]
         command += ["--data-dir", self.directory / str(port), "--cluster-size", str(self.nodes)]
-        self.run(str(port), [*wrapper, *command])
+        self.run(str(port), [*wrapper, *command, *self.node_flags(port)])
+
+    def node_flags(self, port: int) -> list[str]:
+        return []
 
     def kvctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         command: list[str | Path] = [self.kvctl_program, "-e", self.endpoints(), *arguments]
@@ -151,6 +164,16 @@ class Kvd(Cluster):
 
     def load_arguments(self) -> list[str]:
         return ["-e", self.endpoints()]
+
+
+class KvdWithEtcdApi(Kvd):
+    """Each node serves etcd's API too."""
+
+    def urls(self) -> list[str]:
+        return [f"http://{address(port + 50)}" for port in self.ports()]
+
+    def node_flags(self, port: int) -> list[str]:
+        return ["--etcd-listen", str(port + 50)]
 
 
 class Keepers(Cluster):
@@ -254,6 +277,10 @@ class Etcd(Cluster):
     base = 26200
     # A leader that is stopped gracefully waits seconds for a successor.
     stop_signal = signal.SIGKILL
+    program: str | Path = "etcd"
+
+    def urls(self) -> list[str]:
+        return [f"http://{address(port)}" for port in self.ports()]
 
     def start(self) -> None:
         def peer(port: int) -> str:
@@ -263,7 +290,7 @@ class Etcd(Cluster):
         for port in self.ports():
             client = f"http://{address(port)}"
             command: list[str | Path] = [
-                "etcd",
+                self.program,
                 "--name",
                 f"n{port}",
                 "--data-dir",
