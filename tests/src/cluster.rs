@@ -91,6 +91,20 @@ impl Cluster {
         self.nodes.iter().map(|node| node.endpoint.clone()).collect()
     }
 
+    /// Where etcd's clients reach node `i`, as `http://host:port`.
+    ///
+    /// # Panics
+    /// If the cluster was not built with [`ClusterBuilder::etcd`].
+    pub fn etcd_url(&self, i: usize) -> String {
+        let port = self.nodes[i].etcd_port.as_ref().expect("the cluster was built with `etcd`");
+        format!("http://127.0.0.1:{}", port.port())
+    }
+
+    /// The [`etcd_url`](Self::etcd_url) of each node.
+    pub fn etcd_urls(&self) -> Vec<String> {
+        (0..self.size()).map(|i| self.etcd_url(i)).collect()
+    }
+
     /// The data directory of node `i`.
     pub fn data_dir(&self, i: usize) -> &Path {
         &self.nodes[i].data_dir

@@ -20,6 +20,7 @@ pub struct ClusterBuilder {
     memory: bool,
     root: String,
     proxied: bool,
+    etcd: bool,
     arguments: Vec<String>,
     arguments_of: BTreeMap<usize, Vec<String>>,
 }
@@ -32,6 +33,7 @@ impl Default for ClusterBuilder {
             memory: false,
             root: "/cluster".to_owned(),
             proxied: false,
+            etcd: false,
             arguments: Vec::new(),
             arguments_of: BTreeMap::new(),
         }
@@ -82,6 +84,12 @@ impl ClusterBuilder {
         self
     }
 
+    /// Lets all nodes serve etcd's API, at [`Cluster::etcd_url`].
+    pub fn etcd(mut self) -> Self {
+        self.etcd = true;
+        self
+    }
+
     /// Starts the nodes and waits until all of them serve.
     ///
     /// # Errors
@@ -124,14 +132,16 @@ impl ClusterBuilder {
             let advertised = proxy.as_ref().unwrap_or(&port).port();
             let own = self.own_arguments(&connect_string, directory.path(), i);
             let ports = [("port", port.port()), ("admin-port", admin_port.port())];
-            let ports = ports.iter().map(|(flag, port)| format!("--{flag}={port}"));
+            let etcd_port = self.etcd.then(ReservedPort::reserve).transpose()?;
+            let ports = ports.into_iter().chain(etcd_port.as_ref().map(|port| ("etcd-listen", port.port())));
+            let ports = ports.map(|(flag, port)| format!("--{flag}={port}"));
             let defaults =
                 own.into_iter().chain(ports).chain([format!("--advertise=127.0.0.1:{advertised}")]);
             let arguments = self.with_settings(i, defaults);
             if let Some(proxy) = proxy {
                 targets.push((proxy, port.port()));
             }
-            nodes.push(Node::new(i, binary.clone(), arguments, directory.path(), port, admin_port));
+            nodes.push(Node::new(i, binary.clone(), arguments, directory.path(), port, admin_port, etcd_port));
         }
         let links = if self.proxied { Some(Links::start(targets).await?) } else { None };
         let observer = client(nodes.iter().map(|node| node.endpoint.as_str()));

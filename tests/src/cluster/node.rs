@@ -13,6 +13,7 @@ pub(super) struct Node {
     pub(super) endpoint: String,
     pub(super) data_dir: PathBuf,
     pub(super) admin_port: ReservedPort,
+    pub(super) etcd_port: Option<ReservedPort>,
     binary: PathBuf,
     arguments: Vec<String>,
     _port: ReservedPort,
@@ -26,12 +27,14 @@ impl Node {
         directory: &Path,
         port: ReservedPort,
         admin_port: ReservedPort,
+        etcd_port: Option<ReservedPort>,
     ) -> Self {
         Self {
             process: Process::new(format!("node {index}"), Some(directory.join(format!("node-{index}.log")))),
             endpoint: format!("127.0.0.1:{}", port.port()),
             data_dir: Self::data_dir_in(directory, index),
             admin_port,
+            etcd_port,
             binary,
             arguments,
             _port: port,

@@ -1,0 +1,4 @@
+//! etcd's v3 API on real `kvd` processes, through the workspace's own gRPC client. The tests with etcd itself and
+//! with its real clients are in `tests/external`.
+
+mod support;
