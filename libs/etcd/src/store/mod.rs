@@ -1,5 +1,6 @@
 //! What the API needs from a node, in the terms of the native protocol.
 
+mod cluster;
 mod events;
 
 use std::ops::ControlFlow;
@@ -13,6 +14,7 @@ use quorumkv_protocol::ids::LeaseId;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 
+pub use self::cluster::{Cluster, ClusterMember, Fault, NodeStatus};
 pub use self::events::{Events, Feed};
 use crate::status::Status;
 
