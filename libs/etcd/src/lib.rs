@@ -1,4 +1,9 @@
 //! etcd's v3 API.
 
+mod budget;
+pub mod call;
+pub mod grpc;
+pub mod messages;
+pub mod service;
 pub mod status;
 pub mod store;

@@ -1,0 +1,105 @@
+//! What a handler sees of a call, whether it came by gRPC or as JSON.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use futures::stream::BoxStream;
+use futures::{Sink, SinkExt, Stream, StreamExt};
+
+pub use crate::budget::Share;
+use crate::budget::{Account, Budget};
+use crate::status::Status;
+
+/// The context of a call. Its handler is dropped when the client gives up or disconnects.
+#[derive(Debug)]
+pub struct Call {
+    /// When the call should give up: the client's deadline, or a default. For a stream or a call that blocks, it
+    /// is far in the future unless the client set one.
+    pub deadline: Instant,
+    /// Whether the client wants the call to fail while the node has no leader (metadata `hasleader`).
+    pub requires_leader: bool,
+    account: Arc<Account>,
+    held: Mutex<Option<Share>>,
+}
+
+/// The messages from the client of a stream.
+pub struct Requests<T>(BoxStream<'static, Result<T, Status>>);
+
+/// The messages to the client of a stream.
+pub struct Responses<T>(Pin<Box<dyn Sink<T, Error = Status> + Send>>);
+
+impl Call {
+    /// A call that belongs to no connection, and has no bound on its memory.
+    #[must_use]
+    pub fn new(deadline: Instant) -> Self {
+        Self::with_account(deadline, false, Account::new(usize::MAX, &Budget::new(usize::MAX)))
+    }
+
+    pub(crate) fn with_account(deadline: Instant, requires_leader: bool, account: Arc<Account>) -> Self {
+        Self { deadline, requires_leader, account, held: Mutex::new(None) }
+    }
+
+    /// An empty share of the memory for responses, to raise while a large one is built.
+    #[must_use]
+    pub fn share(&self) -> Share {
+        self.account.share()
+    }
+
+    /// Waits for a share of the memory for responses. Drop any other share first.
+    ///
+    /// # Errors
+    /// The deadline has passed.
+    pub async fn reserve(&self, bytes: usize) -> Result<Share, Status> {
+        let mut share = self.share();
+        if !share.try_raise(bytes) {
+            let raised = tokio::time::timeout_at(self.deadline.into(), share.raise(bytes)).await;
+            raised.map_err(|_| Status::TOO_MANY_REQUESTS)?;
+        }
+        Ok(share)
+    }
+
+    /// Keeps the share for the response of a unary call until that is written. It replaces an earlier one.
+    pub fn hold(&self, share: Share) {
+        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(share);
+    }
+}
+
+impl<T> Requests<T> {
+    /// Takes the messages from a stream.
+    pub fn new(messages: impl Stream<Item = Result<T, Status>> + Send + 'static) -> Self {
+        Self(messages.fuse().boxed())
+    }
+
+    /// The next message, or `None` from when the client has closed its side. It is cancel safe.
+    ///
+    /// # Errors
+    /// The message is malformed or too large. The handler should return the error.
+    pub async fn next(&mut self) -> Result<Option<T>, Status> {
+        self.0.next().await.transpose()
+    }
+}
+
+impl<T> Responses<T> {
+    /// Gives the messages to a sink.
+    pub fn new(sink: impl Sink<T, Error = Status> + Send + 'static) -> Self {
+        Self(Box::pin(sink))
+    }
+
+    /// Waits until the client has room for more. Call it before building a large message, so that a client that
+    /// does not read costs little memory. It is cancel safe.
+    ///
+    /// # Errors
+    /// The client is gone.
+    pub async fn ready(&mut self) -> Result<(), Status> {
+        std::future::poll_fn(|cx| self.0.as_mut().poll_ready(cx)).await
+    }
+
+    /// Waits as [`ready`](Self::ready) does, and queues a message. If it is cancelled, the message is lost.
+    ///
+    /// # Errors
+    /// The client is gone.
+    pub async fn send(&mut self, message: T) -> Result<(), Status> {
+        self.0.feed(message).await
+    }
+}

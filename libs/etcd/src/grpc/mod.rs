@@ -1,0 +1,9 @@
+//! gRPC over HTTP/2 (`PROTOCOL-HTTP2.md` of gRPC), for both the server and the client.
+
+mod frame;
+mod metadata;
+mod send;
+
+pub use frame::{Deframer, PREFIX_BYTES, decode, encode};
+pub use metadata::{CONTENT_TYPE, TIMEOUT, format_timeout, parse_timeout, read_status, write_status};
+pub use send::send;
