@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use quorumkv_protocol::client::Failure;
-use quorumkv_protocol::rejection::Limit;
-use quorumkv_protocol::{ErrorCode, Rejection};
+use quorumkv_protocol::{ErrorCode, Limit, Rejection};
 use thiserror::Error;
 
 /// A gRPC status code. The discriminants are the wire format.

@@ -8,11 +8,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorumkv_protocol::Version;
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::ids::LeaseId;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{LeaseId, Version};
 
 pub use self::cluster::{Cluster, ClusterMember, Fault, NodeStatus};
 pub use self::events::{Events, Feed};
