@@ -2,6 +2,7 @@
 
 mod budget;
 pub mod call;
+pub mod client;
 pub mod grpc;
 pub mod messages;
 pub mod service;
