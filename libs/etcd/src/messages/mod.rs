@@ -9,6 +9,7 @@ mod concurrency;
 mod json;
 mod kv;
 mod lease;
+mod native;
 mod watch;
 
 pub use cluster::*;

@@ -1,21 +1,26 @@
 //! The procedures of etcd's services, as methods of [`Service`].
 
+mod watch;
+
 use std::sync::Arc;
 
 use quorumkv_protocol::Version;
 
+use self::watch::StalledMemory;
 use crate::messages::ResponseHeader;
-use crate::store::Store;
+use crate::store::{Events, Store};
 
 /// etcd's API on one node.
 pub struct Service {
     store: Arc<dyn Store>,
+    events: Arc<dyn Events>,
+    stalled_watches: StalledMemory,
 }
 
 impl Service {
     /// Serves a node's store.
-    pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { store }
+    pub fn new(store: Arc<dyn Store>, events: Arc<dyn Events>) -> Self {
+        Self { store, events, stalled_watches: StalledMemory::default() }
     }
 
     /// The header of a response that shows the store at a version.

@@ -1,0 +1,213 @@
+//! The Watch service: joins a stream's requests, the node's events and the client (docs/design/etcd-watches.md).
+
+mod answers;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::{FutureExt, StreamExt, stream};
+use quorumkv_protocol::watch as native;
+use quorumkv_protocol::{Rejection, Version};
+use tokio::task::coop::consume_budget;
+use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout_at};
+
+use self::answers::Events;
+use self::watches::Watches;
+use super::Service;
+use crate::budget::{Account, Budget};
+use crate::call::{Call, Requests, Responses, Share};
+use crate::messages::watch_request::RequestUnion;
+use crate::messages::{ResponseHeader, WatchRequest, WatchResponse};
+use crate::status::{Code, Status};
+
+/// The interval of `progress_notify`. An idle client resumes from the last revision that it heard, which must not
+/// be compacted by then.
+const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The maximum number of requests that share a read barrier.
+const MAX_REQUESTS: usize = 256;
+
+/// How long a create waits for its barrier, and the pause after one that has failed.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
+const BARRIER_PAUSE: Duration = Duration::from_millis(50);
+
+/// A client that has not taken a batch in this time is stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
+/// The memory for the rests of the batches of all stalled clients. It is apart from that for responses, so that
+/// they can keep it for any time, and delay nobody.
+const STALLED_BYTES: usize = 64 << 20;
+
+/// The memory of a node's stalled watch streams.
+pub(super) struct StalledMemory(Arc<Account>);
+
+/// The sending side of a stream.
+struct Session<'a> {
+    service: &'a Service,
+    call: &'a Call,
+    responses: &'a mut Responses<WatchResponse>,
+    watches: Watches,
+    /// The memory of a revision that is being assembled.
+    assembly: Option<Share>,
+    unsent: Option<Unsent>,
+}
+
+/// The batch that is being sent.
+struct Unsent {
+    bytes: usize,
+    stalled_at: Instant,
+    share: Option<Share>,
+}
+
+impl Default for StalledMemory {
+    fn default() -> Self {
+        Self(Account::new(usize::MAX, &Budget::new(STALLED_BYTES)))
+    }
+}
+
+impl Service {
+    /// Serves a stream until the client leaves, or has to resume at another node. Its watches continue after it
+    /// has closed its side.
+    pub(crate) async fn watch(
+        &self,
+        call: &Call,
+        requests: &mut Requests<WatchRequest>,
+        responses: &mut Responses<WatchResponse>,
+    ) -> Result<(), Status> {
+        let watches = Watches::new(self.events.open());
+        let session = Session { service: self, call, responses, watches, assembly: None, unsent: None };
+        tokio::select! {
+            biased;
+            status = self.events.outage(call.requires_leader) => Err(status),
+            result = session.run(requests) => result,
+        }
+    }
+
+    /// The next requests that have arrived together. A watch is created only after a read barrier: then neither its
+    /// start nor whether that is compacted depends on this node's lag.
+    async fn watch_requests(
+        &self,
+        requests: &mut Requests<WatchRequest>,
+    ) -> Result<Vec<RequestUnion>, Status> {
+        let Some(first) = requests.next().await? else { return std::future::pending().await };
+        let mut batch = Vec::from_iter(first.request_union);
+        while batch.len() < MAX_REQUESTS
+            && let Some(request) = requests.next().now_or_never().transpose()?.flatten()
+        {
+            batch.extend(request.request_union);
+        }
+        if batch.iter().any(|request| matches!(request, RequestUnion::CreateRequest(_))) {
+            // The barrier's own error may be `no leader`, which ends the watches of clientv3 for good.
+            let deadline = Instant::now() + BARRIER_TIMEOUT;
+            while self.store.barrier(deadline).await.is_err() {
+                if Instant::now() >= deadline {
+                    return Err(Status::TIMED_OUT);
+                }
+                sleep(BARRIER_PAUSE).await;
+            }
+        }
+        Ok(batch)
+    }
+}
+
+impl Session<'_> {
+    async fn run(mut self, requests: &mut Requests<WatchRequest>) -> Result<(), Status> {
+        let service = self.service;
+        // As a stream, a barrier keeps its place while events are sent.
+        let mut batches = pin!(stream::unfold(requests, |requests| async {
+            Some((service.watch_requests(requests).await, requests))
+        }));
+        let mut clock = interval_at((Instant::now() + NOTIFY_INTERVAL).into(), NOTIFY_INTERVAL);
+        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let (is_notifying, is_between_revisions) = (self.watches.is_notifying(), self.assembly.is_none());
+            tokio::select! {
+                Some(batch) = batches.next(), if is_between_revisions => {
+                    for request in batch? {
+                        let answers = self.watches.handle(request, service.store.position().version)?;
+                        self.send(answers).await?;
+                    }
+                    if !is_notifying {
+                        clock.reset();
+                    }
+                }
+                () = self.watches.ready() => self.send_batch().await?,
+                _ = clock.tick(), if is_notifying && is_between_revisions => {
+                    for id in self.watches.notifying() {
+                        let answer = self.watches.notify(id);
+                        self.send(answer).await?;
+                    }
+                }
+            }
+            while let Some(answer) = self.watches.requested_progress() {
+                self.send([answer]).await?;
+            }
+        }
+    }
+
+    /// Reads one batch of events, and sends it. A client that does not read only falls behind.
+    async fn send_batch(&mut self) -> Result<(), Status> {
+        if self.assembly.is_none() {
+            self.responses.ready().await?;
+        }
+        let batch = self.watches.read().await?;
+        let bytes = self.watches.held_bytes() + batch.iter().map(answers::batch_bytes).sum::<usize>();
+        self.unsent = Some(Unsent { bytes, stalled_at: Instant::now() + STALLED_AFTER, share: None });
+        // The connection may need that memory for the answers.
+        self.assembly = None;
+        for response in batch {
+            match response {
+                native::WatchResponse::Events { watches, events, upto } => {
+                    let events = Events::new(events, upto);
+                    self.watches.count(&events);
+                    for watch in watches {
+                        let answers = self.watches.events(watch, &events);
+                        self.send(answers).await?;
+                    }
+                }
+                native::WatchResponse::Ended { watch, reason: Rejection::Compacted { oldest } } => {
+                    let answer = self.watches.compacted(watch, oldest);
+                    self.send([answer]).await?;
+                }
+                native::WatchResponse::Ended { .. } => return Err(Status::UNHEALTHY),
+                _ => {}
+            }
+        }
+        let canceled = self.watches.cancel_oversized();
+        self.send(canceled).await?;
+        self.unsent = None;
+        let held = self.watches.held_bytes();
+        if held > 0 && !self.assembly.insert(self.call.share()).try_raise(held) {
+            return Err(out_of_memory());
+        }
+        Ok(())
+    }
+
+    /// Completes the headers of answers, and sends them.
+    async fn send(&mut self, answers: impl IntoIterator<Item = WatchResponse>) -> Result<(), Status> {
+        // One batch can concern a million watches, and the node's other tasks share this thread.
+        consume_budget().await;
+        for mut answer in answers {
+            if let Some(unsent @ Unsent { share: None, .. }) = &mut self.unsent
+                && timeout_at(unsent.stalled_at.into(), self.responses.ready()).await.is_err()
+                && !unsent.share.insert(self.service.stalled_watches.0.share()).try_raise(unsent.bytes)
+            {
+                return Err(out_of_memory());
+            }
+            let revision = answer.header.map_or(0, |header| header.revision);
+            answer.header = Some(ResponseHeader { revision, ..self.service.header(Version::ZERO) });
+            self.responses.send(answer).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Clients resume after this code.
+fn out_of_memory() -> Status {
+    Status::new(Code::Unavailable, "kvd: unsent events use too much memory")
+}
