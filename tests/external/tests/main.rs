@@ -6,8 +6,11 @@
 mod brokerd;
 mod chaos;
 mod containers;
+mod etcd;
 mod isolated;
 mod keeperd;
 mod kvd;
 mod metrics;
+mod packaged;
+mod python;
 mod sequeld;

@@ -1,32 +1,18 @@
 //! Clients of Kafka, unchanged, from PyPI.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::brokerd::Cluster;
 use quorumkv_tests::command::run;
 
+use crate::python::python;
+
 /// The newest ones, and kafka-python of the years when most programs were written.
 const NEW_CLIENTS: &[&str] = &["confluent-kafka==2.16.2", "kafka-python==3.0.13", "aiokafka==0.14.0"];
 pub(crate) const OLD_CLIENTS: &[&str] = &["kafka-python==2.0.2"];
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/brokerd/clients.py");
-
-/// A virtual environment with these packages, created once in cargo's temporary directory.
-pub(crate) fn python(packages: &[&str]) -> Result<PathBuf> {
-    static MAKING: Mutex<()> = Mutex::new(());
-    let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-    let environment = Path::new(env!("CARGO_TARGET_TMPDIR")).join(packages.join("-"));
-    let python = environment.join("bin/python");
-    let is_made = environment.join("complete");
-    if !is_made.exists() {
-        run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&environment))?;
-        run(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(packages))?;
-        std::fs::write(is_made, "")?;
-    }
-    Ok(python)
-}
 
 pub(crate) fn newest() -> Result<PathBuf> {
     python(NEW_CLIENTS)

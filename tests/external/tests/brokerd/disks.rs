@@ -10,7 +10,8 @@ use quorumkv_tests::brokerd::Cluster;
 use quorumkv_tests::brokerd::goals::{all_list, match_of, play};
 use quorumkv_tests::command::run;
 
-use super::clients::{OLD_CLIENTS, newest, python};
+use super::clients::{OLD_CLIENTS, newest};
+use crate::python::python;
 
 const RETENTION: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/brokerd/retention.py");
 

@@ -2,102 +2,26 @@
 //! tests.
 
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Output;
 
-use anyhow::{Context, Result, bail, ensure};
-use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
+use anyhow::{Context, Result, ensure};
+use quorumkv_tests::cluster::Cluster;
+use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
-/// A server of a test, with a directory of its own. Dropping it kills it.
-struct Server {
-    process: Child,
-    address: String,
-    directory: TempDir,
-    _ports: Vec<ReservedPort>,
-}
+use crate::etcd::peer::Etcd;
+use crate::packaged::Server;
 
-impl Server {
-    /// Starts a program of a Debian package, whose output goes to a file, and waits until it answers as
-    /// expected.
-    async fn start(
-        program: &str,
-        arguments: impl FnOnce(&Path, &[u16]) -> Vec<String>,
-        (question, answer): (&str, &str),
-    ) -> Result<Self> {
-        let ports = vec![ReservedPort::reserve()?, ReservedPort::reserve()?];
-        let directory = tempfile::tempdir()?;
-        let numbers: Vec<u16> = ports.iter().map(ReservedPort::port).collect();
-        let log = std::fs::File::create(directory.path().join("log"))?;
-        let mut command = Command::new(program);
-        command.args(arguments(directory.path(), &numbers)).current_dir(&directory);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn().with_context(|| {
-            format!("{program} cannot be started; install it: apt-get install -y etcd-server redis-server")
-        })?;
-        let address = format!("127.0.0.1:{}", numbers[0]);
-        let server = Self { process, address, directory, _ports: ports };
-        let answers = async || {
-            let said = ask(&server.address, question).await.unwrap_or_default();
-            if said.contains(answer) { Ok(()) } else { bail!("{said:?}; it logs:\n{}", server.log()) }
-        };
-        wait_until(WAIT_TIMEOUT, &format!("{program} answers"), answers).await?;
-        Ok(server)
-    }
-
-    async fn etcd() -> Result<Self> {
-        let arguments = |directory: &Path, ports: &[u16]| {
-            let [client, peer] = [ports[0], ports[1]].map(|port| format!("http://127.0.0.1:{port}"));
-            let data = directory.join("data").display().to_string();
-            [
-                ("name", "n"),
-                ("data-dir", &data),
-                ("listen-client-urls", &client),
-                ("advertise-client-urls", &client),
-                ("listen-peer-urls", &peer),
-                ("initial-advertise-peer-urls", &peer),
-                ("initial-cluster", &format!("n={peer}")),
-            ]
-            .map(|(name, value)| format!("--{name}={value}"))
-            .into()
-        };
-        Self::start("etcd", arguments, ("GET /health HTTP/1.0\r\n\r\n", "\"true\"")).await
-    }
-
-    /// Appends to a file and syncs after each write, as the peer of a store that does.
-    async fn redis(more: &[&str], answer: &str) -> Result<Self> {
-        let arguments = |_: &Path, ports: &[u16]| {
-            let port = ports[0].to_string();
-            let settings = ["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "yes"];
-            let settings =
-                settings.into_iter().chain(["--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
-            settings.chain(more.iter().copied()).map(str::to_owned).collect()
-        };
-        Self::start("redis-server", arguments, ("INFO replication\r\nQUIT\r\n", answer)).await
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // An error means that it has already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-async fn ask(address: &str, question: &str) -> Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(question.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+/// Appends to a file and syncs after each write, as the peer of a store that does.
+async fn start_redis(more: &[&str], answer: &str) -> Result<Server> {
+    let arguments = |_: &Path, ports: &[u16]| {
+        let port = ports[0].to_string();
+        let settings = ["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "yes"];
+        let settings =
+            settings.into_iter().chain(["--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
+        settings.chain(more.iter().copied()).map(str::to_owned).collect()
+    };
+    Server::start("redis-server", arguments, ("INFO replication\r\nQUIT\r\n", answer)).await
 }
 
 fn lines(output: &Output) -> Result<Vec<Value>> {
@@ -109,17 +33,17 @@ fn lines(output: &Output) -> Result<Vec<Value>> {
 struct Peers {
     cluster: Cluster,
     zookeeper: ZooKeeper,
-    etcd: Server,
+    etcd: Etcd,
     redis: Server,
     replica: Server,
 }
 
 impl Peers {
     async fn start() -> Result<Self> {
-        let etcd = Server::etcd().await?;
-        let redis = Server::redis(&[], "role:master").await?;
+        let etcd = Etcd::start().await?;
+        let redis = start_redis(&[], "role:master").await?;
         let (host, port) = redis.address.split_once(':').context("an address")?;
-        let replica = Server::redis(&["--replicaof", host, port], "master_link_status:up").await?;
+        let replica = start_redis(&["--replicaof", host, port], "master_link_status:up").await?;
         // It is compared too, and reports its sync latency.
         let zookeeper = ZooKeeper::in_docker(1)?;
         let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
@@ -130,7 +54,7 @@ impl Peers {
         let zookeeper = self.zookeeper.connect_string();
         let zookeeper = zookeeper.split('/').next().unwrap_or_default();
         let compare = [
-            format!("etcd={}", self.etcd.address),
+            format!("etcd={}", self.etcd.address()),
             format!("zookeeper={zookeeper}"),
             format!("redis={},{}", self.replica.address, self.redis.address),
         ];
@@ -172,7 +96,7 @@ async fn kvd_is_compared_with_its_peers_and_their_durability_is_reported() -> Re
         let [kvd, etcd, zookeeper, redis] = [0, 1, 2, 3].map(|i| &measured[i]["durability"]);
         ensure!(kvd["members"]["voters"] == 3 && kvd["members"]["quorum"] == 2, "{kvd}");
         ensure!(kvd["storage"].is_null() && kvd["unknown"]["storage"].is_string(), "{kvd}");
-        let syncs = &etcd["log_syncs"][&peers.etcd.address];
+        let syncs = &etcd["log_syncs"][peers.etcd.address()];
         ensure!(etcd["members"]["voters"] == 1 && syncs["count"].as_f64() > Some(0.0), "{etcd}");
         ensure!(zookeeper["members"]["voters"] == 1, "{zookeeper}");
         ensure!(redis["replicas"]["wait"] == 1 && redis["replicas"]["connected"] == 1, "{redis}");
@@ -210,10 +134,10 @@ async fn the_human_output_is_a_table_of_all_systems(peers: &Peers) -> Result<()>
 async fn an_unusable_peer_is_reported_before_any_measurement() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
-    let locked = Server::redis(&["--requirepass", "secret"], "NOAUTH").await?;
-    let leader = Server::redis(&[], "role:master").await?;
+    let locked = start_redis(&["--requirepass", "secret"], "NOAUTH").await?;
+    let leader = start_redis(&[], "role:master").await?;
     let (host, port) = leader.address.split_once(':').context("an address")?;
-    let replica = Server::redis(&["--replicaof", host, port], "master_link_status:up").await?;
+    let replica = start_redis(&["--replicaof", host, port], "master_link_status:up").await?;
     let lonely = format!("{},{}", leader.address, locked.address);
     for (addresses, code, part) in [
         (&locked.address, 8, "does not support passwords"),

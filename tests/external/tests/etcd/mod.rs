@@ -1,0 +1,3 @@
+//! etcd's v3 API on kvd: compared with etcd itself, and used by real clients and applications.
+
+pub(crate) mod peer;
