@@ -224,7 +224,7 @@ impl Start {
         let (forwarder, forwards) = Forwarder::new();
         let clients = Clients::new(Arc::clone(node), forwarder, Arc::clone(&self.hub));
         listen(listener, clients, self.config.common.max_connections, self.closing.clone());
-        self.until_closing(Arc::clone(&self.hub).dispatch());
+        self.until_closing(Arc::clone(&self.hub).run());
         self.until_closing(run_forwarder(Arc::clone(node), forwards));
         if let Some(listener) = admin_listener {
             let routes = admin::routes(PROFILE.name, Admin(Arc::clone(node)));

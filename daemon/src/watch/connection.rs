@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Buf;
@@ -12,18 +12,14 @@ use quorumkv_node::budget::Charge;
 use quorumkv_node::frames::{self, ConnectionError, Reader};
 use quorumkv_protocol::frame::AT_WORK;
 use quorumkv_protocol::watch::WatchRequest;
-use quorumkv_watch::{DuplicateWatch, NoHistory, Output, Read, Stream};
+use quorumkv_watch::{DuplicateWatch, Output};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
-use tokio::sync::{Notify, mpsc};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
-use super::{Hub, lock};
-use crate::fatal::die;
-use crate::shared::unreadable;
-use crate::state::HistoryError;
+use super::{Feed, Hub};
 
 /// The interval of progress reports. They are the stream's keepalives as well.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,8 +54,7 @@ impl From<io::Error> for StreamEnd {
 /// read holds one batch, and otherwise only falls behind.
 struct Sender {
     hub: Arc<Hub>,
-    /// Shared with the thread that reads the history for it.
-    stream: Arc<Mutex<Stream>>,
+    feed: Feed,
     writer: OwnedWriteHalf,
     out: Output,
     /// The memory of `out`, if that was read from the history.
@@ -76,13 +71,11 @@ impl Hub {
         reader: Reader,
         writer: OwnedWriteHalf,
     ) -> Result<(), ConnectionError> {
-        let waker = Arc::new(Notify::new());
-        let stream = Arc::new(Mutex::new(self.open_stream(Arc::clone(&waker))));
         let mut clock = interval_at((Instant::now() + PROGRESS_INTERVAL).into(), PROGRESS_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let sender = Sender {
             hub: Arc::clone(self),
-            stream: Arc::clone(&stream),
+            feed: Feed::open(self),
             writer,
             out: Output::default(),
             charge: None,
@@ -97,15 +90,11 @@ impl Hub {
             let _ = requests.send(Err(end)).await;
             pending().await
         };
-        // Only the sender ends the stream, so no read of the history is running then.
         let Err(end) = tokio::select! {
             biased;
-            end = sender.run(queue, &waker) => end,
+            end = sender.run(queue) => end,
             never = receiver => never,
         };
-        while !self.close_stream(&mut lock(&stream)) {
-            yield_now().await;
-        }
         match end {
             StreamEnd::Connection(error) => Err(error),
             StreamEnd::Duplicate(_) | StreamEnd::Unavailable(_) => {
@@ -142,11 +131,10 @@ impl Sender {
     async fn run(
         mut self,
         mut queue: mpsc::Receiver<Result<Requests, StreamEnd>>,
-        waker: &Notify,
     ) -> Result<Infallible, StreamEnd> {
         let mut stopping = pin!(self.hub.node.stopping.clone().cancelled_owned());
         loop {
-            let (is_sending, has_work) = (self.out.has_remaining(), lock(&self.stream).has_work());
+            let is_sending = self.out.has_remaining();
             tokio::select! {
                 biased;
                 _ = self.clock.tick() => self.on_tick().await?,
@@ -155,8 +143,7 @@ impl Sender {
                     self.handle(requests?)?;
                     self.step().await?;
                 }
-                () = yield_now(), if has_work && !is_sending => self.step().await?,
-                () = waker.notified(), if !has_work && !is_sending => self.step().await?,
+                () = self.feed.ready(), if !is_sending => self.step().await?,
                 () = &mut stopping => return Err(StreamEnd::Unavailable("this node is shutting down".to_owned())),
             }
         }
@@ -174,7 +161,6 @@ impl Sender {
             2..=MAX_STALLED_INTERVALS => return Ok(()),
             _ => return Err(ConnectionError::Stalled.into()),
         }
-        self.hub.with_router(|router| lock(&self.stream).sync(router));
         if !self.report_progress() && !self.out.has_remaining() {
             frames::send_raw(&mut self.writer, &AT_WORK).await?;
         }
@@ -187,8 +173,7 @@ impl Sender {
         }
         self.stalled_intervals = 0;
         if !self.out.has_remaining() {
-            self.hub.node.metrics.watches.events.inc_by(self.out.events());
-            self.hub.node.metrics.watches.ended.inc_by(self.out.ended());
+            self.feed.count(&self.out);
             // An idle stream keeps no buffer.
             (self.out, self.charge) = (Output::default(), None);
         }
@@ -196,15 +181,12 @@ impl Sender {
     }
 
     fn handle(&mut self, requests: Requests) -> Result<(), DuplicateWatch> {
-        let (bounds, mut stream) = (lock(&self.hub.ring).bounds(), lock(&self.stream));
         for (request, _charge) in requests {
             match request {
                 WatchRequest::Create { watch, filter, after } => {
-                    self.hub.with_router(|router| {
-                        stream.create(watch, &filter, after, bounds, router, &mut self.out)
-                    })?;
+                    self.feed.create(watch, &filter, after, &mut self.out)?;
                 }
-                WatchRequest::Cancel { watch } => self.hub.with_router(|router| stream.cancel(watch, router)),
+                WatchRequest::Cancel { watch } => self.feed.cancel(watch),
                 WatchRequest::Progress => self.wants_progress = true,
                 _ => {}
             }
@@ -215,19 +197,26 @@ impl Sender {
     /// Produces the next batch. A requested report of progress waits until the stream has caught up, or until the
     /// next periodic one.
     async fn step(&mut self) -> Result<(), StreamEnd> {
-        let read = {
-            let mut stream = lock(&self.stream);
-            self.hub.with_router(|router| stream.sync(router));
-            stream.next_read(&lock(&self.hub.ring))
-        };
-        match read {
-            Some(read) if read.needs_history() => self.deliver_from_history(read).await?,
-            Some(read) => {
-                let Ok(()) = lock(&self.stream).deliver(&read, &NoHistory, &mut self.out);
+        let mut sent = Ok(());
+        let needs_memory = {
+            let mut read = pin!(self.feed.read(&mut self.out));
+            loop {
+                tokio::select! {
+                    biased;
+                    result = &mut read => break result,
+                    _ = self.clock.tick(), if sent.is_ok() => sent = frames::send_raw(&mut self.writer, &AT_WORK).await,
+                }
             }
-            None => {}
+        };
+        sent?;
+        if needs_memory
+            .map_err(|error| StreamEnd::Unavailable(format!("cannot read the history: {error:?}")))?
+        {
+            let charge = self.hub.history_memory.try_charge(self.out.remaining());
+            let full = || StreamEnd::Unavailable("unsent events use too much memory".to_owned());
+            self.charge = Some(charge.ok_or_else(full)?);
         }
-        if self.wants_progress && !lock(&self.stream).has_work() {
+        if self.wants_progress && !self.feed.has_work() {
             self.report_progress();
         }
         Ok(())
@@ -235,41 +224,6 @@ impl Sender {
 
     fn report_progress(&mut self) -> bool {
         self.wants_progress = false;
-        lock(&self.stream).progress(&mut self.out)
-    }
-
-    /// Delivers a batch on a thread that may wait for the disk.
-    async fn deliver_from_history(&mut self, read: Read) -> Result<(), StreamEnd> {
-        let (hub, stream, mut out) =
-            (Arc::clone(&self.hub), Arc::clone(&self.stream), std::mem::take(&mut self.out));
-        let mut delivered = pin!(async {
-            let _permit = hub.history_readers.acquire().await;
-            hub.node.metrics.watches.history_reads.inc();
-            let node = Arc::clone(&hub.node);
-            let work = spawn_blocking(move || {
-                let view = node.state().reader();
-                let result = lock(&stream).deliver(&read, &view, &mut out);
-                if let Err(HistoryError::Unreadable(error)) = &result {
-                    unreadable(&node, error, view.database());
-                }
-                result.map(|()| out)
-            });
-            work.await.unwrap_or_else(|error| die(&format!("a read of the history has failed: {error}")))
-        });
-        let mut sent = Ok(());
-        let result = loop {
-            tokio::select! {
-                result = &mut delivered => break result,
-                _ = self.clock.tick(), if sent.is_ok() => sent = frames::send_raw(&mut self.writer, &AT_WORK).await,
-            }
-        };
-        sent?;
-        self.out =
-            result.map_err(|error| StreamEnd::Unavailable(format!("cannot read the history: {error:?}")))?;
-        self.charge = self.hub.history_memory.try_charge(self.out.remaining());
-        match self.charge {
-            Some(_) => Ok(()),
-            None => Err(StreamEnd::Unavailable("unsent events use too much memory".to_owned())),
-        }
+        self.feed.synced().progress(&mut self.out)
     }
 }

@@ -1,20 +1,25 @@
 //! Serves watches: runs the hub of `quorumkv_watch` on the node's applied entries (docs/design/watches.md).
 
+mod availability;
 mod connection;
+mod feed;
 mod history;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumkv_node::budget::Budget;
-use quorumkv_protocol::EntryId;
 use quorumkv_protocol::mutation::Entry;
+use quorumkv_protocol::{EntryId, Version};
 use quorumkv_watch::{BATCH_BYTES, Page, Ring, Router, Stream, StreamId};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::yield_now;
+use tokio::time::sleep;
 
+pub(crate) use self::availability::Outage;
+pub(crate) use self::feed::Feed;
 use crate::shared::Node;
 use crate::storage::ApplyObserver;
 
@@ -23,6 +28,10 @@ const IDLE_RING_BYTES: usize = 16 << 20;
 
 /// The same while it has streams. Without history, they must not fall further behind than this.
 const RING_BYTES: usize = 64 << 20;
+
+/// With history, events that are older than this interval are kept only within [`TRIMMED_RING_BYTES`].
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+const TRIMMED_RING_BYTES: usize = 1 << 20;
 
 /// The number of streams that read the history at a time. The others wait.
 const HISTORY_READERS: usize = 4;
@@ -34,9 +43,6 @@ const HISTORY_MEMORY: usize = 128 << 20;
 /// The number of streams that are woken before other tasks get their turn. The owner may share their thread.
 const WOKEN_AT_ONCE: usize = 32;
 
-/// A node whose state has not been up to date for this long serves no watches.
-const MAX_STALENESS: Duration = Duration::from_secs(5);
-
 /// The watches of a node. No task holds both of its locks, and the owner only takes that of the ring.
 #[derive(Debug)]
 pub(crate) struct Hub {
@@ -46,14 +52,20 @@ pub(crate) struct Hub {
     /// The number of open streams. Without any, nothing is routed.
     streams: AtomicUsize,
     appended: Notify,
-    history_readers: Semaphore,
+    history_readers: Arc<Semaphore>,
     history_memory: Budget,
+    /// Since when the node has had no leader with a quorum.
+    leaderless_since: Mutex<Option<Instant>>,
+    /// Notified again and again during an outage.
+    outages: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Routing {
     router: Router,
     wakers: BTreeMap<StreamId, Arc<Notify>>,
+    /// The streams that are woken when a version is routed, even if it has no events for them.
+    waiting: BTreeSet<(Version, StreamId)>,
 }
 
 impl Hub {
@@ -65,14 +77,21 @@ impl Hub {
             routing: Mutex::default(),
             streams: AtomicUsize::new(0),
             appended: Notify::new(),
-            history_readers: Semaphore::new(HISTORY_READERS),
+            history_readers: Arc::new(Semaphore::new(HISTORY_READERS)),
             history_memory: Budget::new(HISTORY_MEMORY),
+            leaderless_since: Mutex::default(),
+            outages: Notify::new(),
         }
+    }
+
+    /// Does the hub's own work, and never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.dispatch(), self.monitor(), self.trim_ring());
     }
 
     /// Routes new events, and wakes the streams that they concern. Events that arrive meanwhile form the next
     /// batch, so batches grow with the load, and no timer delays a single event.
-    pub(crate) async fn dispatch(self: Arc<Self>) {
+    async fn dispatch(&self) {
         let mut woken = Vec::new();
         loop {
             self.appended.notified().await;
@@ -85,29 +104,13 @@ impl Hub {
         }
     }
 
-    /// Why clients have to watch at another node, if they do. This one may have no events for them for long.
-    pub(crate) fn refusal(&self) -> Option<&'static str> {
-        let node = &self.node;
-        Some(if node.stopping.is_cancelled() {
-            "this node is shutting down"
-        } else if node.is_drained() {
-            "this node is drained"
-        } else if node.cluster().is_none() || node.is_outsider() {
-            "this node is not a member of a cluster"
-        } else if node.is_quarantined() {
-            "the state of this node is damaged"
-        } else if node.is_cut_off() {
-            "this node does not reach a majority of the members"
-        } else if self.staleness() > MAX_STALENESS {
-            "this node is not up to date with a leader"
-        } else {
-            return None;
-        })
-    }
-
-    /// A node that has never caught up as a follower has no age. That includes a first leader that was deposed.
-    fn staleness(&self) -> Duration {
-        self.node.age_ms().map_or_else(|| self.node.started.elapsed(), Duration::from_millis)
+    /// With history, the ring only has to serve the streams that keep up, so its memory follows the rate of writes.
+    async fn trim_ring(&self) {
+        loop {
+            let applied = lock(&self.ring).applied();
+            sleep(TRIM_INTERVAL).await;
+            self.change_ring(|ring, _| ring.trim(applied, TRIMMED_RING_BYTES));
+        }
     }
 
     /// Routes a bounded number of events.
@@ -117,8 +120,14 @@ impl Hub {
             let ring = lock(&self.ring);
             (ring.read_after(routed), ring.applied())
         };
-        let Routing { router, wakers } = &mut *lock(&self.routing);
+        let Routing { router, wakers, waiting } = &mut *lock(&self.routing);
         router.route(&excerpt, |stream| woken.push(Arc::clone(&wakers[&stream])));
+        while let Some(&(version, stream)) = waiting.first()
+            && version <= router.routed()
+        {
+            waiting.pop_first();
+            woken.push(Arc::clone(&wakers[&stream]));
+        }
         if router.routed() < applied {
             self.appended.notify_one();
         }

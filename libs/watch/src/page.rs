@@ -89,6 +89,17 @@ impl Page {
         self.rows.len()
     }
 
+    /// The number of events after one version, up to another.
+    pub(crate) fn count(&self, after: Version, upto: Version) -> usize {
+        let before = |version| self.rows.partition_point(|row| row.version <= version);
+        before(upto).saturating_sub(before(after))
+    }
+
+    /// The version of the first event; `None` without events.
+    pub(crate) fn first_change(&self) -> Option<Version> {
+        self.rows.first().map(|row| row.version)
+    }
+
     /// The version of the last event; `None` without events.
     pub(crate) fn last_change(&self) -> Option<Version> {
         self.rows.last().map(|row| row.version)

@@ -74,12 +74,27 @@ impl Ring {
             self.memory += page.memory;
             self.pages.push_back(Arc::new(page));
         }
+        self.evict(capacity, |_| true);
+    }
+
+    /// Evicts events up to a version until the ring has at most `capacity` bytes, as far as the history has them
+    /// or a compaction has passed them.
+    pub fn trim(&mut self, upto: Version, capacity: usize) {
+        let Some(in_history) = history_start(&self.bounds.settings) else { return };
+        // Only the ring has the events from before history was turned on.
+        let is_compacted = self.bounds.compacted > in_history;
+        self.evict(capacity, |page| {
+            page.upto <= upto && (is_compacted || page.first_change() > Some(in_history))
+        });
+    }
+
+    fn evict(&mut self, capacity: usize, may_go: impl Fn(&Page) -> bool) {
         while self.memory > capacity
             && self.pages.len() > 1
-            && let Some(evicted) = self.pages.pop_front()
+            && let Some(evicted) = self.pages.pop_front_if(|page| may_go(page))
         {
             self.memory -= evicted.memory;
-            bounds.start = evicted.last_change().unwrap_or(bounds.start);
+            self.bounds.start = evicted.last_change().unwrap_or(self.bounds.start);
         }
     }
 

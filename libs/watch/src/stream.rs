@@ -78,6 +78,13 @@ impl Read {
     pub const fn needs_history(&self) -> bool {
         self.excerpt.is_err() || self.needs_previous
     }
+
+    /// The number of events, if the ring has them. At most so many previous values are looked up.
+    #[must_use]
+    pub fn events_in_ring(&self) -> Option<usize> {
+        let Excerpt { after, upto, pages } = self.excerpt.as_ref().ok()?;
+        Some(pages.iter().map(|page| page.count(*after, *upto)).sum())
+    }
 }
 
 impl Stream {
@@ -257,6 +264,17 @@ impl Stream {
         let except = self.behind.iter().map(|&(_, slot)| self.watches.slab[slot].id).collect();
         out.respond(&WatchResponse::Progress { upto, except });
         true
+    }
+
+    /// The version that [`progress`](Self::progress) would report, if it holds for a watch, or with `None` for
+    /// all of them.
+    #[must_use]
+    pub fn cursor(&self, watch: Option<WatchId>) -> Option<Version> {
+        let is_live = match watch {
+            Some(id) => self.watches.slab[*self.watches.ids.get(&id)?].lane == Lane::Live,
+            None => self.behind.is_empty(),
+        };
+        (is_live && self.fragment.is_none()).then_some(self.cursor)
     }
 
     /// Moves the cursors that a read has served to its end.

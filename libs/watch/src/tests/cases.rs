@@ -232,3 +232,54 @@ fn an_idle_watch_takes_about_200_bytes_besides_its_key() {
     });
     assert!(bytes / WATCHES <= 208 + size_of::<u64>(), "{} bytes", bytes / WATCHES);
 }
+
+#[test]
+fn trimming_evicts_only_old_events_that_the_history_has() {
+    let start_after_trim = |node: &mut Node, upto| {
+        node.ring.trim(Version::new(upto), 0);
+        node.ring.bounds().start.get()
+    };
+    let write = |node: &mut Node| {
+        for _ in 0..3 {
+            node.write([put("a", 1)]);
+            node.feed();
+        }
+    };
+    let mut node = Node::new(LARGE);
+    write(&mut node);
+    assert_eq!(start_after_trim(&mut node, 3), 0);
+    node.switch_history(true);
+    write(&mut node);
+    assert_eq!(start_after_trim(&mut node, 7), 0);
+    node.compact(Version::new(5));
+    node.feed();
+    assert_eq!(start_after_trim(&mut node, 5), 5);
+
+    let mut node = Node::new(LARGE);
+    node.switch_history(true);
+    write(&mut node);
+    assert_eq!(start_after_trim(&mut node, 2), 2);
+}
+
+#[test]
+fn there_is_no_cursor_for_a_watch_that_is_behind_or_within_a_version() {
+    let mut node = Node::new(LARGE);
+    node.write([put("a", 1)]);
+    node.feed();
+    let mut stream = node.open(16);
+    node.create(&mut stream, 1, &prefix("a"), None);
+    node.create(&mut stream, 2, &prefix("a"), Some(0));
+    let cursors = |stream: &crate::Stream| {
+        [Some(1), Some(2), None].map(|id| stream.cursor(id.map(WatchId)).map(Version::get))
+    };
+    assert_eq!(cursors(&stream), [Some(1), None, None]);
+    node.drain(&mut stream);
+    assert_eq!(cursors(&stream), [Some(1); 3]);
+    node.write([put("a1", 100), put("a2", 100)]);
+    node.feed();
+    node.route();
+    node.step(&mut stream);
+    assert_eq!(cursors(&stream), [None; 3]);
+    node.drain(&mut stream);
+    assert_eq!(cursors(&stream), [Some(2); 3]);
+}

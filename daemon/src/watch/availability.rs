@@ -1,0 +1,104 @@
+//! Whether this node can serve watches.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::{Hub, lock};
+use crate::shared::Leadership;
+
+/// A node whose state has not been up to date for this long serves no watches.
+const MAX_STALENESS: Duration = Duration::from_secs(5);
+
+/// A node counts as leaderless after this time, as in etcd. A takeover is much shorter.
+const MAX_LEADERLESS: Duration = Duration::from_secs(3);
+
+/// One task checks the node this often, so that idle streams need no timers.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Why a node serves no watches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Outage {
+    Stopping,
+    Drained,
+    NotMember,
+    Damaged,
+    /// It has had no leader for [`MAX_LEADERLESS`]. Only for clients that require one.
+    Leaderless,
+    CutOff,
+    Stale,
+}
+
+impl Hub {
+    /// Why clients have to watch at another node, if they do. This one may have no events for them for long.
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        self.current_outage(false).map(|outage| match outage {
+            Outage::Stopping => "this node is shutting down",
+            Outage::Drained => "this node is drained",
+            Outage::NotMember => "this node is not a member of a cluster",
+            Outage::Damaged => "the state of this node is damaged",
+            Outage::CutOff => "this node does not reach a majority of the members",
+            Outage::Leaderless | Outage::Stale => "this node is not up to date with a leader",
+        })
+    }
+
+    /// Waits until clients have to watch at another node.
+    pub(crate) async fn outage(&self, requires_leader: bool) -> Outage {
+        loop {
+            let notified = self.outages.notified();
+            if let Some(outage) = self.current_outage(requires_leader) {
+                return outage;
+            }
+            notified.await;
+        }
+    }
+
+    /// Measures how long the node is without a leader, and wakes those that wait for an outage.
+    pub(super) async fn monitor(&self) {
+        let mut leadership = self.node.watch_leadership();
+        loop {
+            let has_leader =
+                *leadership.borrow_and_update() != Leadership::Unknown && !self.node.is_cut_off();
+            {
+                let mut since = lock(&self.leaderless_since);
+                *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
+            }
+            if self.current_outage(true).is_some() {
+                self.outages.notify_waiters();
+            }
+            tokio::select! {
+                () = sleep(CHECK_INTERVAL) => {}
+                Ok(()) = leadership.changed() => {}
+                () = self.node.stopping.cancelled(), if !self.node.stopping.is_cancelled() => {}
+            }
+        }
+    }
+
+    fn current_outage(&self, requires_leader: bool) -> Option<Outage> {
+        let node = &self.node;
+        let is_leaderless =
+            || lock(&self.leaderless_since).is_some_and(|since| since.elapsed() >= MAX_LEADERLESS);
+        Some(if node.stopping.is_cancelled() {
+            Outage::Stopping
+        } else if node.is_drained() {
+            Outage::Drained
+        } else if node.cluster().is_none() || node.is_outsider() {
+            Outage::NotMember
+        } else if node.is_quarantined() {
+            Outage::Damaged
+        } else if requires_leader && is_leaderless() {
+            Outage::Leaderless
+        } else if node.is_cut_off() {
+            Outage::CutOff
+        } else if self.staleness() > MAX_STALENESS {
+            Outage::Stale
+        } else {
+            return None;
+        })
+    }
+
+    /// A node that has never caught up as a follower has no age. That includes a first leader that was deposed.
+    fn staleness(&self) -> Duration {
+        self.node.age_ms().map_or_else(|| self.node.started.elapsed(), Duration::from_millis)
+    }
+}
