@@ -1,5 +1,7 @@
 //! Ranges of keys, and reads of them at one version.
 
+mod layered;
+
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -11,6 +13,8 @@ use crate::entry::MAX_KEY_LENGTH;
 use crate::ids::{LeaseId, Version};
 use crate::rejection::{Limit, Rejection};
 use crate::request::Needs;
+
+pub use layered::{Visitor, scan_layered};
 
 /// A set of consecutive keys. Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -55,6 +55,9 @@ pub enum Rejection {
     /// A lease with this id exists.
     #[error("lease {0} already exists")]
     LeaseExists(LeaseId),
+    /// A transaction updates a key that is absent.
+    #[error("the transaction updates a key that does not exist")]
+    KeyNotFound,
 }
 
 impl Rejection {
@@ -71,6 +74,7 @@ impl Rejection {
             Self::FutureVersion { .. } => "future_version",
             Self::LeaseNotFound(_) => "lease_not_found",
             Self::LeaseExists(_) => "lease_exists",
+            Self::KeyNotFound => "key_not_found",
         }
     }
 }

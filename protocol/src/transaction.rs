@@ -5,6 +5,7 @@
 
 mod validate;
 
+use std::cmp::Ordering;
 use std::convert::Infallible;
 use std::ops::Range;
 
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
 use crate::ids::{LeaseId, Version};
-use crate::range::{RangeOptions, RangeResult, Span};
+use crate::range::{KeyValue, Projection, RangeOptions, RangeResult, Span};
 
 pub use crate::outcome::Path;
 
@@ -60,6 +61,29 @@ pub enum Step {
         /// The options.
         options: RangeOptions,
     },
+    /// Put a key that exists, and keep its value, its lease, or both. If it is absent, the transaction is rejected.
+    Update {
+        /// The key.
+        key: Bytes,
+        /// Its new value. `None` keeps the value that it has.
+        value: Option<Bytes>,
+        /// Its new lease.
+        lease: LeaseUpdate,
+    },
+    /// Reject the transaction unless the history has this version. Like a write, it is decided by the leader.
+    RequireVersion {
+        /// A version from the compaction mark up to the one before the transaction.
+        version: Version,
+    },
+}
+
+/// What a [`Step::Update`] does to the lease of its key. Variants are stable: their order is the wire format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum LeaseUpdate {
+    /// The key keeps the lease that it has, if any.
+    Keep,
+    /// The key gets this lease, or with `None` is detached.
+    Set(Option<LeaseId>),
 }
 
 /// A comparison that must hold for every key in a span.
@@ -99,7 +123,7 @@ pub enum Operand {
     Created(Version),
     /// The number of puts since the creation. Unless the operand is zero, it needs history.
     Count(u64),
-    /// The lease.
+    /// The lease. Ids are ordered as signed numbers, and no lease as zero.
     Lease(Option<LeaseId>),
     /// The value, compared by bytes.
     Value(Bytes),
@@ -119,10 +143,10 @@ pub struct TransactionResult {
 }
 
 impl Transaction {
-    /// Whether no branch writes.
+    /// Whether it has only conditions and gets, and so needs no leader.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        !self.steps.iter().any(|step| matches!(step, Step::Put { .. } | Step::Delete { .. }))
+        self.steps.iter().all(|step| matches!(step, Step::If { .. } | Step::Get { .. }))
     }
 
     /// Whether any branch reads.
@@ -135,12 +159,12 @@ impl Transaction {
     pub fn tests(&self) -> impl Iterator<Item = &Test> {
         self.steps.iter().flat_map(|step| match step {
             Step::If { tests, .. } => tests.as_slice(),
-            Step::Put { .. } | Step::Delete { .. } | Step::Get { .. } => &[],
+            _ => &[],
         })
     }
 
     /// Follows one path through a [valid](Self::validate) transaction: `holds` decides each condition that is
-    /// reached. Returns the path, and its puts, deletes and gets in order.
+    /// reached. Returns the path, and its other steps in order.
     ///
     /// # Errors
     /// The first error of `holds`.
@@ -173,7 +197,7 @@ impl Transaction {
         }
     }
 
-    /// The puts, deletes and gets on a path through a [valid](Self::validate) transaction, in order.
+    /// The steps besides conditions on a path through a [valid](Self::validate) transaction, in order.
     #[must_use]
     pub fn steps_on(&self, path: Path) -> Vec<&Step> {
         let mut conditions = 0;
@@ -190,7 +214,8 @@ impl Transaction {
         let steps = self.steps.iter().map(|step| match step {
             Step::Put { key, value, .. } => (key.len(), value.len()),
             Step::Delete { span } | Step::Get { span, .. } => (span.key_length(), 0),
-            Step::If { .. } => (0, 0),
+            Step::Update { key, value, .. } => (key.len(), value.as_ref().map_or(0, Bytes::len)),
+            Step::If { .. } | Step::RequireVersion { .. } => (0, 0),
         });
         let tests = self.tests().map(|test| (test.span.key_length(), test.operand.bytes()));
         steps.chain(tests).fold((0, 0), |longest, (key, value)| (longest.0.max(key), longest.1.max(value)))
@@ -202,9 +227,60 @@ impl Transaction {
         let steps = self.steps.iter().map(|step| match step {
             Step::Put { key, value, .. } => key.len() + value.len(),
             Step::Delete { span } | Step::Get { span, .. } => span.bytes(),
-            Step::If { .. } => 0,
+            Step::Update { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len),
+            Step::If { .. } | Step::RequireVersion { .. } => 0,
         });
         steps.chain(self.tests().map(|test| test.span.bytes() + test.operand.bytes())).sum()
+    }
+}
+
+impl Step {
+    /// The key that this step puts or updates.
+    #[must_use]
+    pub const fn put_key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { key, .. } | Self::Update { key, .. } => Some(key),
+            Self::If { .. } | Self::Delete { .. } | Self::Get { .. } | Self::RequireVersion { .. } => None,
+        }
+    }
+}
+
+impl LeaseUpdate {
+    /// The new lease of a key that has this one.
+    #[must_use]
+    pub const fn apply(self, previous: Option<LeaseId>) -> Option<LeaseId> {
+        match self {
+            Self::Keep => previous,
+            Self::Set(lease) => lease,
+        }
+    }
+}
+
+impl Test {
+    /// The part of each key that it examines.
+    #[must_use]
+    pub const fn projection(&self) -> Projection {
+        if matches!(self.operand, Operand::Value(_)) { Projection::Values } else { Projection::Keys }
+    }
+
+    /// Whether it holds for one key of its span, or for an absent key.
+    #[must_use]
+    pub fn holds_for(&self, item: Option<&KeyValue>) -> bool {
+        let rank = |lease: Option<LeaseId>| (lease.map_or(0, |id| id.get().cast_signed()), lease.is_some());
+        let ordering = match (&self.operand, item) {
+            (Operand::Version(version), _) => item.map_or(Version::ZERO, |item| item.version).cmp(version),
+            (Operand::Created(version), _) => item.map_or(Version::ZERO, |item| item.created).cmp(version),
+            (Operand::Count(count), _) => item.map_or(0, |item| item.count).cmp(count),
+            (Operand::Lease(lease), _) => rank(item.and_then(|item| item.lease)).cmp(&rank(*lease)),
+            (Operand::Value(value), Some(item)) => item.value.cmp(value),
+            (Operand::Value(_), None) => return false,
+        };
+        match self.comparison {
+            Comparison::Equal => ordering == Ordering::Equal,
+            Comparison::NotEqual => ordering != Ordering::Equal,
+            Comparison::Less => ordering == Ordering::Less,
+            Comparison::Greater => ordering == Ordering::Greater,
+        }
     }
 }
 

@@ -116,6 +116,7 @@ impl From<Rejection> for Status {
             Rejection::FutureVersion { .. } => Self::FUTURE_REVISION,
             Rejection::LeaseNotFound(_) => Self::LEASE_NOT_FOUND,
             Rejection::LeaseExists(_) => Self::LEASE_EXISTS,
+            Rejection::KeyNotFound => Self::KEY_NOT_FOUND,
             Rejection::LimitExceeded(Limit::Steps | Limit::Tests | Limit::Nesting | Limit::Conditions) => {
                 Self::TOO_MANY_OPERATIONS
             }

@@ -249,6 +249,10 @@ mutants! {
     GetsReadAfterEntry,
     /// A get does not see the deletes before it in its transaction.
     GetMissesOwnDeletes,
+    /// An update that should keep the lease of its key detaches it.
+    UpdateDropsLease,
+    /// Turning history on leaves the compaction mark, although keys have changed before.
+    PastTakenForEmpty,
     /// A quorum get of one key stands in for the barrier of a query.
     QuorumGetAsBarrier,
     /// A put does not carry over the creation and the count of its key while history is on.

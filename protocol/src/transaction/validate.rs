@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Step, Transaction};
+use super::{LeaseUpdate, Step, Transaction};
 use crate::entry::is_key;
 use crate::rejection::{Limit, Rejection};
 
@@ -25,11 +25,8 @@ impl Transaction {
     }
 
     fn check_duplicates(&self) -> Result<(), Rejection> {
-        let key_of = |(index, step): (usize, &Step)| match step {
-            Step::Put { key, .. } => Some((key.clone(), index)),
-            _ => None,
-        };
-        let is_write = |step: &&Step| matches!(step, Step::Put { .. } | Step::Delete { .. });
+        let key_of = |(index, step): (usize, &Step)| Some((step.put_key()?.clone(), index));
+        let is_write = |step: &&Step| step.put_key().is_some() || matches!(step, Step::Delete { .. });
         if self.steps.iter().filter(is_write).count() < 2 {
             return Ok(());
         }
@@ -38,14 +35,14 @@ impl Transaction {
         puts.sort_unstable();
         for (index, step) in self.steps.iter().enumerate() {
             let (first, end) = match step {
-                Step::Put { key, .. } => {
+                Step::Put { key, .. } | Step::Update { key, .. } => {
                     (puts.partition_point(|put| put.0 < key), puts.partition_point(|put| put.0 <= key))
                 }
                 Step::Delete { span } => {
                     let first = puts.partition_point(|put| put.0 < span.start());
                     (first, first + puts[first..].partition_point(|put| span.contains(&put.0)))
                 }
-                Step::If { .. } | Step::Get { .. } => continue,
+                Step::If { .. } | Step::Get { .. } | Step::RequireVersion { .. } => continue,
             };
             let mut others = puts[first..end].iter().map(|put| put.1).filter(|&put| put != index).peekable();
             if others.peek().is_none() {
@@ -73,10 +70,15 @@ impl Transaction {
 
 fn validate_keys(step: &Step) -> Result<(), Rejection> {
     match step {
-        Step::Put { key, .. } if !is_key(key) => Err(Rejection::LimitExceeded(Limit::KeyBytes)),
-        Step::Put { key, lease: Some(_), .. } => Limit::TrackedKeyBytes.check(key.len()),
+        Step::Put { key, .. } | Step::Update { key, .. } if !is_key(key) => {
+            Err(Rejection::LimitExceeded(Limit::KeyBytes))
+        }
+        Step::Put { key, lease: Some(_), .. }
+        | Step::Update { key, lease: LeaseUpdate::Set(Some(_)), .. } => {
+            Limit::TrackedKeyBytes.check(key.len())
+        }
         Step::Delete { span } | Step::Get { span, .. } => span.validate(),
-        Step::Put { .. } | Step::If { .. } => Ok(()),
+        Step::Put { .. } | Step::Update { .. } | Step::If { .. } | Step::RequireVersion { .. } => Ok(()),
     }
 }
 

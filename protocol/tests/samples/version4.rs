@@ -9,7 +9,9 @@ use quorumkv_protocol::lease::{Lease, LeaseAnswer, LeaseKeysRequest, LeasePhase,
 use quorumkv_protocol::range::{
     KeyValue, Order, Projection, RangeOptions, RangePage, RangeRequest, RangeResult, ReadPoint, Span,
 };
-use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction, TransactionResult};
+use quorumkv_protocol::transaction::{
+    Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction, TransactionResult,
+};
 use quorumkv_protocol::watch::{Event, WatchFilter, WatchId, WatchRequest, WatchResponse};
 use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
 
@@ -49,7 +51,7 @@ pub(crate) fn tests() -> Vec<Test> {
     tests.map(test).into()
 }
 
-/// A valid transaction with every kind of step.
+/// A valid transaction.
 pub(crate) fn transaction() -> Transaction {
     let steps = vec![
         Step::If { tests: tests(), then: 2, otherwise: 1 },
@@ -58,6 +60,17 @@ pub(crate) fn transaction() -> Transaction {
         Step::Get { span: Span::ALL, options: OPTIONS },
     ];
     Transaction { steps }
+}
+
+/// Every kind of step.
+pub(crate) fn steps() -> Vec<Step> {
+    let mut steps = transaction().steps;
+    steps.extend([
+        Step::Update { key: key(), value: Some(value()), lease: LeaseUpdate::Keep },
+        Step::Update { key: key(), value: None, lease: LeaseUpdate::Set(Some(LEASE)) },
+        Step::RequireVersion { version: AT },
+    ]);
+    steps
 }
 
 pub(crate) fn commands() -> Vec<Command> {
@@ -118,6 +131,7 @@ pub(crate) fn rejections() -> Vec<Rejection> {
         Rejection::FutureVersion { newest: AT },
         Rejection::LeaseNotFound(LEASE),
         Rejection::LeaseExists(LEASE),
+        Rejection::KeyNotFound,
     ]
 }
 

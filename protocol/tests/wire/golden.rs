@@ -209,7 +209,7 @@ fn the_types_of_version_4_keep_their_bytes() {
     golden.numbered("ExtensionRequest", samples::extension::requests());
     golden.numbered("ExtensionResponse", samples::extension::responses());
     golden.numbered("Command", version4::commands());
-    golden.numbered("Step", version4::transaction().steps);
+    golden.numbered("Step", version4::steps());
     golden.numbered("Comparison", version4::tests().into_iter().map(|test| test.comparison).collect());
     golden.numbered("Operand", version4::tests().into_iter().map(|test| test.operand).collect());
     golden.numbered("Span", version4::spans());

@@ -16,7 +16,7 @@ use quorumkv_protocol::mutation::{
     Completion, Control, Effect, Effects, KeyMeta, MAX_EFFECTS, Mutation, Outcome,
 };
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_protocol::transaction::{Path, Step, Transaction};
+use quorumkv_protocol::transaction::{LeaseUpdate, Path, Step, Transaction};
 use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
 
 use super::newest::NewestState;
@@ -45,16 +45,17 @@ pub(super) struct LeaseBounds {
     pub(super) keys_per_entry: usize,
 }
 
-/// The entry for a [valid](Command::validate) command.
+/// The entry for a [valid](Command::validate) command. `is_pristine` if no entry has ever changed a key.
 pub(super) fn evaluate<S: StateView>(
     request: CommandRequest,
     state: &NewestState<S>,
     leases: LeaseBounds,
+    is_pristine: bool,
 ) -> Result<Mutation, Unreadable> {
     let before = state.settings();
     // The first entry that older releases cannot read says so in the state, for all later leaders.
     let upgraded = ClusterSettings { protocol: before.protocol.max(request.protocol()), ..before };
-    let mut evaluation = Evaluation { state, settings: upgraded, mutation: Mutation::default() };
+    let mut evaluation = Evaluation { state, is_pristine, settings: upgraded, mutation: Mutation::default() };
     let CommandRequest { request, floor, command, .. } = request;
     let (mut mutation, settings, outcome) = match evaluation.command(command, leases) {
         Ok(outcome) => (evaluation.mutation, evaluation.settings, outcome),
@@ -88,6 +89,7 @@ pub(super) fn end_lease<S: StateView>(
 /// One command's changes so far. They are discarded if it is rejected.
 struct Evaluation<'a, S> {
     state: &'a NewestState<'a, S>,
+    is_pristine: bool,
     settings: ClusterSettings,
     mutation: Mutation,
 }
@@ -114,7 +116,10 @@ impl<S: StateView> Evaluation<'_, S> {
                 self.mutation = end_lease(lease, self.state, leases.keys_per_entry)?;
             }
             Command::SetHistory(history) => {
-                if history.is_some() != self.has_history() {
+                // The history of a cluster that never had a key is complete without any rows.
+                let is_complete =
+                    history.is_some() && mutant!(PastTakenForEmpty => true, else self.is_pristine);
+                if history.is_some() != self.has_history() && !is_complete {
                     self.settings.compacted = self.state.next_version();
                 }
                 self.settings.history = history;
@@ -156,6 +161,8 @@ impl<S: StateView> Evaluation<'_, S> {
         for step in steps {
             match step {
                 Step::Put { key, value, lease } => self.put(key.clone(), value.clone(), *lease)?,
+                Step::Update { key, value, lease } => self.update(key, value.as_ref(), *lease)?,
+                Step::RequireVersion { version } => self.require_version(*version)?,
                 Step::Delete { span } => {
                     for key in self.keys_in(span, &mut walked)? {
                         if deleted.insert(key.clone()) {
@@ -175,26 +182,48 @@ impl<S: StateView> Evaluation<'_, S> {
     }
 
     fn compact(&mut self, version: Version) -> Result<(), Rejection> {
+        self.require_version(version)?;
+        if version == self.settings.compacted {
+            return Err(Rejection::Compacted { oldest: version });
+        }
+        self.settings.compacted = version;
+        Ok(())
+    }
+
+    fn require_version(&self, version: Version) -> Result<(), Rejection> {
         let newest = self.state.log.last();
         if !self.has_history() {
             Err(Rejection::HistoryOff)
         } else if version > newest {
             Err(Rejection::FutureVersion { newest })
-        } else if version <= self.settings.compacted {
+        } else if version < self.settings.compacted {
             Err(Rejection::Compacted { oldest: self.settings.compacted })
         } else {
-            self.settings.compacted = version;
             Ok(())
         }
     }
 
+    fn require_live(&self, lease: Option<LeaseId>) -> Result<(), Rejection> {
+        match lease {
+            Some(lease) if self.state.live_lease(lease).is_none() => Err(Rejection::LeaseNotFound(lease)),
+            _ => Ok(()),
+        }
+    }
+
+    fn update(&mut self, key: &Bytes, value: Option<&Bytes>, lease: LeaseUpdate) -> Evaluated<()> {
+        // As in etcd, an unknown lease is reported before an absent key.
+        self.require_live(lease.apply(None))?;
+        let projection = if value.is_some() { Projection::Keys } else { Projection::Values };
+        let previous = self.state.item(key, projection)?.ok_or(Rejection::KeyNotFound)?;
+        let lease = lease.apply(mutant!(UpdateDropsLease => None, else previous.lease));
+        self.put(key.clone(), value.cloned().unwrap_or(previous.value), lease)?;
+        // The request does not bound the values that are kept.
+        Ok(check_size(&self.mutation.effects)?)
+    }
+
     /// While history is off, a put does not look at the key.
     fn put(&mut self, key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Evaluated<()> {
-        if let Some(lease) = lease
-            && self.state.live_lease(lease).is_none()
-        {
-            return Err(Rejection::LeaseNotFound(lease).into());
-        }
+        self.require_live(lease)?;
         let is_tracked = mutant!(CreationNotTracked => false, else self.has_history());
         let previous = if is_tracked { self.state.item(&key, Projection::Keys)? } else { None };
         Ok(self.push(Effect::Put { key, value, meta: KeyMeta::after(previous.as_ref(), lease) })?)

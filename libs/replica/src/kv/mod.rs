@@ -32,7 +32,6 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry, Mutation};
 use quorumkv_protocol::peer::KeyAnswer;
-use quorumkv_protocol::transaction::Step;
 use quorumkv_protocol::{RequestId, Version};
 
 pub use state::StateView;
@@ -102,7 +101,7 @@ impl<S: StateView> Machine for Keyed<S> {
         let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
         let count = self.lessor.as_ref().map_or(0, Lessor::count);
         let leases = LeaseBounds { count, keys_per_entry: settings.lease_keys_per_entry };
-        let mutation = evaluate::evaluate(request, &state, leases)?;
+        let mutation = evaluate::evaluate(request, &state, leases, self.compactor.is_pristine())?;
         if let Some(lessor) = &mut self.lessor {
             lessor.logged(&mutation, state.next_version(), now);
         }
@@ -217,7 +216,7 @@ impl Request for CommandRequest {
         match &self.command {
             Command::Write(write) => write.value().map(Bytes::len),
             Command::Transaction(transaction) => {
-                let has_puts = transaction.steps.iter().any(|step| matches!(step, Step::Put { .. }));
+                let has_puts = transaction.steps.iter().any(|step| step.put_key().is_some());
                 has_puts.then(|| transaction.bytes())
             }
             Command::Grant { .. } => Some(0),

@@ -36,6 +36,12 @@ impl Compactor {
         self.last_change = version;
     }
 
+    /// Whether this node has seen the whole log, and no entry has changed a key. A node that starts from a state
+    /// or installs a snapshot cannot tell.
+    pub(super) fn is_pristine(&self) -> bool {
+        self.last_change == Version::ZERO
+    }
+
     /// Notes what is applied `now`.
     pub(super) fn sample(
         &mut self,

@@ -4,7 +4,6 @@
 //! the node that answers [replays](replay_gets) them on the state before the entry. So no value passes through the
 //! log or the leader, and a retry gets the same answer at any node.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -12,7 +11,7 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeResult, Span};
-use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction, TransactionResult};
+use quorumkv_protocol::transaction::{Operand, Path, Step, Test, Transaction, TransactionResult};
 use quorumkv_protocol::{Limit, Rejection, Version};
 
 use super::view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
@@ -64,7 +63,7 @@ pub fn replay_gets<V: KeyView>(
     execute_gets(&transaction.steps_on(path), before, version)
 }
 
-/// Decides the conditions. Returns the path, and its puts, deletes and gets.
+/// Decides the conditions. Returns the path, and its other steps.
 pub(super) fn choose_path<'t, V: KeyView>(
     transaction: &'t Transaction,
     view: &V,
@@ -109,35 +108,17 @@ fn holds<V: KeyView>(
     view: &V,
     examined: &mut Examined,
 ) -> Result<bool, EvaluationError<V::Error>> {
-    let needs_value = matches!(test.operand, Operand::Value(_));
-    let projection = if needs_value { Projection::Values } else { Projection::Keys };
+    let projection = test.projection();
     let mut verdict = None;
     let scanned = view.scan(&test.span, Order::Ascending, projection, &mut |item| {
         examined.keys += 1;
-        examined.bytes += if needs_value { item.value.len() } else { 0 };
-        let holds = *verdict.insert(holds_for(test, Some(&item)));
+        examined.bytes += if projection == Projection::Values { item.value.len() } else { 0 };
+        let holds = *verdict.insert(test.holds_for(Some(&item)));
         if holds && examined.check().is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     scanned.map_err(EvaluationError::Unreadable)?;
     examined.check()?;
-    Ok(verdict.unwrap_or_else(|| holds_for(test, None)))
-}
-
-fn holds_for(test: &Test, item: Option<&KeyValue>) -> bool {
-    let ordering = match (&test.operand, item) {
-        (Operand::Version(version), _) => item.map_or(Version::ZERO, |item| item.version).cmp(version),
-        (Operand::Created(version), _) => item.map_or(Version::ZERO, |item| item.created).cmp(version),
-        (Operand::Count(count), _) => item.map_or(0, |item| item.count).cmp(count),
-        (Operand::Lease(lease), _) => item.and_then(|item| item.lease).cmp(lease),
-        (Operand::Value(value), Some(item)) => item.value.cmp(value),
-        (Operand::Value(_), None) => return false,
-    };
-    match test.comparison {
-        Comparison::Equal => ordering == Ordering::Equal,
-        Comparison::NotEqual => ordering != Ordering::Equal,
-        Comparison::Less => ordering == Ordering::Less,
-        Comparison::Greater => ordering == Ordering::Greater,
-    }
+    Ok(verdict.unwrap_or_else(|| test.holds_for(None)))
 }
 
 /// Executes the gets among `steps`, each on `before` with the earlier steps on top, which write at `version`.
@@ -154,6 +135,13 @@ fn execute_gets<V: KeyView>(
             Step::Put { key, value, lease } => {
                 let meta = KeyMeta::after(before.item(key, Projection::Keys)?.as_ref(), *lease);
                 view.puts.insert(key.clone(), meta.item(key.clone(), value.clone(), version));
+            }
+            Step::Update { key, value, lease } => {
+                let projection = if value.is_some() { Projection::Keys } else { Projection::Values };
+                let Some(previous) = before.item(key, projection)? else { continue };
+                let meta = KeyMeta::after(Some(&previous), lease.apply(previous.lease));
+                let value = value.clone().unwrap_or(previous.value);
+                view.puts.insert(key.clone(), meta.item(key.clone(), value, version));
             }
             Step::Delete { span } => mutant!(GetMissesOwnDeletes => (), else view.deleted.push(span)),
             Step::Get { span, options } => reads.push(read_range(&view, span, *options, &mut budget)?),

@@ -10,12 +10,10 @@ use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::entry::MAX_KEY_LENGTH;
 use quorumkv_protocol::hello::Limits;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, Span};
+pub use quorumkv_protocol::range::{Visitor, scan_layered};
 
 /// An upper bound on the encoding of a [`KeyValue`] besides its key and value.
 const ITEM_OVERHEAD: usize = 48;
-
-/// Receives the keys of a scan, and ends it with `Break`.
-pub type Visitor<'a> = &'a mut dyn FnMut(KeyValue) -> ControlFlow<()>;
 
 /// Keys in order.
 pub trait KeyView {
@@ -47,41 +45,6 @@ pub trait KeyView {
         })?;
         Ok(found)
     }
-}
-
-/// Scans changes on top of another scan. `changes` are in `order`; `None` hides a key.
-///
-/// # Errors
-/// That of `below`.
-pub fn scan_layered<E>(
-    order: Order,
-    changes: impl Iterator<Item = (Bytes, Option<KeyValue>)>,
-    below: impl FnOnce(Visitor) -> Result<(), E>,
-    visit: Visitor,
-) -> Result<(), E> {
-    let mut changes = changes.peekable();
-    let mut merge = |item: KeyValue| {
-        let is_due = |(key, _): &(Bytes, Option<KeyValue>)| match order {
-            Order::Ascending => *key <= item.key,
-            Order::Descending => *key >= item.key,
-        };
-        while let Some((key, change)) = changes.next_if(is_due) {
-            change.map_or(ControlFlow::Continue(()), &mut *visit)?;
-            if key == item.key {
-                return ControlFlow::Continue(());
-            }
-        }
-        visit(item)
-    };
-    let mut flow = ControlFlow::Continue(());
-    below(&mut |item| {
-        flow = merge(item);
-        flow
-    })?;
-    if flow.is_continue() {
-        let _ = changes.filter_map(|(_, change)| change).try_for_each(visit);
-    }
-    Ok(())
 }
 
 /// The space that is left in one response.

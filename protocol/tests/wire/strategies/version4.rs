@@ -56,6 +56,7 @@ fn transaction() -> BoxedStrategy<Transaction> {
         }),
         span().prop_map(|span| Step::Delete { span }),
         (span(), options()).prop_map(|(span, options)| Step::Get { span, options }),
+        select(samples::steps()),
     ];
     vec(step, 0..5).prop_map(|steps| Transaction { steps }).boxed()
 }

@@ -8,7 +8,7 @@ use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::mutation::{Body, Effect, Entry, MAX_EFFECTS, Mutation, Outcome};
 use quorumkv_protocol::range::{KeyValue, RangeOptions, Span};
-use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction};
+use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
 
 use super::{State, item};
@@ -192,6 +192,83 @@ fn gets_and_compactions_need_history() {
     assert_eq!(leader.execute(compact(4)), rejected(Rejection::FutureVersion { newest: Version::new(3) }));
     assert_eq!(leader.execute(compact(4)).0, executed(0, 0));
     assert_eq!(leader.execute(compact(4)), rejected(Rejection::Compacted { oldest: Version::new(4) }));
+}
+
+fn update(key: &'static str, value: Option<&'static str>, lease: LeaseUpdate) -> Step {
+    Step::Update { key: key.into(), value: value.map(Bytes::from), lease }
+}
+
+#[test]
+fn an_update_keeps_the_value_or_the_lease_of_a_key_that_exists() {
+    let mut leader = Leader::new(state(&["a"]));
+    let (attach, keep) = (LeaseUpdate::Set(Some(LEASE)), LeaseUpdate::Keep);
+    assert_eq!(leader.transact([update("b", None, attach)]), rejected(Rejection::LeaseNotFound(LEASE)));
+    assert_eq!(leader.transact([put("c"), update("b", None, keep)]), rejected(Rejection::KeyNotFound));
+    leader.execute(Command::Grant { lease: LEASE, ttl_ms: 1000 });
+    for (step, value, lease) in [
+        (update("a", None, attach), "v", Some(LEASE)),
+        (update("a", Some("w"), keep), "w", Some(LEASE)),
+        (update("a", None, LeaseUpdate::Set(None)), "w", None),
+    ] {
+        let written = leader.transact([step]).1[0].item(Version::new(1));
+        assert_eq!(written, Some(KeyValue { lease, ..item("a", value) }));
+    }
+    assert_eq!(validate([put("a"), update("a", None, keep)]), Err(Rejection::DuplicateKey { step: 1 }));
+}
+
+#[test]
+fn a_get_sees_an_update_before_it() {
+    let (steps, version) =
+        (vec![update("a", None, LeaseUpdate::Set(Some(LEASE))), get("a")], Version::new(5));
+    let reads =
+        replay_gets(&Transaction { steps }, Path(0), version, &state(&["a"])).expect("it is readable");
+    assert_eq!(reads[0].items, [KeyValue { version, count: 2, lease: Some(LEASE), ..item("a", "v") }]);
+}
+
+#[test]
+fn the_values_that_updates_keep_are_limited() {
+    let mut leader = Leader::new(numbered(2, &vec![0; 6 << 20].into()));
+    let result = leader.transact(["00000", "00001"].map(|key| update(key, None, LeaseUpdate::Keep)));
+    assert_eq!(result, rejected(Rejection::LimitExceeded(Limit::TransactionBytes)));
+}
+
+fn require(version: u64) -> Step {
+    Step::RequireVersion { version: Version::new(version) }
+}
+
+#[test]
+fn a_required_version_is_in_the_history_but_only_on_the_path_taken() {
+    let mut leader = Leader::new(state(&[]));
+    assert_eq!(leader.transact([require(0)]), rejected(Rejection::HistoryOff));
+    leader.transact([put("a")]);
+    leader.execute(Command::SetHistory(Some(Retention::default())));
+    let third = Version::new(3);
+    assert_eq!(leader.transact([put("b"), require(4)]), rejected(Rejection::FutureVersion { newest: third }));
+    assert_eq!(leader.transact([put("b"), require(2)]), rejected(Rejection::Compacted { oldest: third }));
+    assert_eq!(leader.transact([require(3), require(5), branch(0, 1), require(2)]).0, executed(1, 0));
+}
+
+#[test]
+fn history_is_complete_only_if_no_key_is_known_to_have_changed() {
+    let is_complete = |mut leader: Leader| {
+        leader.execute(Command::SetHistory(Some(Retention::default())));
+        leader.transact([require(0)]).0 == executed(0, 0)
+    };
+    let [mut idle, mut emptied, mut restarted] = [(); 3].map(|()| Leader::new(state(&[])));
+    idle.execute(Command::Grant { lease: LEASE, ttl_ms: 1000 });
+    emptied.transact([put("a")]);
+    emptied.transact([delete("a", "b")]);
+    restarted.execute(Command::Grant { lease: LEASE, ttl_ms: 1000 });
+    restarted.machine.reset(Version::new(1));
+    assert_eq!([idle, emptied, restarted].map(is_complete), [true, false, false]);
+}
+
+#[test]
+fn leases_are_ordered_as_signed_numbers() {
+    let state: State =
+        [KeyValue { lease: Some(LeaseId::new(u64::MAX)), ..item("a", "v") }].into_iter().collect();
+    assert!(holds(&state, Span::key("a"), Comparison::Less, Operand::Lease(None)));
+    assert!(holds(&state, Span::key("b"), Comparison::Less, Operand::Lease(Some(LEASE))));
 }
 
 #[test]
