@@ -1,7 +1,8 @@
 //! Bounds on memory that calls share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
@@ -14,8 +15,11 @@ pub(crate) struct Budget {
     limit: usize,
     used: AtomicUsize,
     overdrawn: AtomicBool,
-    waiters: AtomicUsize,
+    /// Shares wait in order, so that a release wakes only the first.
+    queue: tokio::sync::Mutex<()>,
+    awaited: AtomicBool,
     released: Notify,
+    refused: Mutex<Option<Instant>>,
 }
 
 /// The budgets of a connection and of its node, from both of which each share is taken.
@@ -43,58 +47,77 @@ impl Budget {
             limit,
             used: AtomicUsize::new(0),
             overdrawn: AtomicBool::new(false),
-            waiters: AtomicUsize::new(0),
+            queue: tokio::sync::Mutex::new(()),
+            awaited: AtomicBool::new(false),
             released: Notify::new(),
+            refused: Mutex::new(None),
         })
     }
 
-    fn try_raise(&self, part: &mut Part, bytes: usize) -> bool {
+    /// Whether a share is waiting, or one was refused within this time.
+    pub(crate) fn is_short(&self, within: Duration) -> bool {
+        let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        self.awaited.load(SeqCst) || refused.is_some_and(|at| at.elapsed() < within)
+    }
+
+    fn try_add(&self, part: &mut Part, bytes: usize, limit: usize) -> bool {
         if part.overdraft || bytes <= part.bytes {
             return true;
         }
-        let add = |used: usize| used.checked_add(bytes - part.bytes).filter(|&sum| sum <= self.limit);
-        if self.used.fetch_update(SeqCst, SeqCst, add).is_ok() {
-            part.bytes = bytes;
-            return true;
-        }
+        let add = |used: usize| used.checked_add(bytes - part.bytes).filter(|&sum| sum <= limit);
+        self.used.fetch_update(SeqCst, SeqCst, add).map(|_| part.bytes = bytes).is_ok()
+    }
+
+    fn try_overdraw(&self, part: &mut Part) -> bool {
         if self.overdrawn.swap(true, SeqCst) {
             return false;
         }
         // The overdraft covers the whole share, which leaves the limit to smaller ones.
-        self.release(part);
+        self.lower(part, 0);
         part.overdraft = true;
         true
     }
 
+    fn try_raise(&self, part: &mut Part, bytes: usize) -> bool {
+        // The next overdraft belongs to the first in the queue, which could starve otherwise.
+        if self.try_add(part, bytes, self.limit) || (!self.awaited.load(SeqCst) && self.try_overdraw(part)) {
+            return true;
+        }
+        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        false
+    }
+
     async fn raise(&self, part: &mut Part, bytes: usize) {
-        struct Waiter<'a>(&'a AtomicUsize);
+        struct Waiter<'a>(&'a AtomicBool);
         impl Drop for Waiter<'_> {
             fn drop(&mut self) {
-                self.0.fetch_sub(1, SeqCst);
+                self.0.store(false, SeqCst);
             }
         }
         if self.try_raise(part, bytes) {
             return;
         }
-        self.waiters.fetch_add(1, SeqCst);
-        let _waiter = Waiter(&self.waiters);
-        loop {
-            let released = self.released.notified();
-            if self.try_raise(part, bytes) {
-                return;
-            }
-            released.await;
+        let _turn = self.queue.lock().await;
+        self.awaited.store(true, SeqCst);
+        let _waiter = Waiter(&self.awaited);
+        while !(self.try_add(part, bytes, self.limit) || self.try_overdraw(part)) {
+            self.released.notified().await;
         }
     }
 
-    fn release(&self, part: &mut Part) {
-        match std::mem::take(part) {
-            Part { overdraft: true, .. } => self.overdrawn.store(false, SeqCst),
-            Part { bytes: 0, .. } => return,
-            Part { bytes, .. } => drop(self.used.fetch_sub(bytes, SeqCst)),
+    /// An overdraft ends only when the share is lowered to nothing.
+    fn lower(&self, part: &mut Part, bytes: usize) {
+        if part.overdraft && bytes == 0 {
+            part.overdraft = false;
+            self.overdrawn.store(false, SeqCst);
+        } else if bytes < part.bytes {
+            self.used.fetch_sub(part.bytes - bytes, SeqCst);
+            part.bytes = bytes;
+        } else {
+            return;
         }
-        if self.waiters.load(SeqCst) > 0 {
-            self.released.notify_waiters();
+        if self.awaited.load(SeqCst) {
+            self.released.notify_one();
         }
     }
 }
@@ -107,13 +130,20 @@ impl Account {
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         Share { account: Arc::clone(self), parts: Default::default() }
     }
+
+    /// Waits until the connection's own budget could give so many bytes.
+    pub(crate) async fn room(&self, bytes: usize) {
+        let (connection, mut part) = (&self.0[0], Part::default());
+        connection.raise(&mut part, bytes).await;
+        connection.lower(&mut part, 0);
+    }
 }
 
 impl Share {
     /// Raises the share to `bytes` in all, unless other calls have the memory.
     #[must_use]
     pub fn try_raise(&mut self, bytes: usize) -> bool {
-        self.account.0.iter().zip(&mut self.parts).all(|(budget, part)| budget.try_raise(part, bytes))
+        self.parts().all(|(budget, part)| budget.try_raise(part, bytes))
     }
 
     /// Raises the share to `bytes` in all. If it has to wait, it holds nothing of the node's budget meanwhile.
@@ -121,21 +151,32 @@ impl Share {
         if self.try_raise(bytes) {
             return;
         }
-        self.release();
+        self.lower(0);
         for (budget, part) in self.account.0.iter().zip(&mut self.parts) {
             budget.raise(part, bytes).await;
         }
     }
 
-    pub(crate) fn release(&mut self) {
-        for (budget, part) in self.account.0.iter().zip(&mut self.parts) {
-            budget.release(part);
-        }
+    /// Sets the share to the size of something that exists already, for which waiting would save nothing. To that
+    /// end it may fill a budget to twice its limit.
+    pub(crate) fn try_settle(&mut self, bytes: usize) -> bool {
+        self.lower(bytes);
+        self.parts().all(|(budget, part)| {
+            budget.try_raise(part, bytes) || budget.try_add(part, bytes, budget.limit.saturating_mul(2))
+        })
+    }
+
+    pub(crate) fn lower(&mut self, bytes: usize) {
+        self.parts().for_each(|(budget, part)| budget.lower(part, bytes));
+    }
+
+    fn parts(&mut self) -> impl Iterator<Item = (&Arc<Budget>, &mut Part)> {
+        self.account.0.iter().zip(&mut self.parts)
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.release();
+        self.lower(0);
     }
 }

@@ -9,6 +9,8 @@ use futures::{Sink, SinkExt, Stream, StreamExt};
 
 pub use crate::budget::Share;
 use crate::budget::{Account, Budget};
+use crate::messages::Message;
+use crate::server::Outbox;
 use crate::status::Status;
 
 /// The context of a call. Its handler is dropped when the client gives up or disconnects.
@@ -27,7 +29,12 @@ pub struct Call {
 pub struct Requests<T>(BoxStream<'static, Result<T, Status>>);
 
 /// The messages to the client of a stream.
-pub struct Responses<T>(Pin<Box<dyn Sink<T, Error = Status> + Send>>);
+pub struct Responses<T>(Destination<T>);
+
+enum Destination<T> {
+    Connection(Outbox),
+    Sink(Pin<Box<dyn Sink<T, Error = Status> + Send>>),
+}
 
 impl Call {
     /// A call that belongs to no connection, and has no bound on its memory.
@@ -63,6 +70,10 @@ impl Call {
     pub fn hold(&self, share: Share) {
         *self.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(share);
     }
+
+    pub(crate) fn take_held(&mut self) -> Option<Share> {
+        self.held.get_mut().unwrap_or_else(PoisonError::into_inner).take()
+    }
 }
 
 impl<T> Requests<T> {
@@ -80,10 +91,14 @@ impl<T> Requests<T> {
     }
 }
 
-impl<T> Responses<T> {
+impl<T: Message> Responses<T> {
     /// Gives the messages to a sink.
     pub fn new(sink: impl Sink<T, Error = Status> + Send + 'static) -> Self {
-        Self(Box::pin(sink))
+        Self(Destination::Sink(Box::pin(sink)))
+    }
+
+    pub(crate) fn to_connection(outbox: Outbox) -> Self {
+        Self(Destination::Connection(outbox))
     }
 
     /// Waits until the client has room for more. Call it before building a large message, so that a client that
@@ -92,14 +107,23 @@ impl<T> Responses<T> {
     /// # Errors
     /// The client is gone.
     pub async fn ready(&mut self) -> Result<(), Status> {
-        std::future::poll_fn(|cx| self.0.as_mut().poll_ready(cx)).await
+        match &mut self.0 {
+            Destination::Connection(outbox) => {
+                outbox.ready().await;
+                Ok(())
+            }
+            Destination::Sink(sink) => std::future::poll_fn(|cx| sink.as_mut().poll_ready(cx)).await,
+        }
     }
 
-    /// Waits as [`ready`](Self::ready) does, and queues a message. If it is cancelled, the message is lost.
+    /// Waits for room, and queues a message. If it is cancelled, the message is lost.
     ///
     /// # Errors
     /// The client is gone.
     pub async fn send(&mut self, message: T) -> Result<(), Status> {
-        self.0.feed(message).await
+        match &mut self.0 {
+            Destination::Connection(outbox) => outbox.send(message).await,
+            Destination::Sink(sink) => sink.feed(message).await,
+        }
     }
 }

@@ -13,7 +13,11 @@ pub const PREFIX_BYTES: usize = 5;
 /// # Panics
 /// The message has 4 GiB or more.
 pub fn encode(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
+    encode_with_length(message, message.encoded_len())
+}
+
+/// As [`encode`], for a caller that has the message's `encoded_len` already.
+pub(crate) fn encode_with_length(message: &impl Message, length: usize) -> Bytes {
     let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
@@ -22,35 +26,33 @@ pub fn encode(message: &impl Message) -> Bytes {
     frame.into()
 }
 
-/// Decodes what a [`Deframer`] returned. Fields of bytes share its buffer.
+/// Decodes what a [`Deframer`] returned. Fields of bytes share its buffer if that is a `Bytes`.
 ///
 /// # Errors
 /// It is not such a message.
-pub fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
+pub fn decode<T: Message + Default>(message: impl Buf) -> Result<T, Status> {
     T::decode(message)
         .map_err(|error| Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}")))
 }
 
-/// Splits the data of a stream into messages. One that arrives in a single chunk is not copied.
+/// Splits the data of a stream into messages. Each gets a buffer of its own, so that a key that is kept does not
+/// keep the connection's read buffer alive.
 #[derive(Debug)]
 pub struct Deframer {
     limit: usize,
-    /// What is left of the last chunk.
-    chunk: Bytes,
-    /// The start of a message, with its prefix, from earlier chunks.
-    partial: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Deframer {
     /// Accepts messages of up to `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { limit, chunk: Bytes::new(), partial: BytesMut::new() }
+        Self { limit, buffer: BytesMut::new() }
     }
 
     /// Adds data.
-    pub fn push(&mut self, chunk: Bytes) {
-        self.chunk = if self.chunk.is_empty() { chunk } else { [&self.chunk[..], &chunk].concat().into() };
+    pub fn push(&mut self, chunk: impl AsRef<[u8]>) {
+        self.buffer.extend_from_slice(chunk.as_ref());
     }
 
     /// The next message, without its prefix, if all of it has arrived.
@@ -58,53 +60,45 @@ impl Deframer {
     /// # Errors
     /// It is compressed, or longer than the limit.
     pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
-        if self.partial.is_empty()
-            && let Some(end) = self.frame_length(&self.chunk)?
-            && end <= self.chunk.len()
-        {
-            let mut frame = self.chunk.split_to(end);
-            frame.advance(PREFIX_BYTES);
-            return Ok(Some(frame));
-        }
-        self.fill(PREFIX_BYTES);
-        let Some(end) = self.frame_length(&self.partial)? else { return Ok(None) };
-        self.fill(end);
-        if self.partial.len() < end {
-            return Ok(None);
-        }
-        Ok(Some(std::mem::take(&mut self.partial).freeze().slice(PREFIX_BYTES..)))
-    }
-
-    /// The bytes that were pushed and not popped.
-    #[must_use]
-    pub fn buffered(&self) -> usize {
-        self.partial.len() + self.chunk.len()
-    }
-
-    /// The length, with its prefix, of the message for which [`pop`](Self::pop) waits, if that is known yet.
-    #[must_use]
-    pub fn expected(&self) -> Option<usize> {
-        self.frame_length(&self.partial).ok().flatten()
-    }
-
-    fn fill(&mut self, length: usize) {
-        let missing = length.saturating_sub(self.partial.len());
-        self.partial.extend_from_slice(&self.chunk.split_to(missing.min(self.chunk.len())));
-    }
-
-    fn frame_length(&self, data: &[u8]) -> Result<Option<usize>, Status> {
-        let Some(&[flag, a, b, c, d]) = data.first_chunk() else { return Ok(None) };
+        let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
         match flag {
-            _ if length > self.limit => Err(Status::new(
-                Code::ResourceExhausted,
-                format!("grpc: received message larger than max ({length} vs. {})", self.limit),
-            )),
-            0 => Ok(Some(PREFIX_BYTES + length)),
+            _ if length > self.limit => Err(too_long(length, self.limit)),
+            0 if self.buffer.len() - PREFIX_BYTES < length => Ok(None),
+            0 => {
+                self.buffer.advance(PREFIX_BYTES);
+                Ok(Some(take(&mut self.buffer, length)))
+            }
             1 => {
                 Err(Status::new(Code::Internal, "grpc: compressed flag set with identity or empty encoding"))
             }
             _ => Err(Status::new(Code::Internal, format!("grpc: received unexpected payload format {flag}"))),
         }
     }
+
+    /// The bytes that were pushed and not popped.
+    #[must_use]
+    pub fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+}
+
+/// Removes the start of a buffer, and leaves no memory shared between the two.
+pub(crate) fn take(buffer: &mut BytesMut, length: usize) -> Bytes {
+    if length < buffer.len() / 2 {
+        let start = Bytes::copy_from_slice(&buffer[..length]);
+        buffer.advance(length);
+        return start;
+    }
+    let rest = BytesMut::from(&buffer[length..]);
+    buffer.truncate(length);
+    std::mem::replace(buffer, rest).freeze()
+}
+
+/// gRPC's refusal of a message that is longer than the limit.
+pub(crate) fn too_long(length: usize, limit: usize) -> Status {
+    Status::new(
+        Code::ResourceExhausted,
+        format!("grpc: received message larger than max ({length} vs. {limit})"),
+    )
 }

@@ -1,0 +1,145 @@
+//! Encoded responses on their way to the socket.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::{Buf, Bytes};
+use futures::task::AtomicWaker;
+
+use super::connection::{Connection, Slot};
+use super::limits::FREE_BYTES;
+use crate::budget::Share;
+use crate::grpc;
+use crate::messages::Message;
+use crate::status::{Code, Status};
+
+/// What `h2` needs to queue a frame, besides its data.
+pub(super) const OVERHEAD_BYTES: usize = 320;
+
+/// A longer message is encoded on another thread, so that it does not hold up the runtime.
+const INLINE_BYTES: usize = 2 << 20;
+
+/// gRPC's limit for a response, less room for its prefix in one of `h2`'s frames.
+const MAX_BYTES: usize = i32::MAX as usize - grpc::PREFIX_BYTES;
+
+/// How the messages of a call are written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Encoding {
+    Grpc,
+    Json,
+}
+
+/// Part of a response's body. `h2` and `hyper` drop it when it is written, which releases its memory.
+pub(super) struct Chunk {
+    data: Bytes,
+    owner: Owner,
+    _share: Option<Share>,
+}
+
+pub(super) enum Owner {
+    Call(Slot),
+    /// With what the chunk adds to the backlog.
+    Stream(Arc<Backlog>, usize),
+}
+
+/// The chunks of a stream that are not written yet.
+pub(super) struct Backlog {
+    pub(super) slot: Slot,
+    pub(super) bytes: AtomicUsize,
+    pub(super) shrunk: AtomicWaker,
+}
+
+impl Chunk {
+    pub(super) fn of_call(data: Bytes, slot: Slot, share: Option<Share>) -> Self {
+        Self::new(data, Owner::Call(slot), share)
+    }
+
+    pub(super) fn of_stream(data: Bytes, backlog: &Arc<Backlog>, share: Option<Share>) -> Self {
+        let bytes = data.len() + OVERHEAD_BYTES;
+        backlog.bytes.fetch_add(bytes, Relaxed);
+        Self::new(data, Owner::Stream(Arc::clone(backlog), bytes), share)
+    }
+
+    fn new(data: Bytes, owner: Owner, share: Option<Share>) -> Self {
+        let chunk = Self { data, owner, _share: share };
+        chunk.connection().queued.fetch_add(chunk.data.len(), Relaxed);
+        chunk
+    }
+
+    fn connection(&self) -> &Connection {
+        match &self.owner {
+            Owner::Call(slot) => &slot.0,
+            Owner::Stream(backlog, _) => &backlog.slot.0,
+        }
+    }
+}
+
+impl Buf for Chunk {
+    fn remaining(&self) -> usize {
+        self.data.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.data
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.data.advance(count);
+        self.connection().written.fetch_add(count, Relaxed);
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.advance(self.data.len());
+        if let Owner::Stream(backlog, bytes) = &self.owner {
+            backlog.bytes.fetch_sub(*bytes, Relaxed);
+            backlog.shrunk.wake();
+        }
+    }
+}
+
+impl Encoding {
+    /// Encodes a message of `length` bytes in protobuf. In JSON, it is put between `before` and `after`.
+    pub(super) async fn encode(
+        self,
+        message: impl Message,
+        length: usize,
+        [before, after]: [&'static str; 2],
+    ) -> Result<Bytes, Status> {
+        let encode = move || match self {
+            Self::Grpc => grpc::encode_with_length(&message, length),
+            Self::Json => {
+                let mut text = Vec::with_capacity(length + length / 2 + 128);
+                text.extend_from_slice(before.as_bytes());
+                message.write_json(&mut text);
+                text.extend_from_slice(after.as_bytes());
+                text.shrink_to_fit();
+                text.into()
+            }
+        };
+        let data = match check_length(length)? {
+            ..=INLINE_BYTES => encode(),
+            _ => tokio::task::spawn_blocking(encode).await.map_err(|_| Status::STOPPED)?,
+        };
+        check_length(data.len()).map(|_| data)
+    }
+}
+
+/// Makes a share, which is made if it is needed, cover the bytes of a response.
+pub(super) fn settle(share: &mut Option<Share>, connection: &Connection, bytes: usize) -> Result<(), Status> {
+    if share.is_none() && bytes <= FREE_BYTES {
+        return Ok(());
+    }
+    // A write may have been applied by now, and `too many requests` would say that it was not.
+    let settled = share.get_or_insert_with(|| connection.responses.share()).try_settle(bytes);
+    if settled { Ok(()) } else { Err(Status::TIMED_OUT) }
+}
+
+fn check_length(length: usize) -> Result<usize, Status> {
+    if length > MAX_BYTES {
+        let message = format!("grpc: trying to send message larger than max ({length} vs. {MAX_BYTES})");
+        return Err(Status::new(Code::ResourceExhausted, message));
+    }
+    Ok(length)
+}

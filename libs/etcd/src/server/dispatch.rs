@@ -1,0 +1,93 @@
+//! Finds what answers a request.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::header::{CONTENT_TYPE, HeaderName};
+use http::request::Parts;
+use http::{HeaderValue, Method, StatusCode, Version};
+
+use super::chunk::Encoding;
+use super::connection::{Connection, Slot};
+use super::exchange::{Exchange, Metadata, Reply};
+use super::gateway;
+use super::inbox::Body;
+use super::routes::{self, Route};
+use crate::grpc;
+use crate::status::{Code, Status};
+
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
+
+/// How much of a client's text an error repeats.
+const QUOTED_CHARS: usize = 200;
+
+/// Starts to answer a request. The future keeps nothing of the headers.
+pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -> BoxFuture<'static, Reply> {
+    let (slot, path) = (Slot::new(connection), head.uri.path());
+    let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(grpc::CONTENT_TYPE.as_bytes());
+    let (encoding, route) =
+        if head.version == Version::HTTP_2 && head.headers.get(CONTENT_TYPE).is_some_and(is_grpc) {
+            (Encoding::Grpc, routes::of_grpc(path).ok_or_else(|| unknown_method(path)))
+        } else {
+            let Some(path) = gateway::method_path(path) else {
+                return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot)));
+            };
+            match routes::of_gateway(path).map(Ok) {
+                Some(route) if head.method == Method::POST => (Encoding::Json, route),
+                Some(_) => return Box::pin(ready(plain(StatusCode::METHOD_NOT_ALLOWED, slot))),
+                None => return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot))),
+            }
+        };
+    match route.and_then(|route: &'static Route| Ok((route, metadata(head, encoding)?))) {
+        Ok((route, metadata)) => (route.start)(Exchange::new(route, metadata, body, slot)),
+        Err(status) => Box::pin(ready(Reply::error(encoding, status, slot))),
+    }
+}
+
+fn metadata(head: &Parts, encoding: Encoding) -> Result<Metadata, Status> {
+    let text = |value: &HeaderValue| quote(&String::from_utf8_lossy(value.as_bytes()));
+    if let Some(compression) = head.headers.get(ENCODING).filter(|name| *name != "identity") {
+        let message =
+            format!("grpc: Decompressor is not installed for grpc-encoding {:?}", text(compression));
+        return Err(Status::new(Code::Unimplemented, message));
+    }
+    let timeout = head.headers.get(grpc::TIMEOUT).map(|value| {
+        grpc::parse_timeout(value).ok_or_else(|| match encoding {
+            Encoding::Grpc => Status::new(Code::Internal, format!("malformed grpc-timeout: {}", text(value))),
+            Encoding::Json => {
+                Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {}", text(value)))
+            }
+        })
+    });
+    let has_leader =
+        head.headers.get(if encoding == Encoding::Grpc { HAS_LEADER } else { GATEWAY_HAS_LEADER });
+    Ok(Metadata {
+        encoding,
+        timeout: timeout.transpose()?,
+        requires_leader: has_leader.is_some_and(|v| v == "true"),
+    })
+}
+
+fn unknown_method(path: &str) -> Status {
+    let path = quote(path);
+    let message = match path.trim_start_matches('/').rsplit_once('/') {
+        Some((service, method)) if routes::has_service(service) => {
+            format!("unknown method {method} for service {service}")
+        }
+        Some((service, _)) => format!("unknown service {service}"),
+        None => format!("malformed method name: {path:?}"),
+    };
+    Status::new(Code::Unimplemented, message)
+}
+
+fn plain(code: StatusCode, slot: Slot) -> Reply {
+    let body = format!("{}\n", code.canonical_reason().unwrap_or_default());
+    Reply::http(code, "text/plain; charset=utf-8", body.into(), slot)
+}
+
+fn quote(text: &str) -> String {
+    text.chars().take(QUOTED_CHARS).collect()
+}

@@ -1,0 +1,194 @@
+//! One call, from its request to its reply.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::StatusCode;
+
+use super::chunk::{Chunk, Encoding, settle};
+use super::connection::{Connection, Slot};
+use super::gateway;
+use super::inbox::{Body, Inbox};
+use super::limits::{DEFAULT_TIMEOUT, FOREVER};
+use super::outbox::{Outbox, Outflow};
+use super::routes::Route;
+use crate::call::{Call, Responses};
+use crate::messages::{Message, Rpc};
+use crate::service::Service;
+use crate::status::{Code, Status};
+
+const DEADLINE_EXCEEDED: Status =
+    Status { code: Code::DeadlineExceeded, message: std::borrow::Cow::Borrowed("context deadline exceeded") };
+
+/// The answer to a request.
+pub(super) enum Reply {
+    /// The response of a unary gRPC call.
+    Grpc(Result<Chunk, Status>),
+    /// A response of plain HTTP, with its content type.
+    Http(StatusCode, &'static str, Chunk),
+    /// The responses of a stream.
+    Stream(Encoding, Outflow),
+}
+
+/// What the headers of a request say about its call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Metadata {
+    pub(super) encoding: Encoding,
+    pub(super) timeout: Option<Duration>,
+    pub(super) requires_leader: bool,
+}
+
+/// A call before its handler has ended. The macros of `routes` put its parts together.
+pub(super) struct Exchange {
+    pub(super) context: Context,
+    pub(super) inbox: Inbox,
+    slot: Slot,
+}
+
+/// What a handler is called with. When it is dropped, the call is reported to the observer.
+pub(super) struct Context {
+    pub(super) call: Call,
+    connection: Arc<Connection>,
+    metadata: Metadata,
+    route: &'static Route,
+    started: Instant,
+    code: Code,
+}
+
+impl Reply {
+    pub(super) fn error(encoding: Encoding, status: Status, slot: Slot) -> Self {
+        match encoding {
+            Encoding::Grpc => Self::Grpc(Err(status)),
+            Encoding::Json => {
+                let (code, body) = (gateway::http_status(status.code), gateway::error_body(&status));
+                Self::http(code, gateway::CONTENT_TYPE, body, slot)
+            }
+        }
+    }
+
+    pub(super) fn http(code: StatusCode, content_type: &'static str, body: Bytes, slot: Slot) -> Self {
+        Self::Http(code, content_type, Chunk::of_call(body, slot, None))
+    }
+}
+
+impl Exchange {
+    pub(super) fn new(route: &'static Route, metadata: Metadata, body: Body, slot: Slot) -> Self {
+        let (connection, started) = (Arc::clone(&slot.0), Instant::now());
+        let default = if route.blocks { FOREVER } else { DEFAULT_TIMEOUT };
+        let deadline = started + metadata.timeout.map_or(default, |timeout| timeout.min(FOREVER));
+        let call = Call::with_account(deadline, metadata.requires_leader, Arc::clone(&connection.responses));
+        let inbox = Inbox::new(&connection, body, metadata.encoding);
+        connection.running.fetch_add(usize::from(!route.blocks), Relaxed);
+        Self {
+            context: Context { call, connection, metadata, route, started, code: Code::Canceled },
+            inbox,
+            slot,
+        }
+    }
+
+    /// The request of a unary call.
+    pub(super) async fn request<T: Rpc>(&mut self) -> Result<T, Status> {
+        self.context.request(&mut self.inbox, self.slot.is_excess()).await
+    }
+
+    /// The reply of a unary call.
+    pub(super) async fn reply(self, outcome: Result<impl Message, Status>) -> Reply {
+        let Self { mut context, inbox, slot } = self;
+        let (encoding, mut share) = (context.metadata.encoding, context.call.take_held());
+        let encoded = async {
+            let response = outcome?;
+            let length = response.encoded_len();
+            settle(&mut share, &slot.0, length)?;
+            let data = encoding.encode(response, length, ["", ""]).await?;
+            settle(&mut share, &slot.0, data.len()).map(|()| data)
+        };
+        let encoded = encoded.await;
+        drop(inbox);
+        match (context.conclude(encoded), encoding) {
+            (Ok(data), Encoding::Grpc) => Reply::Grpc(Ok(Chunk::of_call(data, slot, share))),
+            (Ok(data), Encoding::Json) => {
+                Reply::Http(StatusCode::OK, gateway::CONTENT_TYPE, Chunk::of_call(data, slot, share))
+            }
+            (Err(status), _) => Reply::error(encoding, status, slot),
+        }
+    }
+
+    /// The reply of a stream, which runs as the connection polls it. The handler ends with [`Context::conclude`].
+    pub(super) async fn stream<T: Message, F>(
+        self,
+        handler: impl FnOnce(Context, Inbox, Responses<T>) -> F,
+    ) -> Reply
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let Self { mut context, inbox, slot } = self;
+        let (encoding, connection) = (context.metadata.encoding, Arc::clone(&slot.0));
+        if slot.is_excess() {
+            context.code = Code::ResourceExhausted;
+            return Reply::error(encoding, Status::TOO_MANY_REQUESTS, slot);
+        }
+        let outbox = Outbox::new(encoding, slot);
+        let handler = Box::pin(handler(context, inbox, Responses::to_connection(outbox.clone())));
+        let mut outflow = Outflow::new(outbox, handler);
+        if encoding == Encoding::Json {
+            // The HTTP status tells of a failure before the first message.
+            std::future::poll_fn(|cx| outflow.poll_started(cx)).await;
+            if let Some(status) = outflow.error() {
+                return Reply::error(encoding, status.clone(), Slot::new(&connection));
+            }
+        }
+        Reply::Stream(encoding, outflow)
+    }
+}
+
+impl Context {
+    pub(super) fn service(&self) -> &Arc<Service> {
+        &self.connection.server.service
+    }
+
+    /// The request of a call that has just one. An `excess` call is refused.
+    pub(super) async fn request<T: Rpc>(&self, inbox: &mut Inbox, excess: bool) -> Result<T, Status> {
+        if excess {
+            return Err(Status::TOO_MANY_REQUESTS);
+        }
+        let request = inbox.only(self.started.into()).await?;
+        if self.is_overdue() { Err(DEADLINE_EXCEEDED) } else { Ok(request) }
+    }
+
+    /// Runs a handler that may wait without end, until the client's deadline or until the node stops.
+    pub(super) async fn guard<T>(
+        &self,
+        handler: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let deadline = tokio::time::sleep_until(self.call.deadline.into());
+        tokio::select! {
+            biased;
+            () = self.connection.closing.cancelled() => Err(Status::STOPPED),
+            outcome = handler => outcome,
+            () = deadline, if self.metadata.timeout.is_some() => Err(DEADLINE_EXCEEDED),
+        }
+    }
+
+    /// Notes the outcome of the call, and returns it as the client is to see it.
+    pub(super) fn conclude<T>(&mut self, outcome: Result<T, Status>) -> Result<T, Status> {
+        let outcome = match outcome {
+            Err(status) if status.code == Code::Unavailable && self.is_overdue() => Err(DEADLINE_EXCEEDED),
+            outcome => outcome,
+        };
+        self.code = outcome.as_ref().map_or_else(|status| status.code, |_| Code::Ok);
+        outcome
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.metadata.timeout.is_some() && Instant::now() >= self.call.deadline
+    }
+}
+
+impl Drop for Context {
+    fn drop(&mut self) {
+        self.connection.running.fetch_sub(usize::from(!self.route.blocks), Relaxed);
+        (self.connection.server.observer)(self.route.path, self.code, self.started.elapsed());
+    }
+}

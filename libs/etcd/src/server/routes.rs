@@ -1,0 +1,92 @@
+//! The methods that are served, with their paths in gRPC and in the gateway.
+
+use futures::future::BoxFuture;
+
+use super::exchange::{Exchange, Reply};
+use crate::messages::*;
+
+pub(super) struct Route {
+    /// The gRPC path.
+    pub(super) path: &'static str,
+    /// The paths below `/v3/`.
+    gateway: &'static [&'static str],
+    /// Whether a call may wait without end.
+    pub(super) blocks: bool,
+    pub(super) start: fn(Exchange) -> BoxFuture<'static, Reply>,
+}
+
+/// Makes routes of lines `kind method(Request) [at GRPC_PATH] [gateway paths];`.
+macro_rules! routes {
+    ($($kind:ident $method:ident($request:ty) $(at $path:ident)? [$($gateway:literal),*];)*) => {
+        &[$(Route {
+            path: [$($path,)? <$request>::PATH][0],
+            gateway: &[$($gateway),*],
+            blocks: routes!(@blocks $kind),
+            start: |exchange| Box::pin(routes!(@$kind exchange $method $request)),
+        }),*]
+    };
+    (@blocks unary) => { false };
+    (@blocks $kind:ident) => { true };
+    (@unary $exchange:ident $method:ident $request:ty) => {
+        async move {
+            let mut exchange = $exchange;
+            let outcome = match exchange.request::<$request>().await {
+                Ok(request) => exchange.context.service().$method(&exchange.context.call, request).await,
+                Err(status) => Err(status),
+            };
+            exchange.reply(outcome).await
+        }
+    };
+    (@blocking $exchange:ident $method:ident $request:ty) => {
+        async move {
+            let mut exchange = $exchange;
+            let outcome = match (exchange.request::<$request>().await, &exchange.context) {
+                (Ok(request), context) => context.guard(context.service().$method(&context.call, request)).await,
+                (Err(status), _) => Err(status),
+            };
+            exchange.reply(outcome).await
+        }
+    };
+    (@server_stream $exchange:ident $method:ident $request:ty) => {
+        $exchange.stream(|mut context, mut inbox, mut responses| async move {
+            let handler = async {
+                let request = context.request::<$request>(&mut inbox, false).await?;
+                context.service().$method(&context.call, request, &mut responses).await
+            };
+            let outcome = context.guard(handler).await;
+            context.conclude(outcome)
+        })
+    };
+    (@stream $exchange:ident $method:ident $request:ty) => {
+        $exchange.stream(|mut context, mut inbox, mut responses| async move {
+            let (mut requests, feeder) = inbox.requests::<$request>();
+            let handler = async {
+                tokio::select! {
+                    biased;
+                    failure = feeder => failure,
+                    outcome = context.service().$method(&context.call, &mut requests, &mut responses) => outcome,
+                }
+            };
+            let outcome = context.guard(handler).await;
+            context.conclude(outcome)
+        })
+    };
+}
+
+/// The most frequent come first.
+static ROUTES: &[Route] = routes! {
+    stream watch(WatchRequest) ["watch"];
+};
+
+pub(super) fn of_grpc(path: &str) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.path == path)
+}
+
+pub(super) fn of_gateway(path: &str) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.gateway.contains(&path))
+}
+
+/// Whether any method of a gRPC service is served.
+pub(super) fn has_service(name: &str) -> bool {
+    ROUTES.iter().any(|route| route.path.split('/').nth(1) == Some(name))
+}
