@@ -14,7 +14,7 @@ use super::progress::Progress;
 use crate::state::{Record, Staging, State};
 
 /// The epoch of all loaded keys. It has no leader, and precedes the first epoch of the new cluster.
-const EPOCH: Epoch = Epoch::new(1, NodeId::new(0));
+pub(super) const EPOCH: Epoch = Epoch::new(1, NodeId::new(0));
 
 /// A batch is written at this many bytes of keys and values, or at [`BATCH_KEYS`].
 const BATCH_BYTES: usize = 4 << 20;
@@ -34,7 +34,7 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Begins to fill an empty state with the content of a cluster at this version.
+    /// Begins to replace the content of a state by that of a cluster at this version.
     pub(super) fn begin(state: &State, version: Version) -> Result<Self, RecoverError> {
         Ok(Self {
             staging: Staging::begin(state, EntryId::new(EPOCH, version)).map_err(RecoverError::make)?,
@@ -66,11 +66,15 @@ impl Loader {
         history: Option<Retention>,
         skipped_to: Version,
     ) -> Result<Inheritance, RecoverError> {
+        let leases = std::mem::take(&mut self.leases);
+        self.install()?;
+        Ok(inheritance(history, skipped_to, leases))
+    }
+
+    /// As [`finish`](Self::finish), for a caller that goes on to apply entries of [`EPOCH`], and adds the leases last.
+    pub(super) fn install(mut self) -> Result<(), RecoverError> {
         self.write()?;
-        self.staging.install_loaded().map_err(RecoverError::make)?;
-        let settings =
-            Some(ClusterSettings { protocol: TRANSACTIONS, history, ..ClusterSettings::default() });
-        Ok(Inheritance { epoch: EPOCH.counter(), skipped_to, settings, leases: self.leases })
+        self.staging.install_loaded().map_err(RecoverError::make)
     }
 
     fn write(&mut self) -> Result<(), RecoverError> {
@@ -81,4 +85,14 @@ impl Loader {
         self.progress.report(format_args!("restored {keys} keys, {} MiB", *bytes >> 20));
         Ok(())
     }
+}
+
+/// What a cluster takes over besides its loaded keys.
+pub(super) fn inheritance(
+    history: Option<Retention>,
+    skipped_to: Version,
+    leases: Vec<Lease>,
+) -> Inheritance {
+    let settings = Some(ClusterSettings { protocol: TRANSACTIONS, history, ..ClusterSettings::default() });
+    Inheritance { epoch: EPOCH.counter(), skipped_to, settings, leases }
 }

@@ -6,10 +6,11 @@
 //! acknowledged only by missing nodes are lost. The report says whether there can be any: if the missing
 //! nodes are too few to have committed anything without one of the surviving nodes, nothing is lost.
 //!
-//! [`restore()`] creates a new cluster in the same way, from a backup.
+//! [`restore()`] creates a new cluster in the same way, from a backup or from a running etcd.
 
 mod bump;
 mod copy;
+mod etcd;
 mod flags;
 mod loader;
 mod new;
@@ -20,7 +21,8 @@ mod survivor;
 mod target;
 mod working_copy;
 
-pub use flags::{RecoverFlags, RestoreFlags};
+pub use etcd::EtcdError;
+pub use flags::{EtcdFlags, RecoverFlags, RestoreFlags};
 pub use restore::restore;
 
 use std::fmt::Display;
@@ -137,6 +139,9 @@ pub enum RecoverError {
         /// Its defect.
         source: BackupError,
     },
+    /// etcd cannot be copied.
+    #[error(transparent)]
+    Etcd(#[from] EtcdError),
     /// The header of a backup has no valid time.
     #[error("the backup does not say when it was taken, so --bump has no default: give one")]
     UnknownAge,
@@ -178,6 +183,7 @@ impl RecoverError {
     #[must_use]
     pub const fn exit_code(&self) -> u8 {
         match self {
+            Self::Etcd(error) => error.exit_code(),
             Self::Address(_)
             | Self::Unspecified(_)
             | Self::NoDataDir(_)

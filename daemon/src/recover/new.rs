@@ -68,19 +68,31 @@ impl NewCluster {
 
     /// The last lines of a report: what was made in the directory `to`, and the next steps.
     pub(super) fn text(&self, bump: u64, to: &Path, old_cluster: &str) -> String {
-        let Self { cluster, node, address, opening } = self;
-        let (at, advertise) = address
-            .as_ref()
-            .map(|address| (format!(" at {address}"), format!(" and --advertise {address}")))
-            .unwrap_or_default();
-        let (to, opening) = (to.display(), opening.version);
         format!(
-            "versions: {bump} are skipped, and new writes get versions above {opening}\n\
-             made: cluster {cluster} with node {node}{at}, in {to}\n\
-             next: start kvd with --data-dir {to}{advertise}, and with another root in --zookeeper than the old \
-             cluster had; then add nodes with empty directories: `kvctl member add HOST:PORT`. Do not start nodes \
-             of the old cluster {old_cluster}."
+            "{}\nnext: start kvd with {}, and with another root in --zookeeper than the old cluster had; then add \
+             nodes with empty directories: `kvctl member add HOST:PORT`. Do not start nodes of the old cluster \
+             {old_cluster}.",
+            self.summary(bump, to),
+            self.flags(to)
         )
+    }
+
+    /// The same without the next steps.
+    pub(super) fn summary(&self, bump: u64, to: &Path) -> String {
+        let Self { cluster, node, address, opening } = self;
+        let at = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
+        format!(
+            "versions: {bump} are skipped, and new writes get versions above {}\n\
+             made: cluster {cluster} with node {node}{at}, in {}",
+            opening.version,
+            to.display()
+        )
+    }
+
+    /// The flags with which the node has to start.
+    pub(super) fn flags(&self, to: &Path) -> String {
+        let advertise = self.address.as_ref().map(|address| format!(" and --advertise {address}"));
+        format!("--data-dir {}{}", to.display(), advertise.unwrap_or_default())
     }
 
     /// The member `made` of a report in JSON.

@@ -29,9 +29,19 @@ impl Progress {
         Self { interval: progress.interval.or(Some(LOG_INTERVAL)), ..progress }
     }
 
+    /// Reports less often, if the interval is longer than the usual one.
+    pub(super) fn at_most_every(self, interval: Duration) -> Self {
+        Self { interval: self.interval.map(|usual| usual.max(interval)), ..self }
+    }
+
+    /// Whether the next report is printed.
+    pub(super) fn is_due(&self) -> bool {
+        self.interval.is_some_and(|interval| self.reported.elapsed() >= interval)
+    }
+
     /// Prints a line, if one is due.
     pub(super) fn report(&mut self, line: Arguments<'_>) {
-        if self.interval.is_some_and(|interval| self.reported.elapsed() >= interval) {
+        if self.is_due() {
             self.reported = Instant::now();
             // Stderr may be closed.
             let _ = writeln!(io::stderr(), "kvd: {line}");

@@ -17,17 +17,18 @@ use super::flags::RestoreFlags;
 use super::loader::Loader;
 use super::new::{Inheritance, NewCluster};
 use super::target::{self, Operation, Target};
-use super::{RecoverError, bump, parse_address};
+use super::{RecoverError, bump, etcd, parse_address};
 use crate::state::State;
 
-/// Makes the first node of a new cluster from a backup.
+/// Makes the first node of a new cluster from a backup, or from etcd.
 ///
 /// # Errors
 /// See [`RecoverError`].
 pub fn restore(flags: &RestoreFlags) -> Result<(), RecoverError> {
     let address = flags.address.as_deref().map(parse_address).transpose()?;
     target::check(&flags.to, &[])?;
-    let mut backup = Backup::open(&flags.file)?;
+    let Some(file) = &flags.file else { return etcd::restore(flags, address.as_ref()) };
+    let mut backup = Backup::open(file)?;
     let header = backup.reader.header();
     let bump = flags.bump.map_or_else(|| default_bump(header), Ok)?;
     let skipped_to = bump::apply(header.version, bump)?;
