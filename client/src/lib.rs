@@ -70,7 +70,9 @@ mod progress;
 mod read;
 mod recipes;
 mod route;
-mod sequences;
+// For kvd, which gives request ids to the writes of etcd's clients.
+#[doc(hidden)]
+pub mod sequences;
 mod shared;
 mod txn;
 mod write;

@@ -7,7 +7,7 @@ use quorumkv_protocol::{ClientId, RequestId};
 
 /// Allocates the request ids of one client. Its *floor* is the lowest number that may still be retried.
 #[derive(Debug)]
-pub(crate) struct Sequences {
+pub struct Sequences {
     client: ClientId,
     unfinished: Mutex<OpenRequests>,
 }
@@ -27,12 +27,13 @@ impl OpenRequests {
 }
 
 impl Sequences {
-    pub(crate) fn new(client: ClientId) -> Arc<Self> {
+    /// The sequences of a client that has sent nothing yet.
+    pub fn new(client: ClientId) -> Arc<Self> {
         Arc::new(Self { client, unfinished: Mutex::new(OpenRequests { next: 1, finished: VecDeque::new() }) })
     }
 
     /// Begins a new request. It is finished when its ticket is dropped.
-    pub(crate) fn begin(self: &Arc<Self>) -> Ticket {
+    pub fn begin(self: &Arc<Self>) -> Ticket {
         let mut unfinished = self.lock();
         let sequence = unfinished.next;
         unfinished.next += 1;
@@ -43,7 +44,7 @@ impl Sequences {
 
     /// The lowest number that may still be sent. All requests below it were answered or abandoned by their
     /// callers.
-    pub(crate) fn floor(&self) -> u64 {
+    pub fn floor(&self) -> u64 {
         self.lock().floor()
     }
 
@@ -71,14 +72,14 @@ impl Sequences {
 
 /// A request that may still be sent.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     sequences: Arc<Sequences>,
     sequence: u64,
 }
 
 impl Ticket {
     /// The identity that each attempt at this request carries.
-    pub(crate) fn id(&self) -> RequestId {
+    pub fn id(&self) -> RequestId {
         RequestId { client: self.sequences.client, sequence: self.sequence }
     }
 }
