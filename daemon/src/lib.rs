@@ -10,6 +10,7 @@
 //! | `storage`, `state` | the thread that writes the state; the state itself |
 //! | `watch` | the watch hub, and watch streams |
 //! | `coordination` | ZooKeeper |
+//! | `etcd` | the port for etcd's clients: the node behind the traits of `quorumkv_etcd` |
 //! | `admin`, `metrics` | health and metrics |
 //! | `dev` | `kvd dev`: a whole cluster on one machine |
 //! | `recover` | `kvd recover`, `kvd restore`: a new cluster from the surviving data of an old one, or from a backup |
@@ -20,6 +21,7 @@ pub mod config;
 pub mod coordination;
 pub mod data_dir;
 pub mod dev;
+mod etcd;
 mod fatal;
 mod files;
 #[cfg(test)]

@@ -18,6 +18,22 @@ pub enum Storage {
     Memory,
 }
 
+/// Where to listen, as users write it. A file may have a port as a number.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(untagged, expecting = "not an address (write 2379 or \"HOST:PORT\")")]
+pub enum ListenAddress {
+    /// A port on `--host`.
+    Port(u16),
+    /// `PORT`, `HOST:PORT` or a URL.
+    Text(String),
+}
+
+impl From<String> for ListenAddress {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
 // No doc comment: clap would use it as the text above the help.
 #[allow(missing_docs, reason = "the settings of one node, as people write them")]
 #[derive(Args, Deserialize, Clone, Debug, Default)]
@@ -73,6 +89,16 @@ pub struct Flags {
     /// Writes are refused when the disk has less free space than this, in MiB [default: 256]
     #[arg(long, value_name = "MIB")]
     pub min_free_mib: Option<u64>,
+    /// Serve etcd's v3 API (gRPC and JSON) at this address, such as 2379, and turn history on; the host
+    /// defaults to --host [default: off]
+    #[arg(long, value_name = "[HOST:]PORT")]
+    pub etcd_listen: Option<ListenAddress>,
+    /// URL at which etcd's clients reach this node, for the member list [default: that of --etcd-listen]
+    #[arg(long, value_name = "URL")]
+    pub etcd_advertise: Option<String>,
+    /// Version that the node reports to etcd's clients [default: 3.6.0]
+    #[arg(long, value_name = "X.Y.Z")]
+    pub etcd_version: Option<String>,
     /// The flags of all servers.
     #[command(flatten)]
     #[serde(skip)]

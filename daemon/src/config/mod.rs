@@ -1,5 +1,6 @@
 //! The settings of a node, checked once at the start.
 
+mod etcd;
 pub mod flags;
 
 use std::net::IpAddr;
@@ -14,6 +15,7 @@ use thiserror::Error;
 use crate::coordination::{ConnectString, ConnectStringError, HostPort, HostPortError};
 use flags::Flags;
 
+pub use etcd::{EtcdConfig, EtcdConfigError};
 pub use flags::Storage;
 
 /// The name of the program, and its defaults.
@@ -63,6 +65,8 @@ pub struct Config {
     pub log_segment_bytes: u64,
     /// Writes are refused when the disk has fewer free bytes than this.
     pub min_free_bytes: u64,
+    /// The port for etcd's clients, if it is on.
+    pub etcd: Option<EtcdConfig>,
     /// The settings common to all servers.
     pub common: Common,
 }
@@ -97,6 +101,9 @@ pub enum ConfigError {
     /// `--zookeeper` is not a connect string.
     #[error("--zookeeper: {0}")]
     ZooKeeper(ConnectStringError),
+    /// A setting of the port for etcd's clients is invalid.
+    #[error(transparent)]
+    Etcd(#[from] EtcdConfigError),
 }
 
 impl Config {
@@ -133,7 +140,8 @@ impl Config {
         let log_segment_kib = flags.log_segment_kib.unwrap_or(32 << 10);
         // A log segment must hold the largest entry that a client can write.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
-        let advertise = advertise(flags.advertise, host, port)?;
+        let advertise = advertise(flags.advertise.clone(), host, port)?;
+        let etcd = EtcdConfig::from_flags(&flags, &common, &advertise)?;
         let storage = flags.storage.unwrap_or_default();
         Ok(Self {
             data_dir: data_dir(storage, flags.data_dir, &advertise)?,
@@ -151,6 +159,7 @@ impl Config {
             log_retain_bytes: amount("log-retain-kib", flags.log_retain_kib, 64 << 10)? << 10,
             log_segment_bytes: log_segment_kib << 10,
             min_free_bytes: amount("min-free-mib", flags.min_free_mib, 256)? << 20,
+            etcd,
             common,
         })
     }

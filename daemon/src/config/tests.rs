@@ -77,3 +77,39 @@ fn what_makes_no_sense_is_refused_with_a_remedy() {
     );
     assert!(error(&["--data-dir", "d", "--cluster-size", "0"]).contains("1 to 64"));
 }
+
+#[test]
+fn the_etcd_port_is_written_as_a_port_an_address_or_a_url() {
+    let etcd = |flags: &[&str]| parse(&[&["--data-dir", "d"], flags].concat()).expect("settings").etcd;
+    assert_eq!(etcd(&[]), None);
+    for listen in ["2379", ":2379", "localhost:2379", "127.0.0.1:2379", "http://127.0.0.1:2379/"] {
+        let etcd = etcd(&["--etcd-listen", listen]).expect("it is on");
+        assert_eq!(
+            (&*etcd.listen.to_string(), &*etcd.advertise),
+            ("127.0.0.1:2379", "http://127.0.0.1:2379")
+        );
+    }
+    let everywhere = ["--host", "::", "--insecure", "--advertise", "kv1:5000", "--etcd-listen", "2379"];
+    assert_eq!(etcd(&everywhere).expect("it is on").advertise, "http://kv1:2379");
+
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    writeln!(file, "etcd-listen = 2379\netcd-advertise = \"https://proxy:443\"").expect("written");
+    let from_file = etcd(&["--config", file.path().to_str().expect("a path")]).expect("it is on");
+    assert_eq!((from_file.listen.port(), &*from_file.advertise), (2379, "https://proxy:443"));
+}
+
+#[test]
+fn a_wrong_setting_of_the_etcd_port_is_explained() {
+    for (flags, advice) in [
+        (&["--etcd-listen", "0.0.0.0:2379"][..], "--insecure"),
+        (&["--etcd-listen", "https://127.0.0.1:2379"], "no TLS"),
+        (&["--etcd-listen", "http://127.0.0.1:2379,http://10.0.0.1:2379"], "one address"),
+        (&["--etcd-listen", "kv1:2379"], "--etcd-advertise"),
+        (&["--etcd-listen", "0"], "1 to 65535"),
+        (&["--etcd-listen", "2379", "--etcd-version", "3.6"], "such as 3.6.0"),
+        (&["--etcd-advertise", "kv1:2379"], "without --etcd-listen"),
+    ] {
+        let refused = error(&[&["--data-dir", "d"], flags].concat());
+        assert!(refused.contains(advice), "{flags:?}: {refused}");
+    }
+}

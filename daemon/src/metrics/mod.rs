@@ -1,5 +1,6 @@
 //! The metrics of a node, for Prometheus.
 
+mod etcd;
 mod features;
 mod responses;
 mod watches;
@@ -22,6 +23,7 @@ use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Notice, Status};
 
+use etcd::EtcdMetrics;
 use features::Features;
 use responses::Responses;
 use watches::WatchMetrics;
@@ -42,6 +44,7 @@ pub(crate) struct Metrics {
     responses: Arc<Responses>,
     features: Features,
     pub(crate) watches: WatchMetrics,
+    pub(crate) etcd: EtcdMetrics,
     connections: Family<Connected, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
@@ -155,6 +158,7 @@ impl Metrics {
             responses: Arc::default(),
             features: Features::default(),
             watches: WatchMetrics::default(),
+            etcd: EtcdMetrics::default(),
             connections: Family::default(),
             read_conflicts: Counter::default(),
             elections: Counter::default(),
@@ -188,6 +192,7 @@ impl Metrics {
         metrics.register();
         metrics.features.register(metrics.registry.sub_registry_with_prefix("kvd"));
         metrics.watches.register(metrics.registry.sub_registry_with_prefix("kvd"));
+        metrics.etcd.register(metrics.registry.sub_registry_with_prefix("kvd"));
         // Prometheus sees no increase in a counter that first appears with its first event.
         for part in [DamagedPart::State, DamagedPart::Log] {
             let part = Part { part: part.name() };

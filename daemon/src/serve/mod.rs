@@ -8,6 +8,6 @@ mod queries;
 mod server;
 
 pub(crate) use clients::{CUT_OFF, Clients};
-pub(crate) use forwarder::{Forwarder, mark_uncertain, run as run_forwarder};
-pub(crate) use queries::Replay;
+pub(crate) use forwarder::{Forward, Forwarder, mark_uncertain, run as run_forwarder};
+pub(crate) use queries::{Replay, blocking_slot};
 pub(crate) use server::listen;

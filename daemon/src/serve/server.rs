@@ -14,8 +14,7 @@ use crate::files;
 /// Accepts connections until `stop` is cancelled.
 pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usize, stop: CancellationToken) {
     let tasks = clients.node.tasks.clone();
-    let (connections, forwarders) = (Semaphore::new(max_connections), Semaphore::new(files::NODES));
-    let port = Port { clients, connections, forwarders, stop: stop.clone() };
+    let port = Port { clients, forwarders: Semaphore::new(files::NODES), stop: stop.clone() };
     // Clients and nodes leave some files for connections without a handshake.
     let sockets = max_connections + files::NODES + files::of_handshakes();
     PeerListener::spawn(port, listener, sockets, &tasks, stop);
@@ -23,8 +22,6 @@ pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usiz
 
 struct Port {
     clients: Clients,
-    /// The free slots for clients.
-    connections: Semaphore,
     /// The free slots for nodes that forward requests. Further ones take a client's slot.
     forwarders: Semaphore,
     stop: CancellationToken,
@@ -47,7 +44,7 @@ impl PeerHandler for Port {
             Role::Client { .. } => false,
         };
         let slot = if forwarded { self.forwarders.try_acquire().ok() } else { None };
-        let Some(_slot) = slot.or_else(|| self.connections.try_acquire().ok()) else {
+        let Some(_slot) = slot.or_else(|| self.clients.node.connections.try_acquire().ok()) else {
             let message = "this node has as many connections as it accepts: try another node, or later";
             return Err(handshake.refuse(ErrorCode::Overloaded, message).await);
         };

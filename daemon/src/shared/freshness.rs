@@ -27,7 +27,7 @@ impl Node {
         if self.has_applied(version) {
             return Ok(());
         }
-        let applied = timeout_at(deadline.into(), self.version_waiters.wait(version));
+        let applied = timeout_at(deadline.into(), self.applied(version));
         match self.stopping.run_until_cancelled(applied).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(failure_of(
@@ -36,6 +36,11 @@ impl Node {
             )),
             None => Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN)),
         }
+    }
+
+    /// Like [`await_applied`](Self::await_applied), but it also waits while the node is stopping.
+    pub(crate) async fn applied(&self, version: Version) {
+        self.version_waiters.wait(version).await;
     }
 
     pub(crate) fn has_applied(&self, version: Version) -> bool {

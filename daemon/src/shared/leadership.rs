@@ -81,6 +81,11 @@ impl Node {
         self.cut_off.store(!is_majority && now.since(reached) >= CUT_OFF_AFTER, Ordering::Relaxed);
     }
 
+    /// Whether no other node is needed for a quorum.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.majority.load(Ordering::Relaxed) == 1
+    }
+
     /// Whether this node has not reached a majority of the voters for a while. Clients should then ask other
     /// nodes.
     pub(crate) fn is_cut_off(&self) -> bool {

@@ -68,7 +68,8 @@ pub(crate) struct Node {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) load: Arc<Load>,
     pub(crate) tasks: Tasks,
-    /// The writes that this node has to forward to the leader.
+    /// The writes that this node has to forward to the leader, and the connections of etcd's clients. A
+    /// stopping node waits for them.
     pub(crate) forwarded: TaskTracker,
     /// Cancelled when the node is asked to stop.
     pub(crate) stopping: CancellationToken,
@@ -78,6 +79,8 @@ pub(crate) struct Node {
     lost: Mutex<Option<String>>,
     /// Whether it is drained.
     drained: AtomicBool,
+    /// Whether it is drained, quarantined or no member, for those who wait for that.
+    out_of_service: watch::Sender<bool>,
     /// Whether its state is damaged. It is not used until it is repaired.
     quarantined: AtomicBool,
     /// Whether it has lost its data, and is not a voter again yet.
@@ -90,6 +93,8 @@ pub(crate) struct Node {
     state: State,
     /// The snapshots of the state that clients read.
     pub(crate) snapshots: ClientSnapshots,
+    /// The free slots for the connections of clients, on all ports.
+    pub(crate) connections: Semaphore,
     /// The free slots for reads on blocking threads.
     pub(crate) blocking_reads: Arc<Semaphore>,
     version_waiters: VersionWaiters,
@@ -168,6 +173,7 @@ impl Node {
             outsider: AtomicBool::new(false),
             lost: Mutex::default(),
             drained: AtomicBool::new(false),
+            out_of_service: watch::Sender::new(false),
             // The owner sets it.
             is_rejoining: AtomicBool::new(false),
             majority: AtomicUsize::new(0),
@@ -176,6 +182,7 @@ impl Node {
             quarantined: AtomicBool::new(parts.state.is_marked_damaged()),
             state: parts.state,
             snapshots: ClientSnapshots::default(),
+            connections: Semaphore::new(parts.config.common.max_connections),
             blocking_reads: Arc::new(Semaphore::new(BLOCKING_READS)),
             version_waiters: VersionWaiters::default(),
             cluster: OnceLock::new(),
@@ -232,6 +239,7 @@ impl Node {
             self.damage_repaired(None);
         }
         self.outsider.store(role(&status) == NodeRole::Outsider, Ordering::Relaxed);
+        self.publish_service();
         self.record_reachable(status.reachable, now);
         let leadership = match (status.role, status.leader.and_then(|leader| self.address_of(leader))) {
             (NodeRole::Leader, _) => Leadership::Leading,
@@ -298,5 +306,17 @@ impl Node {
 
     pub(crate) fn set_drained(&self, drained: bool) {
         self.drained.store(drained, Ordering::Relaxed);
+        self.publish_service();
+    }
+
+    /// Completes when this node is drained, quarantined or no member.
+    pub(crate) async fn out_of_service(&self) {
+        // The node itself holds the sender.
+        let _ = self.out_of_service.subscribe().wait_for(|&is_out| is_out).await;
+    }
+
+    fn publish_service(&self) {
+        let is_out = self.is_drained() || self.is_quarantined() || self.is_outsider();
+        self.out_of_service.send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
     }
 }

@@ -11,7 +11,7 @@ use quorumkv_protocol::hello::Limits;
 use quorumkv_protocol::range::{KeyValue, RangeResult};
 use quorumkv_protocol::{ErrorCode, Rejection};
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use crate::metrics::Received;
 
@@ -28,7 +28,16 @@ pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down: ask another"
 
 /// Sends the response to one request, exactly once.
 #[derive(Debug)]
-pub(crate) struct ReplyTo {
+pub(crate) enum ReplyTo {
+    /// To a connection of the native protocol.
+    Connection(ConnectionReply),
+    /// To a task of this node, which accounts for the memory itself.
+    Task(oneshot::Sender<AnyResponse>),
+}
+
+/// The place of a response in the queue of a connection.
+#[derive(Debug)]
+pub(crate) struct ConnectionReply {
     /// The queue is never longer than the number of requests in flight.
     responses: UnboundedSender<Queued>,
     correlation: u64,
@@ -134,13 +143,16 @@ impl ReplyTo {
         charge: Option<Charge>,
     ) -> Self {
         slot.charge = charge;
-        Self { responses, correlation, received, slot }
+        Self::Connection(ConnectionReply { responses, correlation, received, slot })
     }
 
     /// Sends the response. It is dropped if the connection has ended.
     pub(crate) fn send(self, body: impl Into<AnyResponse>) {
         let mut body = body.into();
-        let Self { responses, correlation, received, mut slot } = self;
+        let ConnectionReply { responses, correlation, received, mut slot } = match self {
+            Self::Connection(reply) => reply,
+            Self::Task(task) => return drop(task.send(body)),
+        };
         if let Err(message) = slot.charge(value_bytes(&body)) {
             match &mut body {
                 // A failure would say that the command was not applied.
@@ -156,7 +168,10 @@ impl ReplyTo {
 
     /// Whether the connection has ended, so that no client waits for the response.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.responses.is_closed()
+        match self {
+            Self::Connection(reply) => reply.responses.is_closed(),
+            Self::Task(task) => task.is_closed(),
+        }
     }
 
     /// Sends a failure.

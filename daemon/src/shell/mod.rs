@@ -6,6 +6,7 @@ mod diskless;
 mod election;
 mod error;
 mod inbox;
+mod listeners;
 mod maintenance;
 mod members;
 mod mirror;

@@ -9,7 +9,6 @@ use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_replica::{Input, Keyed, Recovered, Replica, Settings, Timestamp};
-use quorumkv_server::listener::Listener;
 use quorumkv_server::signals::StopSignals;
 use quorumkv_server::{COMMIT, VERSION, admin};
 use tokio::sync::mpsc;
@@ -21,6 +20,7 @@ use super::bootstrap;
 use super::election::Election;
 use super::error::RunError;
 use super::inbox::Inbox;
+use super::listeners::Listeners;
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
@@ -33,6 +33,7 @@ use crate::admin::Admin;
 use crate::config::{Config, PROFILE, Storage};
 use crate::coordination::{self, Coordinator};
 use crate::data_dir::{DataDir, DataDirError, Membership};
+use crate::etcd;
 use crate::fatal::die;
 use crate::metrics::Metrics;
 use crate::serve::{Clients, Forwarder, listen, run_forwarder};
@@ -133,9 +134,7 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
     if identity.membership.is_some() {
         refuse_duplicate(identity.node, &config.advertise.to_string()).await?;
     }
-    let listener = Listener::bind(config.common.host, config.common.port)?;
-    let admin_listener =
-        config.admin_port.map(|port| Listener::bind(config.common.host, port)).transpose()?;
+    let listeners = Listeners::bind(&config)?;
     let (routes, metrics) = (Arc::<Routes>::default(), Arc::new(Metrics::new()));
     let (events_in, events) = mpsc::channel(QUEUED_EVENTS);
     let (peers_in, peers) = mpsc::channel(QUEUED_EVENTS);
@@ -168,7 +167,7 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
     let start =
         Start { node, hub, config, data_dir, done: done_in, closing, is_known_outdated, outdated_signal };
     start.stop_on(signals);
-    start.serve(listener, admin_listener);
+    start.serve(listeners);
     start.run(log, &recovered, (events, peers), done).await
 }
 
@@ -219,14 +218,18 @@ impl Start {
     }
 
     /// Accepts connections, and serves health and metrics, from the first moment on.
-    fn serve(&self, listener: Listener, admin_listener: Option<Listener>) {
+    fn serve(&self, listeners: Listeners) {
         let node = &self.node;
         let (forwarder, forwards) = Forwarder::new();
+        if let Some((listener, config)) = listeners.etcd.zip(self.config.etcd.as_ref()) {
+            let port = etcd::Port::new(node, forwarder.clone(), &self.hub, config, self.closing.clone());
+            self.until_closing(port.serve(listener));
+        }
         let clients = Clients::new(Arc::clone(node), forwarder, Arc::clone(&self.hub));
-        listen(listener, clients, self.config.common.max_connections, self.closing.clone());
+        listen(listeners.native, clients, self.config.common.max_connections, self.closing.clone());
         self.until_closing(Arc::clone(&self.hub).run());
         self.until_closing(run_forwarder(Arc::clone(node), forwards));
-        if let Some(listener) = admin_listener {
+        if let Some(listener) = listeners.admin {
             let routes = admin::routes(PROFILE.name, Admin(Arc::clone(node)));
             node.tasks.spawn(admin::serve(listener, routes, self.closing.clone()));
         }

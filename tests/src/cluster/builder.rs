@@ -141,7 +141,15 @@ impl ClusterBuilder {
             if let Some(proxy) = proxy {
                 targets.push((proxy, port.port()));
             }
-            nodes.push(Node::new(i, binary.clone(), arguments, directory.path(), port, admin_port, etcd_port));
+            nodes.push(Node::new(
+                i,
+                binary.clone(),
+                arguments,
+                directory.path(),
+                port,
+                admin_port,
+                etcd_port,
+            ));
         }
         let links = if self.proxied { Some(Links::start(targets).await?) } else { None };
         let observer = client(nodes.iter().map(|node| node.endpoint.as_str()));

@@ -1,4 +1,5 @@
 //! etcd's v3 API on real `kvd` processes, through the workspace's own gRPC client. The tests with etcd itself and
 //! with its real clients are in `tests/external`.
 
+mod failover;
 mod support;

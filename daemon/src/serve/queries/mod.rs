@@ -165,7 +165,7 @@ fn are_few_keys<'a>(spans: impl Iterator<Item = &'a Span>) -> bool {
 }
 
 /// Waits for one of the node's slots for reads on blocking threads.
-async fn blocking_slot(node: &Node, deadline: Instant) -> Result<OwnedSemaphorePermit, Failure> {
+pub(crate) async fn blocking_slot(node: &Node, deadline: Instant) -> Result<OwnedSemaphorePermit, Failure> {
     let slot = timeout_at(deadline.into(), Arc::clone(&node.blocking_reads).acquire_owned());
     match node.stopping.run_until_cancelled(slot).await {
         Some(Ok(slot)) => Ok(slot.expect("the semaphore is never closed")),

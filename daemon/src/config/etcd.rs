@@ -1,0 +1,124 @@
+//! The settings of the port for etcd's clients.
+
+use std::net::SocketAddr;
+
+use quorumkv_server::settings::{self, Common, SettingError};
+use thiserror::Error;
+
+use super::flags::{Flags, ListenAddress};
+use crate::coordination::{HostPort, HostPortError};
+
+/// The default of `--etcd-version`. Kubernetes serves consistent lists from its cache only from 3.5.13 on.
+const VERSION: &str = "3.6.0";
+
+/// The checked settings of the port for etcd's clients.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EtcdConfig {
+    /// The address to listen on.
+    pub listen: SocketAddr,
+    /// The URL at which clients reach the port.
+    pub advertise: String,
+    /// The version of etcd that the node reports.
+    pub version: String,
+}
+
+/// Why the settings of the port for etcd's clients are refused.
+#[derive(Debug, Error)]
+pub enum EtcdConfigError {
+    /// The flag was given without `--etcd-listen`.
+    #[error("--{0} has no effect without --etcd-listen")]
+    NotListening(&'static str),
+    /// The value of the flag is not an address.
+    #[error("--{0}: {1}")]
+    Address(&'static str, HostPortError),
+    /// The value of the flag lists several addresses.
+    #[error("--{0} takes one address; 0.0.0.0 listens on all")]
+    SeveralAddresses(&'static str),
+    /// The host of `--etcd-listen` is a name.
+    #[error("--etcd-listen: {0:?} is not an IP address or localhost; give a name in --etcd-advertise")]
+    NamedHost(String),
+    /// `--etcd-listen` asks for TLS.
+    #[error(
+        "--etcd-listen: kvd has no TLS; write HOST:PORT, and give an https URL of a proxy in --etcd-advertise"
+    )]
+    Tls,
+    /// The address is not loopback, and `--insecure` is missing.
+    #[error(
+        "--etcd-listen {0} is reachable from other machines, but {1}: add --insecure if the network is trusted"
+    )]
+    NotLoopback(SocketAddr, &'static str),
+    /// `--etcd-version` is not a version.
+    #[error("--etcd-version: {0:?} is not a version such as {VERSION}")]
+    Version(String),
+}
+
+impl EtcdConfig {
+    /// `None` if the port is off. `node` is the address at which other nodes reach this one.
+    pub(super) fn from_flags(
+        flags: &Flags,
+        common: &Common,
+        node: &HostPort,
+    ) -> Result<Option<Self>, EtcdConfigError> {
+        let Some(listen) = &flags.etcd_listen else {
+            return match (&flags.etcd_advertise, &flags.etcd_version) {
+                (Some(_), _) => Err(EtcdConfigError::NotListening("etcd-advertise")),
+                (_, Some(_)) => Err(EtcdConfigError::NotListening("etcd-version")),
+                (None, None) => Ok(None),
+            };
+        };
+        let listen = listen_address(listen, common)?;
+        let advertise = match &flags.etcd_advertise {
+            Some(url) => {
+                let (scheme, address) = parse_url("etcd-advertise", url)?;
+                format!("{scheme}://{address}")
+            }
+            None if !listen.ip().is_unspecified() => format!("http://{listen}"),
+            None if node.host().contains(':') => format!("http://[{}]:{}", node.host(), listen.port()),
+            None => format!("http://{}:{}", node.host(), listen.port()),
+        };
+        let version = flags.etcd_version.clone().unwrap_or_else(|| VERSION.to_owned());
+        let numbers: Vec<_> = version.split('.').map(str::parse::<u16>).collect();
+        if !matches!(numbers[..], [Ok(_), Ok(_), Ok(_)]) {
+            return Err(EtcdConfigError::Version(version));
+        }
+        Ok(Some(Self { listen, advertise, version }))
+    }
+}
+
+fn listen_address(given: &ListenAddress, common: &Common) -> Result<SocketAddr, EtcdConfigError> {
+    let text = match given {
+        ListenAddress::Port(port) => &port.to_string(),
+        ListenAddress::Text(text) => text,
+    };
+    let port = text.strip_prefix(':').unwrap_or(text);
+    let (scheme, address) = if port.bytes().all(|byte| byte.is_ascii_digit()) {
+        let host = if common.host.is_ipv6() { format!("[{}]", common.host) } else { common.host.to_string() };
+        parse_url("etcd-listen", &format!("{host}:{port}"))?
+    } else {
+        parse_url("etcd-listen", text)?
+    };
+    if scheme != "http" {
+        return Err(EtcdConfigError::Tls);
+    }
+    let reason = super::PROFILE.insecure_reason;
+    match settings::host(Some(address.host().to_owned()), Some(common.insecure), reason) {
+        Ok(host) => Ok(SocketAddr::new(host, address.port())),
+        Err(SettingError::NotLoopback { host, .. }) => {
+            Err(EtcdConfigError::NotLoopback(SocketAddr::new(host, address.port()), reason))
+        }
+        Err(_) => Err(EtcdConfigError::NamedHost(address.host().to_owned())),
+    }
+}
+
+/// Splits `[SCHEME://]HOST:PORT[/]`. etcd's own flags take URLs, so people bring those.
+fn parse_url(flag: &'static str, url: &str) -> Result<(&'static str, HostPort), EtcdConfigError> {
+    if url.contains(',') {
+        return Err(EtcdConfigError::SeveralAddresses(flag));
+    }
+    let (scheme, address) = match url.strip_prefix("https://") {
+        Some(address) => ("https", address),
+        None => ("http", url.strip_prefix("http://").unwrap_or(url)),
+    };
+    let address = address.trim_end_matches('/').parse();
+    Ok((scheme, address.map_err(|error| EtcdConfigError::Address(flag, error))?))
+}

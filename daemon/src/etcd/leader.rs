@@ -1,0 +1,149 @@
+//! Sends requests to the leader on behalf of etcd's clients.
+//!
+//! Those clients never repeat a write, because etcd cannot tell a retry from a new request. Here the node gives each
+//! write a request id and retries it, so a change of the leader is a pause.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_client::sequences::Sequences;
+use quorumkv_etcd::status::Status;
+use quorumkv_protocol::client::{Failure, Response};
+use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
+use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
+use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
+use quorumkv_protocol::{Certainty, ClientId, ErrorCode, Rejection};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::serve::{Forward, Forwarder};
+use crate::shared::replies::{SHUTTING_DOWN, failure_of};
+use crate::shared::{Arrival, Event, LeaderOperation, Leadership, Node, ReplyTo};
+
+/// The first pause before a retry. It is short, because a request that finds no leader waits in the forwarder.
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+
+/// The longest pause before a retry.
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
+
+/// One client of the leader, which all connections of the port share.
+pub(super) struct LeaderClient {
+    node: Arc<Node>,
+    forwarder: Forwarder,
+    sequences: Arc<Sequences>,
+}
+
+/// Exponential backoff within a deadline.
+pub(super) struct Backoff {
+    pause: Duration,
+    deadline: Instant,
+}
+
+impl Backoff {
+    pub(super) const fn until(deadline: Instant) -> Self {
+        Self { pause: MIN_BACKOFF, deadline }
+    }
+
+    /// Pauses before a retry. Returns false at once if no time would be left for that.
+    pub(super) async fn pause(&mut self) -> bool {
+        if Instant::now() + self.pause >= self.deadline {
+            return false;
+        }
+        sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+        true
+    }
+}
+
+/// Whether a failure may pass by itself within a client's deadline.
+pub(super) const fn is_transient(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NotLeader
+            | ErrorCode::NotReady
+            | ErrorCode::NoQuorum
+            | ErrorCode::OutcomeUnknown
+            | ErrorCode::Superseded
+            | ErrorCode::Overloaded
+            | ErrorCode::Conflict
+            | ErrorCode::ReadTimedOut
+    )
+}
+
+impl LeaderClient {
+    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
+        Self { node, forwarder, sequences: Sequences::new(ClientId::new(rand::random())) }
+    }
+
+    /// Commits a command exactly once.
+    pub(super) async fn commit(&self, command: Command, deadline: Instant) -> Result<CommandResult, Status> {
+        command.validate()?;
+        let (ticket, mut backoff) = (self.sequences.begin(), Backoff::until(deadline));
+        let (mut since, mut certainty) = (self.node.committed(), Certainty::NotApplied);
+        loop {
+            let (request, floor) = (ticket.id(), self.sequences.floor());
+            let request = CommandRequest { request, floor, since, command: command.clone() };
+            let (status, is_retriable) = match self.send(LeaderOperation::Command(request), deadline).await {
+                Ok(ExtensionResponse::Executed(result)) => return Ok(result),
+                Ok(ExtensionResponse::Rejected { reason: reason @ Rejection::NotUpgraded, .. }) => {
+                    (reason.into(), false)
+                }
+                // It is in the log, so it is the result of all attempts.
+                Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
+                Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
+                // This node lags. No attempt was logged, so the request is still new.
+                Err(Failure { code: ErrorCode::RequestExpired, .. })
+                    if certainty == Certainty::NotApplied =>
+                {
+                    since = self.node.committed();
+                    (Status::TIMED_OUT, true)
+                }
+                Err(failure) => {
+                    if failure.code.certainty() == Certainty::Unknown {
+                        certainty = Certainty::Unknown;
+                    }
+                    let is_retriable = is_transient(failure.code);
+                    (failure.into(), is_retriable)
+                }
+            };
+            if !is_retriable || !backoff.pause().await {
+                return Err(if certainty == Certainty::Unknown { Status::OUTCOME_UNKNOWN } else { status });
+            }
+        }
+    }
+
+    /// Renews or lists leases. Both are idempotent.
+    pub(super) async fn leases(&self, query: LeaseQuery, deadline: Instant) -> Result<LeaseAnswer, Status> {
+        query.validate()?;
+        let mut backoff = Backoff::until(deadline);
+        loop {
+            match self.send(LeaderOperation::Lease(query.clone()), deadline).await {
+                Ok(ExtensionResponse::Lease(answer)) => return Ok(answer),
+                Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
+                Ok(_) => return Err(Status::UNHEALTHY),
+                Err(failure) if is_transient(failure.code) && backoff.pause().await => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// One attempt. The replica and the forwarder answer by the deadline, so this needs no timer.
+    async fn send(&self, request: LeaderOperation, deadline: Instant) -> Result<ExtensionResponse, Failure> {
+        let (reply, response) = oneshot::channel();
+        let reply = ReplyTo::Task(reply);
+        if self.node.leadership() == Leadership::Leading {
+            let event = Event::LeaderRequest { request, deadline, reply, arrival: Arrival::Direct };
+            if self.node.events.send(event).await.is_err() {
+                return Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN));
+            }
+        } else {
+            self.forwarder.forward(Forward::new(request, deadline, reply, &self.node.forwarded));
+        }
+        match response.await {
+            Ok(AnyResponse::Extension(response)) => Ok(response),
+            Ok(AnyResponse::Base(Response::Failed(failure))) => Err(failure),
+            // The owner has stopped with the request in its hands.
+            Ok(AnyResponse::Base(_)) | Err(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),
+        }
+    }
+}

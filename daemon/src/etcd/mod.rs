@@ -1,0 +1,117 @@
+//! The port for etcd's clients (docs/design/etcd.md). `quorumkv_etcd` speaks the protocol; this module gives it the
+//! node.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `store`, `view` | keys and leases |
+//! | `leader` | request ids and retries |
+//! | `events` | watches |
+//! | `cluster` | members and status |
+
+mod events;
+mod leader;
+mod store;
+mod view;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_etcd::server::Server;
+use quorumkv_etcd::service::Service;
+use quorumkv_server::listener::{Connection, ConnectionLimit, Listener};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::EtcdConfig;
+use crate::serve::Forwarder;
+use crate::shared::Node;
+use crate::watch::Hub;
+use store::NodeStore;
+
+/// The pause between attempts to catch up, or to turn history on.
+const START_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long the port stays closed while history cannot be turned on. It then opens, so that clients get an error.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a stopping node keeps its replica running for a connection that was told to go away.
+const GOAWAY_GRACE: Duration = Duration::from_secs(1);
+
+/// The port of one node.
+pub(crate) struct Port {
+    node: Arc<Node>,
+    store: Arc<NodeStore>,
+    server: Arc<Server>,
+    closing: CancellationToken,
+}
+
+impl Port {
+    /// Connections are closed at the latest when `closing` is cancelled.
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        forwarder: Forwarder,
+        hub: &Arc<Hub>,
+        config: &EtcdConfig,
+        closing: CancellationToken,
+    ) -> Self {
+        let store = Arc::new(NodeStore::new(Arc::clone(node), forwarder));
+        let service = Service::new(store.clone(), Arc::new(events::HubEvents(Arc::clone(hub))));
+        let metrics = Arc::clone(&node.metrics);
+        let server =
+            Server::new(Arc::new(service), move |path, code, took| metrics.etcd.called(path, code, took));
+        Self { node: Arc::clone(node), store, server, closing }
+    }
+
+    /// Accepts connections from when the node has caught up until it stops. Earlier ones wait in the backlog, as
+    /// with etcd: gRPC clients send nothing to a server that has not greeted them, and use the other nodes.
+    pub(crate) async fn serve(self, listener: Listener) {
+        let (tasks, stopping) = (self.node.tasks.clone(), self.node.stopping.clone());
+        let limit = ConnectionLimit::new(self.node.connections.available_permits(), None);
+        if stopping.run_until_cancelled(self.prepare()).await.is_none() {
+            return;
+        }
+        tracing::info!(address = %listener.address(), "serving etcd's API");
+        let port = Arc::new(self);
+        let serve = |connection: Connection| Arc::clone(&port).serve_connection(connection.stream);
+        listener.refusing(limit).serve(tasks, stopping, serve).await;
+    }
+
+    /// Catches up, so that no client sees an older revision than before a restart, and turns history on.
+    async fn prepare(&self) {
+        let deadline = || Instant::now() + self.node.read_timeout;
+        while !self.node.is_ready() || self.store.catch_up(deadline()).await.is_err() {
+            sleep(START_PAUSE).await;
+        }
+        let started = Instant::now();
+        while let Err(status) = self.store.require_history(started + HISTORY_TIMEOUT).await {
+            if started.elapsed() >= HISTORY_TIMEOUT {
+                return tracing::warn!(
+                    "etcd's API needs history, which cannot be turned on yet ({status}): upgrade and start all members"
+                );
+            }
+            sleep(START_PAUSE).await;
+        }
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
+        let node = &self.node;
+        let Ok(_slot) = node.connections.try_acquire() else { return };
+        let _counted = node.metrics.connected("etcd");
+        let (awaited, go_away) = (node.forwarded.token(), CancellationToken::new());
+        let mut served = pin!(self.server.serve_connection(stream, &go_away));
+        tokio::select! {
+            biased;
+            () = node.out_of_service() => {}
+            () = node.stopping.cancelled() => {}
+            () = &mut served => return,
+        }
+        // Calls in flight complete, and clients send the next ones to other nodes.
+        go_away.cancel();
+        if timeout(GOAWAY_GRACE, &mut served).await.is_err() {
+            drop(awaited);
+            self.closing.run_until_cancelled(served).await;
+        }
+    }
+}

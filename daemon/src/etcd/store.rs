@@ -1,0 +1,145 @@
+//! The node as the store of etcd's API.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorumkv_etcd::status::Status;
+use quorumkv_etcd::store::{Pending, Position, Store, View};
+use quorumkv_protocol::command::{Command, CommandResult};
+use quorumkv_protocol::history::Retention;
+use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
+use quorumkv_protocol::range::{KeyValue, Projection};
+use quorumkv_protocol::{ClusterId, Version};
+use tokio::sync::Mutex;
+use tokio::time::timeout_at;
+
+use super::leader::{Backoff, LeaderClient, is_transient};
+use super::view::{NodeView, checked};
+use crate::serve::{Forwarder, blocking_slot};
+use crate::shared::Node;
+
+/// How long a read waits at a node that is cut off. etcd's clients then repeat it at another node.
+const CUT_OFF_PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) struct NodeStore {
+    node: Arc<Node>,
+    leader: LeaderClient,
+    /// Held by the one request that turns history on.
+    enabling_history: Mutex<()>,
+}
+
+impl NodeStore {
+    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
+        let leader = LeaderClient::new(Arc::clone(&node), forwarder);
+        Self { node, leader, enabling_history: Mutex::default() }
+    }
+
+    fn has_history(&self) -> bool {
+        self.node.state().settings().history.is_some()
+    }
+
+    /// Turns history on if it is off. Revisions mean nothing without it.
+    pub(super) async fn require_history(&self, deadline: Instant) -> Result<(), Status> {
+        // Boxed, because it is rare and would enlarge the future of every request.
+        if self.has_history() { Ok(()) } else { Box::pin(self.enable_history(deadline)).await }
+    }
+
+    async fn enable_history(&self, deadline: Instant) -> Result<(), Status> {
+        let turn = timeout_at(deadline.into(), self.enabling_history.lock()).await;
+        let _turn = turn.map_err(|_| Status::TIMED_OUT)?;
+        // A node that lags must not replace the retention that an operator has chosen.
+        self.catch_up(deadline).await?;
+        if !self.has_history() {
+            self.commit(Command::SetHistory(Some(Retention::default())), deadline).await?;
+            tracing::info!("turned history on for etcd's API");
+        }
+        Ok(())
+    }
+
+    /// Passes a read barrier, retrying through a takeover.
+    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Status> {
+        let (mut backoff, mut cut_off) = (Backoff::until(deadline), None);
+        loop {
+            let status = if self.node.is_cut_off() {
+                if cut_off.get_or_insert_with(Instant::now).elapsed() >= CUT_OFF_PATIENCE {
+                    return Err(Status::NO_LEADER);
+                }
+                Status::NO_LEADER
+            } else {
+                match self.node.barrier(deadline).await {
+                    Ok(()) => return Ok(()),
+                    Err(failure) if is_transient(failure.code) && !self.node.is_quarantined() => {
+                        failure.into()
+                    }
+                    Err(failure) => return Err(failure.into()),
+                }
+            };
+            if !backoff.pause().await {
+                return Err(status);
+            }
+        }
+    }
+
+    /// Commits a command, and waits until this node has applied it.
+    async fn commit(&self, command: Command, deadline: Instant) -> Result<CommandResult, Status> {
+        let result = self.leader.commit(command, deadline).await?;
+        if !self.node.has_applied(result.version) {
+            let applied = timeout_at(deadline.into(), self.node.applied(result.version));
+            applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
+        }
+        Ok(result)
+    }
+}
+
+impl Store for NodeStore {
+    fn position(&self) -> Position {
+        let applied = self.node.state().applied();
+        Position {
+            cluster: self.node.cluster().map_or(0, ClusterId::get),
+            member: self.node.id.get(),
+            version: applied.version,
+            term: applied.epoch.counter(),
+        }
+    }
+
+    fn execute(&self, command: Command, deadline: Instant) -> Pending<'_, CommandResult> {
+        Box::pin(async move {
+            self.node.load.add_request();
+            self.require_history(deadline).await?;
+            self.commit(command, deadline).await
+        })
+    }
+
+    fn leases(&self, query: LeaseQuery, deadline: Instant) -> Pending<'_, LeaseAnswer> {
+        Box::pin(self.leader.leases(query, deadline))
+    }
+
+    fn barrier(&self, deadline: Instant) -> Pending<'_, ()> {
+        Box::pin(async move {
+            self.catch_up(deadline).await?;
+            self.require_history(deadline).await
+        })
+    }
+
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<(Option<KeyValue>, Version), Status> {
+        self.node.load.add_request();
+        let database = self.node.state().database();
+        checked(&self.node, database, self.node.state().item(key, projection))
+    }
+
+    fn view(&self, deadline: Instant) -> Result<Box<dyn View>, Status> {
+        Ok(Box::new(NodeView::new(Arc::clone(&self.node), deadline)))
+    }
+
+    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>, deadline: Instant) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let slot = blocking_slot(&self.node, deadline).await?;
+            self.node.tasks.spawn_blocking(move || {
+                job();
+                drop(slot);
+            });
+            Ok(())
+        })
+    }
+}

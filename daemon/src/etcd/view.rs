@@ -1,0 +1,102 @@
+//! A view of the state for etcd's API.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorumkv_etcd::status::Status;
+use quorumkv_etcd::store::View;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_replica::KeyView;
+
+use crate::shared::{Node, unreadable};
+use crate::state::{self, ReadError};
+
+/// The number of keys between two checks of the deadline.
+const CHECK_INTERVAL: u64 = 1024;
+
+pub(super) struct NodeView {
+    node: Arc<Node>,
+    view: state::View,
+    deadline: Instant,
+}
+
+/// The result of a read from this database, unless the state has turned out to be damaged.
+pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>) -> Result<T, Status> {
+    match read {
+        Ok(_) if node.is_quarantined() => Err(Status::UNHEALTHY),
+        Ok(found) => Ok(found),
+        Err(error) => {
+            drop(unreadable(node, &error, database));
+            // The other nodes have the key. Clients try them after this code, and not after that of corruption.
+            Err(if node.is_sole_voter() { Status::CORRUPT } else { Status::UNHEALTHY })
+        }
+    }
+}
+
+impl NodeView {
+    pub(super) fn new(node: Arc<Node>, deadline: Instant) -> Self {
+        Self { view: node.state().reader(), node, deadline }
+    }
+
+    fn with(&self, view: state::View) -> Box<dyn View> {
+        Box::new(Self { node: Arc::clone(&self.node), view, deadline: self.deadline })
+    }
+
+    fn checked<T>(&self, read: Result<T, ReadError>) -> Result<T, Status> {
+        checked(&self.node, self.view.database(), read)
+    }
+}
+
+impl View for NodeView {
+    fn version(&self) -> Version {
+        self.view.version()
+    }
+
+    fn compacted(&self) -> Version {
+        self.view.settings().compacted
+    }
+
+    fn at(&self, version: Version) -> Result<Box<dyn View>, Status> {
+        Ok(self.with(self.view.at(version)?))
+    }
+
+    fn before(&self, version: Version) -> Result<Box<dyn View>, Status> {
+        Ok(self.with(self.view.before(version)?))
+    }
+
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<(), Status> {
+        let (mut keys, mut is_late) = (0, false);
+        self.checked(KeyView::scan(&self.view, span, order, projection, &mut |item| {
+            keys += 1;
+            is_late = keys % CHECK_INTERVAL == 0 && Instant::now() >= self.deadline;
+            if is_late { ControlFlow::Break(()) } else { visit(item) }
+        }))?;
+        if is_late { Err(Status::TIMED_OUT) } else { Ok(()) }
+    }
+
+    fn count(&self, span: &Span) -> Result<u64, Status> {
+        let mut count = 0;
+        self.scan(span, Order::Ascending, Projection::Count, &mut |_| {
+            count += 1;
+            ControlFlow::Continue(())
+        })?;
+        Ok(count)
+    }
+
+    fn attached(
+        &self,
+        lease: LeaseId,
+        visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Status> {
+        self.checked(self.view.attached(lease, None, visit))
+    }
+}

@@ -1,0 +1,57 @@
+//! Metrics of the port for etcd's clients.
+
+use std::time::Duration;
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+use quorumkv_etcd::status::Code;
+
+#[derive(Debug)]
+pub(crate) struct EtcdMetrics {
+    calls: Family<Method, Histogram>,
+    failures: Family<Failure, Counter>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Method {
+    method: &'static str,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Failure {
+    method: &'static str,
+    code: String,
+}
+
+impl Default for EtcdMetrics {
+    fn default() -> Self {
+        // Buckets from 64 µs to about 17 s.
+        let calls =
+            Family::<_, _>::new_with_constructor(|| Histogram::new(exponential_buckets(64e-6, 4.0, 10)));
+        Self { calls, failures: Family::default() }
+    }
+}
+
+impl EtcdMetrics {
+    pub(super) fn register(&self, r: &mut Registry) {
+        let help = "Duration of the calls of etcd's clients";
+        r.register_with_unit("etcd_call", help, Unit::Seconds, self.calls.clone());
+        r.register(
+            "etcd_failures",
+            "Calls of etcd's clients that failed, by gRPC code",
+            self.failures.clone(),
+        );
+    }
+
+    /// A call of the method with this gRPC path has ended.
+    pub(crate) fn called(&self, path: &'static str, code: Code, duration: Duration) {
+        let method = path.rsplit('.').next().unwrap_or(path);
+        self.calls.get_or_create(&Method { method }).observe(duration.as_secs_f64());
+        if code != Code::Ok {
+            self.failures.get_or_create(&Failure { method, code: format!("{code:?}") }).inc();
+        }
+    }
+}
