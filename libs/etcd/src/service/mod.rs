@@ -1,11 +1,15 @@
 //! The procedures of etcd's services, as methods of [`Service`].
 
+mod kv;
+mod lease;
+mod txn;
 mod watch;
 
 use std::sync::Arc;
 
 use quorumkv_protocol::Version;
 
+use self::kv::counts::Counts;
 use self::watch::StalledMemory;
 use crate::messages::ResponseHeader;
 use crate::store::{Events, Store};
@@ -14,13 +18,14 @@ use crate::store::{Events, Store};
 pub struct Service {
     store: Arc<dyn Store>,
     events: Arc<dyn Events>,
+    counts: Arc<Counts>,
     stalled_watches: StalledMemory,
 }
 
 impl Service {
     /// Serves a node's store.
     pub fn new(store: Arc<dyn Store>, events: Arc<dyn Events>) -> Self {
-        Self { store, events, stalled_watches: StalledMemory::default() }
+        Self { store, events, counts: Arc::default(), stalled_watches: StalledMemory::default() }
     }
 
     /// The header of a response that shows the store at a version.

@@ -1,0 +1,117 @@
+//! The keys that an operation sees: a view, with the earlier operations of its transaction on top.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span, Visitor, scan_layered};
+
+use super::convert::optional_lease;
+use super::reads::Memory;
+use crate::messages::{self, PutRequest};
+use crate::status::Status;
+use crate::store::View;
+
+/// A view, and changes at the version after it. No key is put twice, or both put and deleted.
+pub(crate) struct Keys<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) puts: Vec<&'a PutRequest>,
+    pub(crate) deleted: Vec<Span>,
+}
+
+impl<'a> Keys<'a> {
+    pub(crate) const fn new(view: &'a dyn View) -> Self {
+        Self { view, puts: Vec::new(), deleted: Vec::new() }
+    }
+
+    pub(crate) const fn is_unchanged(&self) -> bool {
+        self.puts.is_empty() && self.deleted.is_empty()
+    }
+
+    pub(crate) fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), Status> {
+        if self.is_unchanged() {
+            return self.view.scan(span, order, projection, visit);
+        }
+        let puts = self.puts.iter().filter(|put| span.contains(&put.key));
+        let mut written = puts.map(|put| self.written(put, projection)).collect::<Result<Vec<_>, _>>()?;
+        written.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        if order == Order::Descending {
+            written.reverse();
+        }
+        let below = |visit: Visitor| {
+            self.view.scan(span, order, projection, &mut |item| {
+                let is_deleted = self.deleted.iter().any(|span| span.contains(&item.key));
+                if is_deleted { ControlFlow::Continue(()) } else { visit(item) }
+            })
+        };
+        scan_layered(order, written.into_iter().map(|item| (item.key.clone(), Some(item))), below, visit)
+    }
+
+    /// Visits keys until the visitor breaks or fails.
+    pub(crate) fn try_scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        mut visit: impl FnMut(KeyValue) -> Result<ControlFlow<()>, Status>,
+    ) -> Result<(), Status> {
+        let mut result = Ok(());
+        self.scan(span, order, projection, &mut |item| {
+            visit(item).unwrap_or_else(|status| {
+                result = Err(status);
+                ControlFlow::Break(())
+            })
+        })?;
+        result
+    }
+
+    pub(crate) fn count(&self, span: &Span) -> Result<u64, Status> {
+        if self.is_unchanged() {
+            return self.view.count(span);
+        }
+        let mut count = 0;
+        self.scan(span, Order::Ascending, Projection::Keys, &mut |_| {
+            count += 1;
+            ControlFlow::Continue(())
+        })?;
+        Ok(count)
+    }
+
+    /// A key as a put has left it.
+    fn written(&self, put: &PutRequest, projection: Projection) -> Result<KeyValue, Status> {
+        let previous =
+            item(self.view, &put.key, if put.ignore_value { projection } else { Projection::Keys })?;
+        let kept_lease = previous.as_ref().filter(|_| put.ignore_lease).and_then(|item| item.lease);
+        let meta = KeyMeta::after(previous.as_ref(), kept_lease.or(optional_lease(put.lease)));
+        let value =
+            previous.filter(|_| put.ignore_value).map_or_else(|| put.value.clone(), |item| item.value);
+        Ok(meta.item(put.key.clone(), value, self.view.version().next()))
+    }
+}
+
+/// The `prev_kv` of a put, from the keys before it.
+pub(crate) fn previous(
+    view: &dyn View,
+    key: &Bytes,
+    memory: &mut Memory,
+) -> Result<Option<messages::KeyValue>, Status> {
+    let previous = item(view, key, Projection::Values)?.map(Into::into);
+    memory.take(previous.as_ref().map_or(0, Memory::size_of))?;
+    Ok(previous)
+}
+
+/// One key of a view, if it is present.
+pub(crate) fn item(view: &dyn View, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, Status> {
+    let mut found = None;
+    view.scan(&Span::Key(key.clone()), Order::Ascending, projection, &mut |item| {
+        found = Some(item);
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}

@@ -1,0 +1,108 @@
+//! The KV service, apart from [transactions](super::txn).
+//!
+//! A write is one native transaction. What its response shows of the keys is read afterwards at this node, from the
+//! state before its entry. A read never touches the log.
+
+pub(crate) mod convert;
+pub(super) mod counts;
+pub(super) mod delete;
+pub(super) mod keys;
+pub(super) mod range;
+pub(super) mod reads;
+pub(super) mod steps;
+mod stream;
+#[cfg(test)]
+mod tests;
+pub(super) mod validate;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_protocol::command::{Command, CommandResult};
+use quorumkv_protocol::range::Projection;
+use quorumkv_protocol::transaction::{Step, Transaction};
+
+use super::Service;
+use crate::call::Call;
+use crate::messages::{
+    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+};
+use crate::status::Status;
+use convert::past_version;
+use keys::Keys;
+use reads::{Cost, Memory};
+
+/// How long a stream waits for the cluster at a time: etcd's timeout of requests.
+const STEP_TIMEOUT: Duration = Duration::from_secs(7);
+
+impl Service {
+    pub(crate) async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
+        validate::range(&request)?;
+        // Also for an old revision: the header has the present one, and a compaction may have passed it.
+        if !request.serializable {
+            self.store.barrier(call.deadline).await?;
+        }
+        let past = past_version(request.revision);
+        if past.is_none() && request.range_end.is_empty() {
+            let (item, version) = self.store.item(&request.key, range::projection(&request))?;
+            let response = range::answer_key(&request, item);
+            if reads::try_hold(call, response.kvs.iter().map(Memory::size_of).sum()) {
+                return Ok(RangeResponse { header: Some(self.header(version)), ..response });
+            }
+        }
+        let view = self.store.view(call.deadline)?;
+        let present = view.version();
+        let view = match past {
+            Some(version) => view.at(version)?,
+            None => view,
+        };
+        let (cost, counts) = (Cost::of(&request.range_end), Arc::clone(&self.counts));
+        let read = self.read(call, view, cost, move |view, memory| {
+            range::read_range(&request, &Keys::new(view), &counts, memory)
+        });
+        let response = read.await?;
+        Ok(RangeResponse { header: Some(self.header(present)), ..response })
+    }
+
+    pub(crate) async fn put(&self, call: &Call, request: PutRequest) -> Result<PutResponse, Status> {
+        validate::put(&request)?;
+        let version = self.transact(call, vec![steps::put(&request)]).await?.version;
+        let mut prev_kv = None;
+        if request.prev_kv {
+            let read = self.read_before(call, version, Cost::KEY, move |view, memory| {
+                keys::previous(view, &request.key, memory)
+            });
+            prev_kv = read.await?;
+        }
+        Ok(PutResponse { header: Some(self.header(version)), prev_kv })
+    }
+
+    /// `physical` changes nothing: this node has applied the compaction, and frees the space in the background.
+    pub(crate) async fn compact(
+        &self,
+        call: &Call,
+        request: CompactionRequest,
+    ) -> Result<CompactionResponse, Status> {
+        let version = past_version(request.revision).ok_or(Status::COMPACTED)?;
+        let result = self.store.execute(Command::Compact { version }, call.deadline).await?;
+        Ok(CompactionResponse { header: Some(self.header(result.version)) })
+    }
+
+    pub(super) async fn transact(&self, call: &Call, steps: Vec<Step>) -> Result<CommandResult, Status> {
+        let transaction = Transaction { steps };
+        transaction.validate()?;
+        self.store.execute(Command::Transaction(transaction), call.deadline).await
+    }
+}
+
+/// The error for a failure after a write was committed. Any other would tell the client that nothing has changed.
+pub(super) fn after_commit(cause: Status) -> Status {
+    let Status { message, .. } = cause;
+    tracing::debug!("cannot complete a request that has written: {message}");
+    Status::OUTCOME_UNKNOWN
+}
+
+/// The deadline of one step of a stream, which has none of its own.
+pub(super) fn step_deadline(call: &Call) -> Instant {
+    call.deadline.min(Instant::now() + STEP_TIMEOUT)
+}

@@ -1,0 +1,96 @@
+//! `RangeStream`: a range in several messages, all at one revision.
+
+use std::ops::ControlFlow;
+
+use quorumkv_protocol::range::{Order, Projection};
+
+use super::convert::{past_version, span};
+use super::keys::Keys;
+use super::range::{has_filters, limit, omit_values};
+use super::reads::{Cost, Memory};
+use super::validate;
+use crate::call::{Call, Responses};
+use crate::messages::range_request::{SortOrder, SortTarget};
+use crate::messages::{KeyValue, RangeRequest, RangeResponse, RangeStreamResponse};
+use crate::service::Service;
+use crate::status::{Code, Status};
+
+/// A message ends with the key that reaches this size. Most clients take 4 MiB.
+const CHUNK_BYTES: usize = 1 << 20;
+
+impl Service {
+    /// Each message is read from a view of its own, so a slow client holds none. As in etcd, a compaction of the
+    /// revision ends the stream.
+    pub(crate) async fn range_stream(
+        &self,
+        call: &Call,
+        request: RangeRequest,
+        responses: &mut Responses<RangeStreamResponse>,
+    ) -> Result<(), Status> {
+        check(&request)?;
+        if request.count_only {
+            return responses.send(chunk(self.range(call, request).await?)).await;
+        }
+        if !request.serializable {
+            self.store.barrier(super::step_deadline(call)).await?;
+        }
+        let present = self.store.view(call.deadline)?.version();
+        let version = past_version(request.revision).unwrap_or(present);
+        let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
+        let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
+        loop {
+            responses.ready().await?;
+            let (span, left) = (rest.clone(), limit(&request) - sent);
+            let view = self.store.view(call.deadline)?.at(version)?;
+            let read = self.read(call, view, Cost::RANGE, move |view, memory| {
+                let (mut kvs, mut bytes) = (Vec::<KeyValue>::new(), 0);
+                Keys::new(view).try_scan(&span, Order::Ascending, projection, |item| {
+                    let item = item.into();
+                    bytes += Memory::size_of(&item);
+                    memory.take(Memory::size_of(&item))?;
+                    kvs.push(item);
+                    let is_full = bytes >= CHUNK_BYTES || kvs.len() == left;
+                    Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                })?;
+                let rest = kvs.last().map(|last| span.after(&last.key, Order::Ascending));
+                // After the last message, this is the number of keys beyond the limit.
+                Ok(match rest {
+                    Some(rest) if kvs.len() == left => (kvs, ControlFlow::Break(view.count(&rest)?)),
+                    Some(rest) if bytes >= CHUNK_BYTES => (kvs, ControlFlow::Continue(rest)),
+                    _ => (kvs, ControlFlow::Break(0)),
+                })
+            });
+            let (mut kvs, next) = read.await?;
+            omit_values(&request, &mut kvs);
+            sent += kvs.len();
+            match next {
+                ControlFlow::Continue(next) => {
+                    rest = next;
+                    responses.send(chunk(RangeResponse { kvs, ..RangeResponse::default() })).await?;
+                    call.hold(call.share());
+                }
+                ControlFlow::Break(beyond) => {
+                    let (header, count) = (Some(self.header(present)), (sent as u64 + beyond).cast_signed());
+                    return responses
+                        .send(chunk(RangeResponse { header, kvs, more: beyond > 0, count }))
+                        .await;
+                }
+            }
+        }
+    }
+}
+
+fn check(request: &RangeRequest) -> Result<(), Status> {
+    validate::range(request)?;
+    if !matches!(validate::sorting(request)?, (SortOrder::None, _) | (SortOrder::Ascend, SortTarget::Key)) {
+        Err(Status::new(Code::Unimplemented, "RangeStream does not support custom sort orders"))
+    } else if has_filters(request) {
+        Err(Status::new(Code::Unimplemented, "RangeStream does not support revision filters"))
+    } else {
+        Ok(())
+    }
+}
+
+const fn chunk(response: RangeResponse) -> RangeStreamResponse {
+    RangeStreamResponse { range_response: Some(response) }
+}

@@ -1,0 +1,172 @@
+//! `Txn`. One that only reads is answered from a view. Any other is a native transaction, whose response is built
+//! afterwards from its path and, only if it shows keys, from the state before its entry.
+
+mod plan;
+mod respond;
+#[cfg(test)]
+mod tests;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorumkv_protocol::command::CommandResult;
+use quorumkv_protocol::range::Order;
+use quorumkv_protocol::transaction::Test;
+
+use super::Service;
+use super::kv::keys::Keys;
+use super::kv::reads::Cost;
+use super::kv::validate;
+use crate::call::Call;
+use crate::messages::request_op::Request;
+use crate::messages::{TxnRequest, TxnResponse};
+use crate::status::Status;
+use crate::store::View;
+use respond::{Outcome, Responder, Source};
+
+impl Service {
+    pub(crate) async fn txn(&self, call: &Call, request: TxnRequest) -> Result<TxnResponse, Status> {
+        validate::txn(&request)?;
+        if let Some(cost) = cost_if_read_only(&request) {
+            return self.query(call, request, cost).await;
+        }
+        let result = self.transact(call, plan::steps(&request)).await?;
+        let response = self.respond(call, request, &result).await?;
+        Ok(TxnResponse { header: Some(self.header(result.version)), ..response })
+    }
+
+    async fn query(&self, call: &Call, request: TxnRequest, cost: Cost) -> Result<TxnResponse, Status> {
+        if !is_serializable(&request) {
+            self.store.barrier(call.deadline).await?;
+        }
+        let (view, counts) = (self.store.view(call.deadline)?, Arc::clone(&self.counts));
+        let version = view.version();
+        let outcome = Outcome { version, is_logged: false, changes_keys: false, deleted_by_each: None };
+        let read = self.read(call, view, cost, move |view, memory| {
+            let source = Source { keys: Keys::new(view), counts: &counts, memory };
+            Responder::new(outcome, Some(source)).txn(&request, &mut |request| all_hold(request, view))
+        });
+        let response = read.await?;
+        Ok(TxnResponse { header: Some(self.header(version)), ..response })
+    }
+
+    async fn respond(
+        &self,
+        call: &Call,
+        request: TxnRequest,
+        result: &CommandResult,
+    ) -> Result<TxnResponse, Status> {
+        let &CommandResult { version, path, deleted, .. } = result;
+        let mut survey = Survey::default();
+        survey.add(&request, &mut plan::follow(path));
+        let (cost, deleted_by_each) = survey.reads(deleted);
+        let outcome = Outcome {
+            version,
+            is_logged: true,
+            changes_keys: survey.puts > 0 || deleted > 0,
+            deleted_by_each,
+        };
+        let decider = move || {
+            let mut follow = plan::follow(path);
+            move |request: &TxnRequest| Ok(follow(request))
+        };
+        if cost == Cost::NOTHING {
+            return Responder::new(outcome, None).txn(&request, &mut decider());
+        }
+        let counts = Arc::clone(&self.counts);
+        let read = self.read_before(call, version, cost, move |view, memory| {
+            let source = Source { keys: Keys::new(view), counts: &counts, memory };
+            Responder::new(outcome, Some(source)).txn(&request, &mut decider())
+        });
+        read.await
+    }
+}
+
+/// The operations on the path of a transaction.
+#[derive(Default)]
+struct Survey {
+    puts: usize,
+    deletes: usize,
+    /// That of the ranges, and of the previous values of puts.
+    cost: Cost,
+    /// That of reading what each delete has deleted.
+    cost_of_deletes: Cost,
+    shows_deleted_keys: bool,
+}
+
+impl Survey {
+    fn add(&mut self, request: &TxnRequest, decide: &mut impl FnMut(&TxnRequest) -> bool) {
+        for request in plan::requests(if decide(request) { &request.success } else { &request.failure }) {
+            match request {
+                Request::RequestRange(range) => self.cost += Cost::of(&range.range_end),
+                Request::RequestPut(put) => {
+                    self.puts += 1;
+                    self.cost += if put.prev_kv { Cost::KEY } else { Cost::NOTHING };
+                }
+                Request::RequestDeleteRange(delete) => {
+                    self.deletes += 1;
+                    self.cost_of_deletes += Cost::of(&delete.range_end);
+                    self.shows_deleted_keys |= delete.prev_kv;
+                }
+                Request::RequestTxn(nested) => self.add(nested, decide),
+            }
+        }
+    }
+
+    /// The cost of the response, and the number of keys of each delete if it follows from that of all.
+    fn reads(&self, deleted: u32) -> (Cost, Option<u32>) {
+        let (mut cost, deleted_by_each) = (self.cost, (deleted == 0 || self.deletes == 1).then_some(deleted));
+        if deleted > 0 && (self.deletes > 1 || self.shows_deleted_keys) {
+            cost += self.cost_of_deletes;
+        }
+        (cost, deleted_by_each)
+    }
+}
+
+fn all_requests(request: &TxnRequest) -> impl Iterator<Item = &Request> {
+    plan::requests(&request.success).chain(plan::requests(&request.failure))
+}
+
+/// The cost of all comparisons and ranges, unless a branch writes.
+fn cost_if_read_only(request: &TxnRequest) -> Option<Cost> {
+    let mut cost = Cost::NOTHING;
+    for request in all_requests(request) {
+        cost += match request {
+            Request::RequestRange(range) => Cost::of(&range.range_end),
+            Request::RequestTxn(nested) => cost_if_read_only(nested)?,
+            Request::RequestPut(_) | Request::RequestDeleteRange(_) => return None,
+        };
+    }
+    for compare in &request.compare {
+        cost += Cost::of(&compare.range_end);
+    }
+    Some(cost)
+}
+
+/// Whether it consists of serializable ranges. Unlike in etcd, comparisons alone are linearizable.
+fn is_serializable(request: &TxnRequest) -> bool {
+    all_requests(request).next().is_some()
+        && all_requests(request)
+            .all(|request| matches!(request, Request::RequestRange(range) if range.serializable))
+}
+
+fn all_hold(request: &TxnRequest, view: &dyn View) -> Result<bool, Status> {
+    for test in request.compare.iter().filter_map(plan::test) {
+        if !holds(&test, view)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn holds(test: &Test, view: &dyn View) -> Result<bool, Status> {
+    let mut verdict = None;
+    view.scan(&test.span, Order::Ascending, test.projection(), &mut |item| {
+        if *verdict.insert(test.holds_for(Some(&item))) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    })?;
+    Ok(verdict.unwrap_or_else(|| test.holds_for(None)))
+}
