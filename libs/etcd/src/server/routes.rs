@@ -75,7 +75,18 @@ macro_rules! routes {
 
 /// The most frequent come first.
 static ROUTES: &[Route] = routes! {
+    unary range(RangeRequest) ["kv/range"];
+    unary put(PutRequest) ["kv/put"];
+    unary txn(TxnRequest) ["kv/txn"];
+    unary delete_range(DeleteRangeRequest) ["kv/deleterange"];
+    unary compact(CompactionRequest) ["kv/compaction"];
+    server_stream range_stream(RangeRequest) at RANGE_STREAM_PATH [];
     stream watch(WatchRequest) ["watch"];
+    unary lease_grant(LeaseGrantRequest) ["lease/grant"];
+    unary lease_revoke(LeaseRevokeRequest) ["lease/revoke", "kv/lease/revoke"];
+    stream lease_keep_alive(LeaseKeepAliveRequest) ["lease/keepalive"];
+    unary lease_time_to_live(LeaseTimeToLiveRequest) ["lease/timetolive", "kv/lease/timetolive"];
+    unary lease_leases(LeaseLeasesRequest) ["lease/leases", "kv/lease/leases"];
 };
 
 pub(super) fn of_grpc(path: &str) -> Option<&'static Route> {

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
 use quorumkv_protocol::range::Projection;
-use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_protocol::{LeaseId, Limit, Version};
 
 use super::Service;
 use super::kv::convert::{lease_id, optional_lease};
@@ -27,6 +27,9 @@ const MIN_TTL: i64 = 2;
 
 /// The most keep-alives of one stream that are renewed together.
 const MAX_RENEWALS: usize = 1024;
+
+/// An entry that deletes fewer keys of a lease has deleted all of them, however long they are.
+const MIN_KEYS_OF_FULL_ENTRY: u64 = Limit::TransactionBytes.value() / Limit::TrackedKeyBytes.value();
 
 /// How often the keys of an ended lease are looked for, if they take several entries.
 const DELETION_POLL: Duration = Duration::from_millis(10);
@@ -58,9 +61,10 @@ impl Service {
     ) -> Result<LeaseRevokeResponse, Status> {
         let lease = optional_lease(request.id).ok_or(Status::LEASE_NOT_FOUND)?;
         let result = self.store.execute(Command::Revoke { lease }, call.deadline).await?;
-        let version = match result.deleted {
-            0 => result.version,
-            _ => self.await_deletion(lease, result.version, call.deadline).await.map_err(after_commit)?,
+        let version = if u64::from(result.deleted) < MIN_KEYS_OF_FULL_ENTRY {
+            result.version
+        } else {
+            self.await_deletion(lease, result.version, call.deadline).await.map_err(after_commit)?
         };
         Ok(LeaseRevokeResponse { header: Some(self.header(version)) })
     }
