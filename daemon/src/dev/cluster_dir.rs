@@ -6,6 +6,7 @@
 //! | `FAULTS` | locked while another program pauses and kills nodes on purpose |
 //! | `dev.json` | the cluster's shape |
 //! | `keeper-port` | the port of the keeper, if one was chosen |
+//! | `etcd-port` | the first port of etcd's API, if it is served |
 //! | `keeper/`, `keeper.log` | the keeper's data and its log |
 //! | `node-0/`, `node-0.log`, … | each node's data directory and its log |
 
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::DevError;
-use super::flags::{DevFlags, Shape};
+use super::flags::{DevFlags, EtcdPorts, Shape};
 
 /// The version of `dev.json`.
 const FORMAT: u32 = 1;
@@ -40,12 +41,16 @@ const NEW_SHAPE_FILE: &str = "dev.json.new";
 /// The file with the port of the keeper, if one was chosen.
 const KEEPER_PORT_FILE: &str = "keeper-port";
 
+/// The file with the first port of etcd's API, if it is served.
+const ETCD_PORT_FILE: &str = "etcd-port";
+
 /// A directory that this process has locked.
 #[derive(Debug)]
 pub(super) struct ClusterDir {
     path: PathBuf,
     shape: Shape,
     keeper_port: Option<u16>,
+    etcd_ports: Option<EtcdPorts>,
     id: String,
     /// Deletes the directory when it is dropped.
     temporary: Option<TempDir>,
@@ -118,13 +123,23 @@ impl ClusterDir {
             Some((shape, id)) => (Some(shape), id),
             None => (None, format!("{:08x}", rand::random::<u32>())),
         };
-        // If the port cannot be read, fall back to the default.
-        let chosen = fs::read_to_string(path.join(KEEPER_PORT_FILE)).ok();
-        let keeper_port = flags.keeper_port.or_else(|| chosen?.trim().parse().ok());
+        // If a port cannot be read, fall back to the default.
+        let chosen = |name| fs::read_to_string(path.join(name)).ok()?.trim().parse().ok();
+        let (keeper_port, etcd_port) =
+            (flags.keeper_port.or_else(|| chosen(KEEPER_PORT_FILE)), chosen(ETCD_PORT_FILE));
         // From here on, dropping `home` removes what was created.
-        let mut cluster_dir =
-            Self { path, shape: Shape::DEFAULT, keeper_port, id, temporary, _lock: lock, fresh };
+        let mut cluster_dir = Self {
+            path,
+            shape: Shape::DEFAULT,
+            keeper_port,
+            etcd_ports: None,
+            id,
+            temporary,
+            _lock: lock,
+            fresh,
+        };
         cluster_dir.shape = flags.shape(remembered)?;
+        cluster_dir.etcd_ports = flags.etcd_ports(cluster_dir.shape, etcd_port)?;
         Ok(cluster_dir)
     }
 
@@ -133,10 +148,18 @@ impl ClusterDir {
         if self.fresh.is_some() {
             self.save_shape()?;
         }
-        // This file comes after the one by which the directory is recognised.
-        let Some(port) = self.keeper_port else { return Ok(()) };
-        let file = self.path.join(KEEPER_PORT_FILE);
-        fs::write(&file, format!("{port}\n")).map_err(io("write", &file))
+        // These files come after the one by which the directory is recognised.
+        self.save_port(KEEPER_PORT_FILE, self.keeper_port)?;
+        self.save_port(ETCD_PORT_FILE, self.etcd_ports.map(|ports| ports.first))
+    }
+
+    fn save_port(&self, name: &str, port: Option<u16>) -> Result<(), DevError> {
+        let file = self.path.join(name);
+        match port {
+            Some(port) => fs::write(&file, format!("{port}\n")).map_err(io("write", &file)),
+            None if file.exists() => fs::remove_file(&file).map_err(io("delete", &file)),
+            None => Ok(()),
+        }
     }
 
     fn save_shape(&self) -> Result<(), DevError> {
@@ -160,6 +183,11 @@ impl ClusterDir {
     /// The port of the keeper, if it was chosen now or before.
     pub(super) fn keeper_port(&self) -> Option<u16> {
         self.keeper_port
+    }
+
+    /// The ports of etcd's API, if it is served.
+    pub(super) fn etcd_ports(&self) -> Option<EtcdPorts> {
+        self.etcd_ports
     }
 
     /// Distinguishes this cluster from others at the same ZooKeeper.
@@ -243,7 +271,7 @@ impl Drop for ClusterDir {
             // If this fails, the next start handles the remaining files.
             let _ = fs::remove_dir_all(self.keeper());
             let _ = fs::remove_file(self.keeper_log());
-            for name in [KEEPER_PORT_FILE, NEW_SHAPE_FILE, SHAPE_FILE, LOCK_FILE] {
+            for name in [KEEPER_PORT_FILE, ETCD_PORT_FILE, NEW_SHAPE_FILE, SHAPE_FILE, LOCK_FILE] {
                 let _ = fs::remove_file(self.path.join(name));
             }
             if made.directory {
@@ -326,7 +354,7 @@ mod tests {
     fn a_directory_is_one_clusters_and_held_by_one_process() {
         let place = tempfile::tempdir().expect("a directory");
         let path = place.path().join("new");
-        let five = DevFlags { nodes: Some(5), keeper_port: Some(7100), ..flags(&path) };
+        let five = DevFlags { nodes: Some(5), keeper_port: Some(7100), etcd: true, ..flags(&path) };
         let cluster_dir = ClusterDir::open(&five).expect("a new directory");
         cluster_dir.save().expect("written");
         fs::create_dir(cluster_dir.keeper()).expect("made");
@@ -341,6 +369,11 @@ mod tests {
         cluster_dir.close().expect("closed");
         let again = ClusterDir::open(&flags(&path)).expect("the directory again");
         assert_eq!((again.shape().nodes, again.id(), again.keeper_port()), (5, id.as_str(), Some(7100)));
+        assert_eq!(again.etcd_ports().map(|ports| ports.first), Some(2379));
+        drop(again);
+        let without = DevFlags { etcd_port: Some(0), ..flags(&path) };
+        ClusterDir::open(&without).expect("the directory again").save().expect("written");
+        assert_eq!(ClusterDir::open(&flags(&path)).expect("the directory again").etcd_ports(), None);
     }
 
     #[test]

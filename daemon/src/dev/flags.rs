@@ -12,6 +12,9 @@ use crate::coordination::{ConnectString, DEFAULT_PORT};
 /// node.
 const ADMIN_OFFSET: u16 = 1000;
 
+/// The first port of etcd's API, unless another is chosen. etcd's clients use it by default.
+const ETCD_PORT: u16 = 2379;
+
 /// The host of everything that `kvd dev` starts. The cluster is only for this machine.
 pub(super) const HOST: &str = "127.0.0.1";
 
@@ -40,6 +43,13 @@ pub struct DevFlags {
     /// their peer ports are 100 higher [default: 1, or as many as --data-dir has]
     #[arg(long, value_name = "N", conflicts_with = "zookeeper")]
     pub keepers: Option<usize>,
+    /// Serve etcd's API too, from port 2379 on, and print lines for etcdctl and curl
+    #[arg(long)]
+    pub etcd: bool,
+    /// Port of the first node for etcd's API; the others have the next ones. Implies --etcd; 0 for none
+    /// [default: as --data-dir has it]
+    #[arg(long, value_name = "PORT")]
+    pub etcd_port: Option<u16>,
     /// Restart nodes that exit, for any reason
     #[arg(long)]
     pub restart: bool,
@@ -51,6 +61,7 @@ pub struct DevFlags {
 const EXAMPLES: &str = "Examples:\n  \
     kvd dev                                # 127.0.0.1:5000, 5001, 5002; all is deleted at the end\n  \
     kvd dev --data-dir dev-data --restart  # keeps the data; nodes that end come back\n  \
+    kvd dev --etcd                         # etcd's API too, on 127.0.0.1:2379, 2380, 2381\n  \
     kvd dev --nodes 5 --base-port 7000 --keeper-port 7100\n  \
     kvd dev --keepers 3                    # an ensemble of keepers, as in production\n  \
     kvd dev --zookeeper 127.0.0.1:2181     # with a real ZooKeeper";
@@ -142,6 +153,50 @@ impl Shape {
     }
 }
 
+/// The ports at which the nodes serve etcd's API.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct EtcdPorts {
+    pub(super) first: u16,
+    nodes: usize,
+}
+
+impl EtcdPorts {
+    /// Checks that a cluster of this shape can have the ports from `first` on.
+    fn new(first: u16, shape: Shape) -> Result<Self, DevError> {
+        let most = usize::from(u16::MAX) - shape.nodes + 1;
+        if usize::from(first) > most {
+            return Err(DevError::Usage(format!("--etcd-port must be at most {most} for this many nodes")));
+        }
+        let ports = Self { first, nodes: shape.nodes };
+        ports.check_apart_from(shape.ports()).map(|()| ports)
+    }
+
+    /// Checks that none of these ports is one of the cluster's others.
+    pub(super) fn check_apart_from(self, mut others: impl Iterator<Item = u16>) -> Result<(), DevError> {
+        match others.find(|&other| self.all().any(|own| own == other)) {
+            Some(port) => Err(DevError::Usage(format!(
+                "etcd's API would need port {port}, which a node or a keeper has: choose another --etcd-port"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The port of node `i`.
+    fn port(self, i: usize) -> u16 {
+        self.first + u16::try_from(i).expect("a cluster is smaller than a u16")
+    }
+
+    /// The address of node `i`.
+    pub(super) fn endpoint(self, i: usize) -> String {
+        format!("{HOST}:{}", self.port(i))
+    }
+
+    /// The ports of all nodes.
+    pub(super) fn all(self) -> impl Iterator<Item = u16> {
+        (0..self.nodes).map(move |i| self.port(i))
+    }
+}
+
 /// The wanted coordination service.
 #[derive(Clone, Debug)]
 pub(super) enum Coordination {
@@ -180,6 +235,16 @@ impl DevFlags {
         }
     }
 
+    /// The ports of etcd's API, if it is served: from the flags, or else from the directory.
+    pub(super) fn etcd_ports(
+        &self,
+        shape: Shape,
+        remembered: Option<u16>,
+    ) -> Result<Option<EtcdPorts>, DevError> {
+        let first = self.etcd_port.or(remembered).or(self.etcd.then_some(ETCD_PORT));
+        first.filter(|&first| first != 0).map(|first| EtcdPorts::new(first, shape)).transpose()
+    }
+
     /// The shape of the cluster: from the flags, or else from the directory.
     pub(super) fn shape(&self, remembered: Option<Shape>) -> Result<Shape, DevError> {
         let other = remembered.unwrap_or(Shape::DEFAULT);
@@ -210,6 +275,22 @@ mod tests {
         let other = DevFlags { nodes: Some(3), ..DevFlags::default() };
         let error = other.shape(Some(old)).expect_err("another number of nodes").to_string();
         assert!(error.contains("--nodes 5 --base-port 7000"), "{error}");
+    }
+
+    #[test]
+    fn the_flags_choose_the_ports_of_etcd_before_the_directory_does() {
+        for (etcd, etcd_port, remembered, expected) in [
+            (false, None, None, vec![]),
+            (true, None, None, vec![2379, 2380, 2381]),
+            (false, None, Some(7000), vec![7000, 7001, 7002]),
+            (true, None, Some(7000), vec![7000, 7001, 7002]),
+            (false, Some(65_533), Some(7000), vec![65_533, 65_534, 65_535]),
+            (false, Some(0), Some(7000), vec![]),
+        ] {
+            let flags = DevFlags { etcd, etcd_port, ..DevFlags::default() };
+            let ports = flags.etcd_ports(Shape::DEFAULT, remembered).expect("possible ports");
+            assert_eq!(ports.into_iter().flat_map(EtcdPorts::all).collect::<Vec<_>>(), expected);
+        }
     }
 
     #[test]

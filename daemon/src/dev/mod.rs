@@ -34,7 +34,7 @@ use thiserror::Error;
 use cluster::Cluster;
 use cluster_dir::ClusterDir;
 use coordination::Coordination;
-use flags::{HOST, Shape};
+use flags::HOST;
 
 pub use demo::DemoFlags;
 pub use flags::DevFlags;
@@ -99,6 +99,16 @@ pub enum DevError {
          --keeper-port chooses another port)"
     )]
     KeeperPort {
+        /// The port.
+        port: u16,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// A port of etcd's API cannot be listened on.
+    #[error(
+        "cannot listen on {HOST}:{port}: {source} (does etcd run there? --etcd-port chooses other ports)"
+    )]
+    EtcdPort {
         /// The port.
         port: u16,
         /// The system's error.
@@ -175,7 +185,7 @@ async fn run_cluster(flags: &DevFlags, plan: Plan) -> Result<(), DevError> {
     }
     let mut cluster_dir = ClusterDir::open(flags)?;
     let wanted = flags.coordination(cluster_dir.shape(), cluster_dir.keeper_port(), cluster_dir.keepers())?;
-    check_ports(cluster_dir.shape(), &wanted)?;
+    check_ports(&cluster_dir, &wanted)?;
     cluster_dir.save()?;
     let mut coordination = Coordination::start(wanted, &cluster_dir).await?;
     cluster_dir.keep();
@@ -220,8 +230,16 @@ async fn run_cluster(flags: &DevFlags, plan: Plan) -> Result<(), DevError> {
 }
 
 /// Finds ports in use before anything is created.
-fn check_ports(shape: Shape, coordination: &flags::Coordination) -> Result<(), DevError> {
-    for port in shape.ports() {
+fn check_ports(cluster_dir: &ClusterDir, coordination: &flags::Coordination) -> Result<(), DevError> {
+    if let Some(etcd) = cluster_dir.etcd_ports() {
+        if let flags::Coordination::Keepers(keepers) = *coordination {
+            etcd.check_apart_from(keepers.ports().chain(keepers.peer_ports()))?;
+        }
+        for port in etcd.all() {
+            TcpListener::bind((HOST, port)).map_err(|source| DevError::EtcdPort { port, source })?;
+        }
+    }
+    for port in cluster_dir.shape().ports() {
         TcpListener::bind((HOST, port)).map_err(|source| DevError::Port { port, source })?;
     }
     if let flags::Coordination::Keepers(keepers) = *coordination {

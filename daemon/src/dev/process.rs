@@ -28,14 +28,18 @@ pub(super) fn node(
     zookeeper: &str,
     binary: &Path,
 ) -> Process {
-    Process::new("kvd", binary, cluster_dir.node_log(i))
+    let process = Process::new("kvd", binary, cluster_dir.node_log(i))
         .flag("--host", HOST)
         .flag("--port", shape.port(i).to_string())
         .flag("--admin-port", shape.admin_port(i).to_string())
         .flag("--zookeeper", zookeeper)
         .flag("--session-timeout", SESSION_TIMEOUT)
         .flag("--cluster-size", shape.nodes.to_string())
-        .flag("--data-dir", cluster_dir.node(i))
+        .flag("--data-dir", cluster_dir.node(i));
+    match cluster_dir.etcd_ports() {
+        Some(ports) => process.flag("--etcd-listen", ports.endpoint(i)),
+        None => process,
+    }
 }
 
 /// The command that starts a node in a terminal.

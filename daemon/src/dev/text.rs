@@ -7,7 +7,7 @@ use std::time::Instant;
 use quorumkv_server::logging;
 
 use super::cluster_dir::ClusterDir;
-use super::flags::Shape;
+use super::flags::{EtcdPorts, HOST, Shape};
 
 /// The nodes that kvctl uses by default.
 const KVCTL_DEFAULT: Shape = Shape { nodes: 3, base_port: 5000 };
@@ -73,10 +73,11 @@ impl ReadyMessage<'_> {
             "kill-leader terminates a node's process; kvd dev then prints how to restart it (--restart does so automatically)."
         };
         format!(
-            "\n{}\nThe data is in {} {keeps}.\n\nTo paste into another terminal:\n\n{}\n{killing}\nCtrl-C stops everything.\n\n",
+            "\n{}\nThe data is in {} {keeps}.\n\nTo paste into another terminal:\n\n{}{}\n{killing}\nCtrl-C stops everything.\n\n",
             table(&rows),
             self.cluster_dir.path().display(),
             self.kvctl_lines(),
+            self.cluster_dir.etcd_ports().map(etcd_lines).unwrap_or_default(),
         )
     }
 
@@ -104,6 +105,21 @@ impl ReadyMessage<'_> {
         }
         lines
     }
+}
+
+/// Commands for etcd's API. Those for curl name `greeting` and `hello` in base64.
+fn etcd_lines(ports: EtcdPorts) -> String {
+    let all: Vec<String> = ports.all().map(|port| format!("{HOST}:{port}")).collect();
+    let (etcdctl, url) =
+        (format!("etcdctl --endpoints={}", all.join(",")), format!("http://{}", ports.endpoint(0)));
+    format!(
+        "\nThe same keys through etcd's API (in JSON, keys and values are base64):\n\n  \
+         {etcdctl} put greeting hello\n  \
+         {etcdctl} get greeting\n  \
+         {etcdctl} endpoint status -w table\n  \
+         curl -s {url}/v3/kv/put -d '{{\"key\":\"Z3JlZXRpbmc=\",\"value\":\"aGVsbG8=\"}}'\n  \
+         curl -s {url}/v3/kv/range -d '{{\"key\":\"Z3JlZXRpbmc=\"}}'\n"
+    )
 }
 
 /// Text in columns.
