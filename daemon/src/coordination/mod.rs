@@ -13,12 +13,15 @@
 //! | `members/<node id, 16 hex digits>` | persistent | the `host:port` of a node that registered for the first start, or that has moved |
 //! | `configuration` | persistent | the configuration: created exactly once, then kept up by the leaders as a copy |
 //! | `starts/<node id>` | persistent | a number that grows while the node is used, and is in its directory too; ` copy` after it if the node last started with an older copy |
+//! | `etcd/<node id>_<escaped URL>` | persistent | no data; the node serves etcd's API at that URL |
 //!
 //! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`Event`]s are its
-//! output. `candidates` has the decisions (pure functions), `enrolment` maintains this node's znode, `epochs`
-//! and `registry` manage the other znodes, and `task` has the loop. The session is in `quorumkv-zookeeper`.
+//! output. `candidates` has the decisions (pure functions), `enrolment` maintains this node's znode, `epochs`,
+//! `registry` and `client_urls` manage the other znodes, and `task` has the loop. The session is in
+//! `quorumkv-zookeeper`.
 
 mod candidates;
+mod client_urls;
 mod enrolment;
 mod epochs;
 #[cfg(test)]
@@ -34,6 +37,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+pub use client_urls::ClientUrl;
 pub use epochs::AllocateEpochError;
 pub use quorumkv_zookeeper::{
     ConnectString, ConnectStringError, DEFAULT_PORT, DEFAULT_ROOT, HostPort, HostPortError,

@@ -8,6 +8,7 @@
 //! | `events` | watches |
 //! | `cluster` | members and status |
 
+mod cluster;
 mod events;
 mod leader;
 mod store;
@@ -57,7 +58,8 @@ impl Port {
         closing: CancellationToken,
     ) -> Self {
         let store = Arc::new(NodeStore::new(Arc::clone(node), forwarder));
-        let service = Service::new(store.clone(), Arc::new(events::HubEvents(Arc::clone(hub))));
+        let cluster = Arc::new(cluster::NodeCluster::new(Arc::clone(node), config));
+        let service = Service::new(store.clone(), Arc::new(events::HubEvents(Arc::clone(hub))), cluster);
         let metrics = Arc::clone(&node.metrics);
         let server =
             Server::new(Arc::new(service), move |path, code, took| metrics.etcd.called(path, code, took));

@@ -23,7 +23,7 @@ pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};
 pub(crate) use status::{NO_MEMBER_LEFT, quorum_lost};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -102,6 +102,8 @@ pub(crate) struct Node {
     configurations: RwLock<Arc<Configurations>>,
     /// The addresses of the other members.
     pub(crate) address_book: Arc<AddressBook>,
+    /// The URLs at which nodes serve etcd's API; `None` until ZooKeeper has listed them.
+    pub(crate) client_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
     leadership: watch::Sender<Leadership>,
     committed: AtomicU64,
     published: RwLock<Published>,
@@ -191,6 +193,7 @@ impl Node {
                 committed: Configuration::UNKNOWN,
             })),
             address_book: Arc::default(),
+            client_urls: watch::Sender::new(None),
             leadership: watch::Sender::new(Leadership::Unknown),
             committed: AtomicU64::new(0),
             published: RwLock::new(published),

@@ -79,8 +79,7 @@ impl Node {
             return "the state is damaged, which this node found before its restart: it is not used, and about to be replaced by the leader's"
                 .to_owned();
         }
-        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < DIFFERENCE_REPORTED_FOR;
-        if let Some((what, _)) = published.undecided.filter(is_recent) {
+        if let Some(what) = self.undecided() {
             return what;
         }
         if let Some(degraded) = published.degraded {
@@ -102,6 +101,12 @@ impl Node {
             return "a snapshot is being received".to_owned();
         }
         String::new()
+    }
+
+    /// On the leader: the replicas whose states were recently found to differ, without a majority for either.
+    pub(crate) fn undecided(&self) -> Option<String> {
+        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < DIFFERENCE_REPORTED_FOR;
+        self.published().undecided.filter(is_recent).map(|(what, _)| what)
     }
 
     /// Whether this node can serve writes and quorum reads. A full disk does not count: a load balancer must

@@ -2,6 +2,7 @@
 
 mod address;
 mod bootstrap;
+mod client_urls;
 mod diskless;
 mod election;
 mod error;

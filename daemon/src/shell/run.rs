@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::address;
 use super::bootstrap;
+use super::client_urls;
 use super::election::Election;
 use super::error::RunError;
 use super::inbox::Inbox;
@@ -276,6 +277,8 @@ impl Start {
         let leaving = coordinator.clone();
         self.until_closing(mirroring);
         self.until_closing(address::keep(Arc::clone(&self.node), cluster, coordinator.clone()));
+        let url = self.config.etcd.as_ref().map(|etcd| etcd.advertise.clone());
+        self.until_closing(client_urls::keep(Arc::clone(&self.node), url, coordinator.clone()));
         self.until_closing(rejoin::run(Arc::clone(&self.node), cluster, coordinator.clone()));
         let stopping = self.node.stopping.clone();
         self.until_closing(async move {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::request::Parts;
-use http::{HeaderValue, Method, StatusCode, Version};
+use http::{HeaderValue, Method, StatusCode, Uri, Version};
 
 use super::chunk::Encoding;
 use super::connection::{Connection, Slot};
@@ -15,6 +15,8 @@ use super::gateway;
 use super::inbox::Body;
 use super::routes::{self, Route};
 use crate::grpc;
+use crate::service::health::Probe;
+use crate::service::refusals;
 use crate::status::{Code, Status};
 
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
@@ -33,9 +35,9 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
             (Encoding::Grpc, routes::of_grpc(path).ok_or_else(|| unknown_method(path)))
         } else {
             let Some(path) = gateway::method_path(path) else {
-                return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot)));
+                return Box::pin(probe(head.method.clone(), head.uri.clone(), slot));
             };
-            match routes::of_gateway(path).map(Ok) {
+            match routes::of_gateway(path).map(Ok).or_else(|| refusals::of_gateway(path).map(Err)) {
                 Some(route) if head.method == Method::POST => (Encoding::Json, route),
                 Some(_) => return Box::pin(ready(plain(StatusCode::METHOD_NOT_ALLOWED, slot))),
                 None => return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot))),
@@ -72,15 +74,30 @@ fn metadata(head: &Parts, encoding: Encoding) -> Result<Metadata, Status> {
 }
 
 fn unknown_method(path: &str) -> Status {
-    let path = quote(path);
-    let message = match path.trim_start_matches('/').rsplit_once('/') {
-        Some((service, method)) if routes::has_service(service) => {
-            format!("unknown method {method} for service {service}")
-        }
-        Some((service, _)) => format!("unknown service {service}"),
-        None => format!("malformed method name: {path:?}"),
-    };
-    Status::new(Code::Unimplemented, message)
+    refusals::of_grpc(path).unwrap_or_else(|| {
+        let path = quote(path);
+        let message = match path.trim_start_matches('/').rsplit_once('/') {
+            Some((service, method)) if routes::has_service(service) => {
+                format!("unknown method {method} for service {service}")
+            }
+            Some((service, _)) => format!("unknown service {service}"),
+            None => format!("malformed method name: {path:?}"),
+        };
+        Status::new(Code::Unimplemented, message)
+    })
+}
+
+/// `/version`, `/health` and the like.
+async fn probe(method: Method, uri: Uri, slot: Slot) -> Reply {
+    let Some(probe) = Probe::at(uri.path()) else { return plain(StatusCode::NOT_FOUND, slot) };
+    if method != Method::GET {
+        return plain(StatusCode::METHOD_NOT_ALLOWED, slot);
+    }
+    if slot.is_excess() {
+        return plain(StatusCode::TOO_MANY_REQUESTS, slot);
+    }
+    let page = slot.0.server.service.probe(probe, uri.query().unwrap_or_default()).await;
+    Reply::http(page.status, page.content_type, page.body.into(), slot)
 }
 
 fn plain(code: StatusCode, slot: Slot) -> Reply {

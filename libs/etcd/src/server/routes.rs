@@ -87,6 +87,22 @@ static ROUTES: &[Route] = routes! {
     stream lease_keep_alive(LeaseKeepAliveRequest) ["lease/keepalive"];
     unary lease_time_to_live(LeaseTimeToLiveRequest) ["lease/timetolive", "kv/lease/timetolive"];
     unary lease_leases(LeaseLeasesRequest) ["lease/leases", "kv/lease/leases"];
+    blocking lock(LockRequest) ["lock/lock"];
+    unary unlock(UnlockRequest) ["lock/unlock"];
+    blocking campaign(CampaignRequest) ["election/campaign"];
+    unary proclaim(ProclaimRequest) ["election/proclaim"];
+    unary leader(LeaderRequest) ["election/leader"];
+    server_stream observe(LeaderRequest) at OBSERVE_PATH ["election/observe"];
+    unary resign(ResignRequest) ["election/resign"];
+    unary member_list(MemberListRequest) ["cluster/member/list"];
+    unary status(StatusRequest) ["maintenance/status"];
+    unary alarm(AlarmRequest) ["maintenance/alarm"];
+    unary defragment(DefragmentRequest) ["maintenance/defragment"];
+    unary hash_kv(HashKvRequest) ["maintenance/hashkv"];
+    unary auth_status(AuthStatusRequest) ["auth/status"];
+    unary authenticate(AuthenticateRequest) ["auth/authenticate"];
+    unary health_check(HealthCheckRequest) [];
+    server_stream health_watch(HealthCheckRequest) at HEALTH_WATCH_PATH [];
 };
 
 pub(super) fn of_grpc(path: &str) -> Option<&'static Route> {

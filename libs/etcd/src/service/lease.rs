@@ -209,7 +209,7 @@ impl Service {
         read.await
     }
 
-    fn present_header(&self) -> ResponseHeader {
+    pub(super) fn present_header(&self) -> ResponseHeader {
         self.header(self.store.position().version)
     }
 }

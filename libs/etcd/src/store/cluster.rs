@@ -40,7 +40,7 @@ pub struct NodeStatus {
 pub enum Fault {
     /// The node refuses writes, because a disk is nearly full.
     DiskFull,
-    /// The node's state is damaged, and is about to be replaced.
+    /// The node's state is damaged, or it leads members whose states differ.
     Damaged,
 }
 

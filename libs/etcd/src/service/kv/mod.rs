@@ -33,7 +33,7 @@ use keys::Keys;
 use reads::{Cost, Memory};
 
 /// How long a stream waits for the cluster at a time: etcd's timeout of requests.
-const STEP_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(7);
 
 impl Service {
     pub(crate) async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
