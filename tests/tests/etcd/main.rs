@@ -2,4 +2,8 @@
 //! with its real clients are in `tests/external`.
 
 mod failover;
+mod kv;
+mod leases;
+mod requests;
 mod support;
+mod txn;

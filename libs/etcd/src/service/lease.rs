@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
-use quorumkv_protocol::range::Projection;
+use quorumkv_protocol::range::{KeyValue, Projection};
 use quorumkv_protocol::{LeaseId, Limit, Version};
 
 use super::Service;
@@ -21,6 +21,7 @@ use crate::messages::{
     LeaseTimeToLiveResponse, ResponseHeader,
 };
 use crate::status::Status;
+use crate::store::View;
 
 /// The shortest TTL that etcd grants with its default election timeout, in seconds.
 const MIN_TTL: i64 = 2;
@@ -64,7 +65,7 @@ impl Service {
         let version = if u64::from(result.deleted) < MIN_KEYS_OF_FULL_ENTRY {
             result.version
         } else {
-            self.await_deletion(lease, result.version, call.deadline).await.map_err(after_commit)?
+            self.await_deletion(&[lease], result.version, call.deadline).await.map_err(after_commit)?
         };
         Ok(LeaseRevokeResponse { header: Some(self.header(version)) })
     }
@@ -153,45 +154,48 @@ impl Service {
         deadline: Instant,
     ) -> Result<Vec<i64>, Status> {
         let answer = self.store.leases(LeaseQuery::Renew { leases: leases.to_vec() }, deadline).await?;
-        if answer.leases.len() < leases.len() {
-            self.store.barrier(deadline).await?;
-        }
-        let mut renewed = answer.leases.iter().peekable();
+        let (mut renewed, mut ended) = (answer.leases.iter().peekable(), Vec::new());
         let mut ttls = Vec::with_capacity(leases.len());
         for &lease in leases {
             let status = renewed.next_if(|status| status.id == lease);
-            if status.is_none() {
-                self.await_deletion(lease, before, deadline).await?;
-            }
+            ended.extend(status.is_none().then_some(lease));
             ttls.push(status.map_or(0, |status| seconds(status.ttl_ms)));
+        }
+        if !ended.is_empty() {
+            self.store.barrier(deadline).await?;
+            self.await_deletion(&ended, before, deadline).await?;
         }
         Ok(ttls)
     }
 
-    /// Waits until a lease that has ended has no keys at this node, and returns a version that shows it. A key that
-    /// is newer than `written_by` belongs to a new lease with the same id.
+    /// Waits until leases that have ended have no keys at this node, and returns a version that shows it. A key
+    /// that is newer than `written_by` belongs to a new lease with the same id.
     async fn await_deletion(
         &self,
-        lease: LeaseId,
+        leases: &[LeaseId],
         written_by: Version,
         deadline: Instant,
     ) -> Result<Version, Status> {
+        let (call, is_old) = (Call::new(deadline), move |item: &KeyValue| item.version <= written_by);
         loop {
-            let view = self.store.view(deadline)?;
-            let mut first = None;
-            view.attached(lease, &mut |key| {
-                first = Some(key);
-                ControlFlow::Break(())
-            })?;
-            let item = first.map(|key| keys::item(&*view, &key, Projection::Keys)).transpose()?.flatten();
-            if item.is_none_or(|item| item.version > written_by) {
-                return Ok(view.version());
+            let (view, leases) = (self.store.view(deadline)?, leases.to_vec());
+            let version = view.version();
+            // The search passes all keys that were just deleted, so only the key that it finds is polled.
+            let search = self.read(&call, view, Cost::RANGE, move |view, _| {
+                for &lease in &leases {
+                    if let Some(item) = first_key(view, lease)?.filter(is_old) {
+                        return Ok(Some(item.key));
+                    }
+                }
+                Ok(None)
+            });
+            let Some(key) = search.await? else { return Ok(version) };
+            while self.store.item(&key, Projection::Keys)?.0.as_ref().is_some_and(is_old) {
+                if Instant::now() >= deadline {
+                    return Err(Status::TIMED_OUT);
+                }
+                tokio::time::sleep(DELETION_POLL).await;
             }
-            drop(view);
-            if Instant::now() >= deadline {
-                return Err(Status::TIMED_OUT);
-            }
-            tokio::time::sleep(DELETION_POLL).await;
         }
     }
 
@@ -212,6 +216,15 @@ impl Service {
     pub(super) fn present_header(&self) -> ResponseHeader {
         self.header(self.store.position().version)
     }
+}
+
+fn first_key(view: &dyn View, lease: LeaseId) -> Result<Option<KeyValue>, Status> {
+    let mut first = None;
+    view.attached(lease, &mut |key| {
+        first = Some(key);
+        ControlFlow::Break(())
+    })?;
+    first.map_or(Ok(None), |key| keys::item(view, &key, Projection::Keys))
 }
 
 /// Rounds down, so that no client counts on more time than a lease has.

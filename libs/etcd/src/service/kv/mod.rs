@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::range::Projection;
 use quorumkv_protocol::transaction::{Step, Transaction};
 
 use super::Service;

@@ -15,8 +15,9 @@ use crate::store::View;
 /// The most single keys that are read in the task of a call.
 const MAX_INLINE_KEYS: usize = 8;
 
-/// A share grows by this much at least, and a smaller response takes none while it is built.
-const SHARE_STEP: usize = 16 << 10;
+/// A share grows by this much at least, and a smaller response takes none. With its encoding, such a response is
+/// within what the server leaves to each call.
+const SHARE_STEP: usize = 3 << 10;
 
 /// How much a job reads: a number of single keys, where a range counts as too many for a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
