@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::watch::{WatchFilter, WatchId};
 use quorumkv_watch::{DuplicateWatch, NoHistory, Output, Read, Stream, StreamId};
-use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio::sync::{Mutex as AsyncMutex, Notify, oneshot};
 use tokio::task::{spawn_blocking, yield_now};
 
 use super::{Hub, lock};
@@ -25,7 +25,7 @@ pub(crate) struct Feed {
     id: StreamId,
     /// Shared with the thread that reads the history for it.
     stream: Arc<Mutex<Stream>>,
-    /// Held while that thread runs.
+    /// Held while such a read waits or runs.
     reading: Arc<AsyncMutex<()>>,
     waker: Arc<Notify>,
     /// The version at which the router wakes it.
@@ -113,16 +113,29 @@ impl Feed {
         self.hub.node.metrics.watches.ended.inc_by(out.ended());
     }
 
+    /// A task of its own waits for a thread. A caller that is no longer polled, because its client has stalled, would
+    /// keep the permit from all others.
     async fn deliver_on_thread(&self, read: Read, mut out: Output) -> Result<Output, HistoryError> {
-        let permit = Arc::clone(&self.hub.history_readers).acquire_owned().await;
         let reading = Arc::clone(&self.reading).lock_owned().await;
-        self.hub.node.metrics.watches.history_reads.inc();
-        let (node, stream) = (Arc::clone(&self.hub.node), Arc::clone(&self.stream));
-        let work = spawn_blocking(move || {
-            let _held = (permit, reading);
-            deliver_from_history(&node, &stream, &read, &mut out).map(|()| out)
+        let (hub, stream, (done, result)) =
+            (Arc::clone(&self.hub), Arc::clone(&self.stream), oneshot::channel());
+        self.hub.node.tasks.spawn(async move {
+            let _permit = hub.history_readers.acquire().await;
+            if done.is_closed() {
+                return;
+            }
+            hub.node.metrics.watches.history_reads.inc();
+            let node = Arc::clone(&hub.node);
+            let work =
+                spawn_blocking(move || deliver_from_history(&node, &stream, &read, &mut out).map(|()| out));
+            let delivered =
+                work.await.unwrap_or_else(|error| die(&format!("a read of the history has failed: {error}")));
+            drop(reading);
+            let _ = done.send(delivered);
         });
-        work.await.unwrap_or_else(|error| die(&format!("a read of the history has failed: {error}")))
+        // The task is dropped without an answer only with the runtime.
+        let Ok(delivered) = result.await else { return std::future::pending().await };
+        delivered
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) struct Hub {
     /// The number of open streams. Without any, nothing is routed.
     streams: AtomicUsize,
     appended: Notify,
-    history_readers: Arc<Semaphore>,
+    history_readers: Semaphore,
     history_memory: Budget,
     /// Since when the node has had no leader with a quorum.
     leaderless_since: Mutex<Option<Instant>>,
@@ -77,7 +77,7 @@ impl Hub {
             routing: Mutex::default(),
             streams: AtomicUsize::new(0),
             appended: Notify::new(),
-            history_readers: Arc::new(Semaphore::new(HISTORY_READERS)),
+            history_readers: Semaphore::new(HISTORY_READERS),
             history_memory: Budget::new(HISTORY_MEMORY),
             leaderless_since: Mutex::default(),
             outages: Notify::new(),

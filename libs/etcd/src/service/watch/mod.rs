@@ -6,14 +6,14 @@ mod subscription;
 mod tests;
 mod watches;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{FutureExt, StreamExt, stream};
+use futures::FutureExt;
 use quorumkv_protocol::watch as native;
 use quorumkv_protocol::{Rejection, Version};
-use tokio::task::coop::consume_budget;
+use tokio::sync::mpsc;
+use tokio::task::yield_now;
 use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout_at};
 
 use self::answers::Events;
@@ -36,6 +36,9 @@ const MAX_REQUESTS: usize = 256;
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
 const BARRIER_PAUSE: Duration = Duration::from_millis(50);
 
+/// The number of watches that are served before the node's other tasks get their turn. One batch can concern a million.
+const WATCHES_PER_TURN: usize = 256;
+
 /// A client that has not taken a batch in this time is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
@@ -55,6 +58,7 @@ struct Session<'a> {
     /// The memory of a revision that is being assembled.
     assembly: Option<Share>,
     unsent: Option<Unsent>,
+    served: usize,
 }
 
 /// The batch that is being sent.
@@ -80,11 +84,21 @@ impl Service {
         responses: &mut Responses<WatchResponse>,
     ) -> Result<(), Status> {
         let watches = Watches::new(self.events.open());
-        let session = Session { service: self, call, responses, watches, assembly: None, unsent: None };
+        let session =
+            Session { service: self, call, responses, watches, assembly: None, unsent: None, served: 0 };
+        // Requests are received apart from the session, so that a barrier never stands still in a queue of the node.
+        let (sender, queue) = mpsc::channel(1);
+        let receiver = async {
+            while let Ok(place) = sender.reserve().await {
+                place.send(self.watch_requests(requests).await?);
+            }
+            Ok(())
+        };
         tokio::select! {
             biased;
             status = self.events.outage(call.requires_leader) => Err(status),
-            result = session.run(requests) => result,
+            result = receiver => result,
+            result = session.run(queue) => result,
         }
     }
 
@@ -116,20 +130,15 @@ impl Service {
 }
 
 impl Session<'_> {
-    async fn run(mut self, requests: &mut Requests<WatchRequest>) -> Result<(), Status> {
-        let service = self.service;
-        // As a stream, a barrier keeps its place while events are sent.
-        let mut batches = pin!(stream::unfold(requests, |requests| async {
-            Some((service.watch_requests(requests).await, requests))
-        }));
+    async fn run(mut self, mut queue: mpsc::Receiver<Vec<RequestUnion>>) -> Result<(), Status> {
         let mut clock = interval_at((Instant::now() + NOTIFY_INTERVAL).into(), NOTIFY_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let (is_notifying, is_between_revisions) = (self.watches.is_notifying(), self.assembly.is_none());
             tokio::select! {
-                Some(batch) = batches.next(), if is_between_revisions => {
-                    for request in batch? {
-                        let answers = self.watches.handle(request, service.store.position().version)?;
+                Some(batch) = queue.recv(), if is_between_revisions => {
+                    for request in batch {
+                        let answers = self.watches.handle(request, self.service.store.position().version)?;
                         self.send(answers).await?;
                     }
                     if !is_notifying {
@@ -190,8 +199,10 @@ impl Session<'_> {
 
     /// Completes the headers of answers, and sends them.
     async fn send(&mut self, answers: impl IntoIterator<Item = WatchResponse>) -> Result<(), Status> {
-        // One batch can concern a million watches, and the node's other tasks share this thread.
-        consume_budget().await;
+        self.served += 1;
+        if self.served.is_multiple_of(WATCHES_PER_TURN) {
+            yield_now().await;
+        }
         for mut answer in answers {
             if let Some(unsent @ Unsent { share: None, .. }) = &mut self.unsent
                 && timeout_at(unsent.stalled_at.into(), self.responses.ready()).await.is_err()

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{self as native, EventKind, WatchFilter, WatchId};
 use quorumkv_protocol::{Rejection, Version};
 
@@ -14,6 +13,7 @@ use super::answers::{self, Events, NO_WATCH};
 use crate::messages::watch_create_request::FilterType;
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{WatchCreateRequest, WatchResponse};
+use crate::service::kv::convert::span;
 use crate::status::Status;
 use crate::store::{Feed, Pending};
 
@@ -197,11 +197,7 @@ impl Watches {
             return refuse(&Status::COMPACTED.message);
         };
         let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key };
-        let span = match &*request.range_end {
-            [] => Span::Key(key),
-            [0] => Span::Range { from: key, to: None },
-            _ => Span::range(key, request.range_end),
-        };
+        let span = span(&key, &request.range_end);
         if span.is_empty() {
             return refuse("mvcc: watcher range is empty");
         }
