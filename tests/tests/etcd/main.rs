@@ -7,3 +7,4 @@ mod leases;
 mod requests;
 mod support;
 mod txn;
+mod watch;
