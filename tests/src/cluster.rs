@@ -96,8 +96,25 @@ impl Cluster {
     /// # Panics
     /// If the cluster was not built with [`ClusterBuilder::etcd`].
     pub fn etcd_url(&self, i: usize) -> String {
-        let port = self.nodes[i].etcd_port.as_ref().expect("the cluster was built with `etcd`");
-        format!("http://127.0.0.1:{}", port.port())
+        format!("http://127.0.0.1:{}", self.etcd_port(i))
+    }
+
+    fn etcd_port(&self, i: usize) -> u16 {
+        self.nodes[i].etcd_port.as_ref().expect("the cluster was built with `etcd`").port()
+    }
+
+    /// Sends one HTTP/1.1 request to the [`etcd_url`](Self::etcd_url) of node `i`.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub async fn etcd_http(
+        &self,
+        i: usize,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<HttpAnswer, ClusterError> {
+        admin::request(self.etcd_port(i), method, path, "*/*", body).await
     }
 
     /// The [`etcd_url`](Self::etcd_url) of each node.
@@ -141,7 +158,19 @@ impl Cluster {
     /// # Errors
     /// The process cannot be started.
     pub fn start_node(&self, i: usize) -> Result<(), ClusterError> {
-        self.nodes[i].start()
+        self.start_node_with(i, |_| {})
+    }
+
+    /// Starts node `i`, this once with the arguments that `change` makes of its own.
+    ///
+    /// # Errors
+    /// As for [`start_node`](Self::start_node).
+    pub fn start_node_with(
+        &self,
+        i: usize,
+        change: impl FnOnce(&mut Vec<String>),
+    ) -> Result<(), ClusterError> {
+        self.nodes[i].start_with(change)
     }
 
     /// Kills node `i` with SIGKILL.

@@ -15,7 +15,7 @@ use crate::cluster::{WAIT_TIMEOUT, kvctl_binary, kvd_binary, mutant_binary, wait
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
-/// Ports for a cluster of up to five nodes, and a keeper.
+/// Ports for a cluster of up to five nodes, a keeper, and etcd's API on three nodes.
 pub struct Ports {
     reserved: Vec<ReservedPort>,
 }
@@ -24,7 +24,7 @@ impl Ports {
     /// Reserves them until this is dropped.
     pub fn reserve() -> Result<Self> {
         // Health and metrics are 1000 above.
-        let distances = [0, 1, 2, 3, 4, 5, 1000, 1001, 1002, 1003, 1004];
+        let distances = [0, 1, 2, 3, 4, 5, 6, 7, 8, 1000, 1001, 1002, 1003, 1004];
         Ok(Self { reserved: ReservedPort::reserve_together(&distances)? })
     }
 
@@ -36,6 +36,11 @@ impl Ports {
     /// The port of the keeper.
     pub fn keeper(&self) -> u16 {
         self.node(5)
+    }
+
+    /// The port of node `i` for etcd's API.
+    pub fn etcd(&self, i: u16) -> u16 {
+        self.node(6 + i)
     }
 
     /// The flags that choose these ports.

@@ -1,4 +1,4 @@
-//! A minimal HTTP client for the admin port.
+//! A minimal HTTP client for the admin port and etcd's JSON gateway.
 
 use std::io;
 use std::time::Duration;
@@ -26,10 +26,22 @@ pub(super) async fn get(port: u16, path: &str) -> Result<HttpAnswer, ClusterErro
 }
 
 pub(crate) async fn get_accepting(port: u16, path: &str, accept: &str) -> Result<HttpAnswer, ClusterError> {
+    request(port, "GET", path, accept, "").await
+}
+
+pub(super) async fn request(
+    port: u16,
+    method: &str,
+    path: &str,
+    accept: &str,
+    body: &str,
+) -> Result<HttpAnswer, ClusterError> {
     let exchange = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!(
-            "GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\nConnection: close\r\n\r\n"
+            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\nConnection: close\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
         );
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
@@ -38,7 +50,7 @@ pub(crate) async fn get_accepting(port: u16, path: &str, accept: &str) -> Result
     };
     let answer = timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let answer = answer
-        .map_err(|source| ClusterError::Io { action: format!("get {path} from port {port}"), source })?;
+        .map_err(|source| ClusterError::Io { action: format!("{method} {path} at port {port}"), source })?;
     parse(&answer).ok_or_else(|| {
         let line = answer.lines().next().unwrap_or_default().to_owned();
         ClusterError::NotHttp { port, answer: line }

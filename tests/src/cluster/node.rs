@@ -45,7 +45,9 @@ impl Node {
         directory.join(format!("node-{index}"))
     }
 
-    pub(super) fn start(&self) -> Result<(), ClusterError> {
-        self.process.spawn(self.process.command(&self.binary)?.args(&self.arguments))
+    pub(super) fn start_with(&self, change: impl FnOnce(&mut Vec<String>)) -> Result<(), ClusterError> {
+        let mut arguments = self.arguments.clone();
+        change(&mut arguments);
+        self.process.spawn(self.process.command(&self.binary)?.args(arguments))
     }
 }

@@ -26,11 +26,13 @@ fn a_port_in_use_is_named_and_nothing_is_left_behind() -> Result<()> {
     let (ports, place) = (Ports::reserve()?, tempfile::tempdir()?);
     let directory = place.path().join("cluster");
     let [base_port, keeper_port] = ports.flags();
-    let arguments = [base_port, keeper_port, format!("--data-dir={}", directory.display())];
+    let etcd_port = format!("--etcd-port={}", ports.etcd(0));
+    let arguments = [base_port, keeper_port, etcd_port, format!("--data-dir={}", directory.display())];
     for (port, remedy) in [
         (ports.node(1), "--base-port"),
         (ports.node(2) + 1000, "--base-port"),
         (ports.keeper(), "--zookeeper"),
+        (ports.etcd(2), "--etcd-port"),
     ] {
         let _taken = TcpListener::bind(("127.0.0.1", port))?;
         expect_refusal(&arguments, 1, &[&format!("127.0.0.1:{port}"), remedy])?;
@@ -49,6 +51,9 @@ fn invalid_options_are_refused() -> Result<()> {
         (vec!["--nodes=many"], 2, "'many'"),
         (vec!["--base-port=65000"], 2, "--base-port must be"),
         (vec!["--keeper-port=5001"], 2, "--keeper-port"),
+        (vec!["--etcd-port=4999"], 2, "port 5000, which a node or a keeper has"),
+        (vec!["--etcd", "--keeper-port=2381"], 2, "port 2381, which a node or a keeper has"),
+        (vec!["--etcd-port=65534"], 2, "--etcd-port must be at most 65533"),
         (vec!["--zookeeper=a:b"], 2, "--zookeeper"),
         (vec!["--zookeeper=127.0.0.1", "--keeper-port=7"], 2, "cannot be used with"),
         (vec!["--port=5000"], 2, "--port"),

@@ -2,6 +2,7 @@
 
 mod cleanup_after_kill;
 mod demo;
+mod etcd;
 mod invalid_start;
 mod keeper_failure;
 mod restart;

@@ -1,9 +1,11 @@
 //! etcd's v3 API on real `kvd` processes, through the workspace's own gRPC client. The tests with etcd itself and
 //! with its real clients are in `tests/external`.
 
+mod cluster;
 mod failover;
 mod kv;
 mod leases;
+mod locks;
 mod requests;
 mod support;
 mod txn;

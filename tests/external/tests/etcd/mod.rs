@@ -1,3 +1,4 @@
 //! etcd's v3 API on kvd: compared with etcd itself, and used by real clients and applications.
 
 pub(crate) mod peer;
+mod printed;
