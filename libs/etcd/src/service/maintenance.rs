@@ -2,8 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::{LeaseId, Version};
 use tokio::sync::oneshot;
 
 use super::Service;
@@ -16,6 +16,12 @@ use crate::messages::{
 };
 use crate::status::{Code, Status};
 use crate::store::{Fault, View};
+
+/// etcd's `compact_revision` before the first compaction.
+const NEVER_COMPACTED: i64 = -1;
+
+/// Clients take a hash of 0 for none, and that would be the checksum of no keys.
+const HASH_SEED: u32 = 1;
 
 const ALARMS_NOT_RAISED: &str = "kvd: alarms cannot be raised: they follow the node's disk and state";
 
@@ -66,13 +72,13 @@ impl Service {
         Ok(AlarmResponse { header: Some(header), alarms })
     }
 
-    /// Has no effect, because a node reclaims space by itself.
+    /// Has no effect, because a node reclaims space by itself. etcd's response has no header either.
     pub(crate) async fn defragment(
         &self,
         _: &Call,
         _: DefragmentRequest,
     ) -> Result<DefragmentResponse, Status> {
-        Ok(DefragmentResponse { header: Some(self.present_header()) })
+        Ok(DefragmentResponse { header: None })
     }
 
     /// Hashes the keys at a revision. Unlike etcd's hash, it does not depend on what was compacted.
@@ -99,7 +105,11 @@ impl Service {
         Ok(HashKvResponse {
             header: Some(header),
             hash: hashed.await.map_err(|_| Status::STOPPED)??,
-            compact_revision: compacted.get().cast_signed(),
+            compact_revision: if compacted == Version::ZERO {
+                NEVER_COMPACTED
+            } else {
+                compacted.get().cast_signed()
+            },
             hash_revision,
         })
     }
@@ -128,7 +138,7 @@ const fn alarm_type(fault: Fault) -> AlarmType {
 
 /// The CRC-32C of all keys, with their values and metadata.
 fn hash(view: &dyn View) -> Result<u32, Status> {
-    let mut crc = 0;
+    let mut crc = HASH_SEED;
     view.scan(&Span::ALL, Order::Ascending, Projection::Values, &mut |item| {
         let (key, value, lease) =
             (item.key.len() as u64, item.value.len() as u64, item.lease.map_or(0, LeaseId::get));
