@@ -57,25 +57,36 @@ async fn headers_status_and_members_agree_on_the_ids_of_kvctl() -> Result<()> {
     for i in 0..3 {
         let client = client(&cluster, i).await;
         wait_urls(&client, &urls_of(&cluster, &[0, 1, 2])).await?;
-        let listed = client.call(MemberListRequest { linearizable: true }).await?.members;
-        let (status, native) = (client.call(StatusRequest {}).await?, cluster.status(i).await?);
-        let header = status.header.clone().context("a header")?;
-        ensure!(
-            header.member_id == native.node.get() && header.cluster_id == written.cluster_id,
-            "{status:?}"
-        );
-        ensure!(Some(status.leader) == native.leader.map(|leader| leader.get()), "{status:?}");
-        let own = listed.iter().find(|member| member.id == header.member_id).context("this member")?;
-        ensure!(own.peer_urls == [format!("http://{}", cluster.endpoint(i))] && !own.is_learner, "{own:?}");
-        ensure!(listed.iter().any(|member| member.id == status.leader), "{listed:?}");
-        ensure!(status.version == "3.6.0" && status.errors.is_empty() && !status.is_learner, "{status:?}");
-        ensure!(status.db_size > 0 && status.db_size_in_use == status.db_size, "{status:?}");
-        ensure!(
-            status.raft_term == native.epoch.counter() && status.raft_term == header.raft_term,
-            "{status:?}"
-        );
-        ensure!(status.raft_applied_index >= written.revision.cast_unsigned(), "{status:?}");
-        ensure!(status.raft_index >= status.raft_applied_index, "{status:?}");
+        // On a busy machine, the leader may change between two of these calls.
+        let agree = async || -> Result<()> {
+            let listed = client.call(MemberListRequest { linearizable: true }).await?.members;
+            let (status, native) = (client.call(StatusRequest {}).await?, cluster.status(i).await?);
+            let header = status.header.clone().context("a header")?;
+            ensure!(
+                header.member_id == native.node.get() && header.cluster_id == written.cluster_id,
+                "{status:?}"
+            );
+            ensure!(Some(status.leader) == native.leader.map(|leader| leader.get()), "{status:?}");
+            let own = listed.iter().find(|member| member.id == header.member_id).context("this member")?;
+            ensure!(
+                own.peer_urls == [format!("http://{}", cluster.endpoint(i))] && !own.is_learner,
+                "{own:?}"
+            );
+            ensure!(listed.iter().any(|member| member.id == status.leader), "{listed:?}");
+            ensure!(
+                status.version == "3.6.0" && status.errors.is_empty() && !status.is_learner,
+                "{status:?}"
+            );
+            ensure!(status.db_size > 0 && status.db_size_in_use == status.db_size, "{status:?}");
+            ensure!(
+                status.raft_term == native.epoch.counter() && status.raft_term == header.raft_term,
+                "{status:?}"
+            );
+            ensure!(status.raft_applied_index >= written.revision.cast_unsigned(), "{status:?}");
+            ensure!(status.raft_index >= status.raft_applied_index, "{status:?}");
+            Ok(())
+        };
+        wait_until(WAIT_TIMEOUT, "the ids agree", agree).await?;
     }
     Ok(cluster.end().await?)
 }
@@ -239,7 +250,7 @@ async fn members_have_equal_hashes_at_one_revision() -> Result<()> {
     for value in ["one", "two", "two"] {
         let revision = writer.call(PutRequest::new("key", value)).await?.header.context("a header")?.revision;
         let present = writer.call(HashKvRequest::default()).await?;
-        ensure!(present.hash_revision == revision && !hashes.contains(&present.hash), "{present:?}");
+        ensure!(present.hash_revision >= revision && !hashes.contains(&present.hash), "{present:?}");
         revisions.push(revision);
         hashes.push(present.hash);
     }

@@ -118,6 +118,28 @@ async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_states_that_differ_raise_the_alarm_of_etcd() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let cluster = Cluster::builder().nodes(2).etcd().start(&zookeeper).await?;
+    cluster.client().put("key", "the value of the key").await?;
+    let odd = (cluster.leader().await? + 1) % 2;
+    wait_identical(&cluster).await?;
+    cluster.terminate(odd).await?;
+    forge(cluster.data_dir(odd), b"the value of the key", b"the VALUE of the key")?;
+    cluster.start_node(odd)?;
+    let is_raised = async || -> Result<()> {
+        let leader = cluster.leader().await?;
+        let alarms = cluster.etcd_http(leader, "POST", "/v3/maintenance/alarm", "{}").await?;
+        ensure!(alarms.body.contains(r#""alarm":"CORRUPT""#), "{alarms:?}");
+        let ready = cluster.etcd_http(leader, "GET", "/readyz/data_corruption", "").await?;
+        ensure!(ready.status == 503, "{ready:?}");
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "the leader has an alarm", is_raised).await?;
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_log_segment_is_discarded_before_it_is_needed() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
