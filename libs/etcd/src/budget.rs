@@ -180,3 +180,57 @@ impl Drop for Share {
         self.lower(0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn take(account: &Arc<Account>, bytes: usize) -> Option<Share> {
+        let mut share = account.share();
+        share.try_raise(bytes).then_some(share)
+    }
+
+    #[test]
+    fn one_share_may_have_any_size_and_leaves_the_limit_to_others() {
+        let account = Account::new(10, &Budget::new(100));
+        let mut large = take(&account, 8).unwrap();
+        assert!(large.try_raise(1_000));
+        let _small = take(&account, 10).unwrap();
+        assert!(take(&account, 1).is_none());
+        drop(large);
+        assert!(take(&account, 1_000).is_some());
+    }
+
+    #[test]
+    fn only_a_shortage_of_the_node_concerns_other_connections() {
+        let (node, time) = (Budget::new(25), Duration::from_mins(1));
+        let [first, second] = [(); 2].map(|()| Account::new(10, &node));
+        let _held = [take(&first, 10).unwrap(), take(&first, 1_000).unwrap(), take(&second, 10).unwrap()];
+        assert!(take(&first, 1).is_none() && !node.is_short(time));
+        assert!(take(&second, 6).is_none() && node.is_short(time));
+        assert!(take(&second, 5).is_some() && !node.is_short(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_waiting_share_gets_the_next_overdraft() {
+        let account = Account::new(10, &Budget::new(usize::MAX));
+        let (held, mut share) = (take(&account, 20), account.share());
+        let mut raised = pin!(share.raise(30));
+        assert!(raised.as_mut().now_or_never().is_none());
+        drop(held);
+        assert!(take(&account, 20).is_none());
+        assert!(raised.now_or_never().is_some());
+    }
+
+    #[test]
+    fn what_exists_already_may_fill_twice_the_limit() {
+        let account = Account::new(10, &Budget::new(usize::MAX));
+        let (_overdraft, mut share) = (take(&account, 20), account.share());
+        assert!(share.try_settle(20) && !share.try_settle(21));
+        assert!(share.try_settle(4) && take(&account, 6).is_some() && take(&account, 7).is_none());
+    }
+}

@@ -1,11 +1,14 @@
 //! etcd's v3 API on real `kvd` processes, through the workspace's own gRPC client. The tests with etcd itself and
 //! with its real clients are in `tests/external`.
 
+mod bad_input;
 mod cluster;
 mod failover;
+mod gateway;
 mod kv;
 mod leases;
 mod locks;
+mod raw;
 mod requests;
 mod support;
 mod txn;

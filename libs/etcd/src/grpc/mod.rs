@@ -3,6 +3,8 @@
 mod frame;
 mod metadata;
 mod send;
+#[cfg(test)]
+mod tests;
 
 pub use frame::{Deframer, PREFIX_BYTES, decode, encode};
 pub(crate) use frame::{encode_with_length, take, too_long};

@@ -10,6 +10,8 @@ mod json;
 mod kv;
 mod lease;
 mod native;
+#[cfg(test)]
+mod tests;
 mod watch;
 
 pub use cluster::*;

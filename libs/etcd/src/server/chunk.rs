@@ -68,8 +68,8 @@ impl Chunk {
 
     fn connection(&self) -> &Connection {
         match &self.owner {
-            Owner::Call(slot) => &slot.0,
-            Owner::Stream(backlog, _) => &backlog.slot.0,
+            Owner::Call(slot) => &slot.connection,
+            Owner::Stream(backlog, _) => &backlog.slot.connection,
         }
     }
 }

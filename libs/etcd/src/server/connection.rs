@@ -33,7 +33,11 @@ pub(super) struct Connection {
 }
 
 /// A call's place among those of the node.
-pub(super) struct Slot(pub(super) Arc<Connection>);
+pub(super) struct Slot {
+    pub(super) connection: Arc<Connection>,
+    /// Whether the node had all the calls that it takes already.
+    pub(super) is_excess: bool,
+}
 
 impl Connection {
     pub(super) fn new(server: &Arc<Server>) -> Arc<Self> {
@@ -89,18 +93,13 @@ impl Connection {
 
 impl Slot {
     pub(super) fn new(connection: &Arc<Connection>) -> Self {
-        connection.server.calls.fetch_add(1, Relaxed);
-        Self(Arc::clone(connection))
-    }
-
-    /// Whether the node has more calls than it takes.
-    pub(super) fn is_excess(&self) -> bool {
-        self.0.server.calls.load(Relaxed) > self.0.server.limits.node_calls
+        let is_excess = connection.server.calls.fetch_add(1, Relaxed) >= connection.server.limits.node_calls;
+        Self { connection: Arc::clone(connection), is_excess }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.0.server.calls.fetch_sub(1, Relaxed);
+        self.connection.server.calls.fetch_sub(1, Relaxed);
     }
 }

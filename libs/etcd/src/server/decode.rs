@@ -7,7 +7,7 @@ use super::chunk::Encoding;
 use super::gateway::{Shape, Splitter};
 use super::limits::{MESSAGE_BYTES, REQUEST_BYTES};
 use crate::grpc::{self, Deframer};
-use crate::messages::{JsonError, RequestOp, Rpc, TxnRequest};
+use crate::messages::{JsonError, RequestOp, Rpc, TxnRequest, WatchRequest};
 use crate::status::{Code, Status};
 
 /// The conditions and operations of a transaction at all levels. The service has lower limits.
@@ -46,6 +46,10 @@ impl Decoder {
         }
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(if matches!(self, Self::Grpc(_)) { Encoding::Grpc } else { Encoding::Json });
+    }
+
     pub(super) fn buffered(&self) -> usize {
         match self {
             Self::Grpc(deframer) => deframer.buffered(),
@@ -80,7 +84,7 @@ fn from_protobuf<T: Rpc>(message: Bytes) -> Result<Decoded<T>, Status> {
     // No other request has a list of messages.
     let elements = if T::PATH == TxnRequest::PATH { count_elements(&message, MAX_NESTING)? } else { 0 };
     // A watch keeps its key, and must not keep the rest of the message with it.
-    let kept = T::PATH == crate::messages::WatchRequest::PATH;
+    let kept = T::PATH == WatchRequest::PATH;
     let request = if kept { grpc::decode(&message[..]) } else { grpc::decode(message) }?;
     Ok((request, length + elements * ELEMENT_BYTES))
 }

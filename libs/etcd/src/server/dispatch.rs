@@ -93,10 +93,10 @@ async fn probe(method: Method, uri: Uri, slot: Slot) -> Reply {
     if method != Method::GET {
         return plain(StatusCode::METHOD_NOT_ALLOWED, slot);
     }
-    if slot.is_excess() {
+    if slot.is_excess {
         return plain(StatusCode::TOO_MANY_REQUESTS, slot);
     }
-    let page = slot.0.server.service.probe(probe, uri.query().unwrap_or_default()).await;
+    let page = slot.connection.server.service.probe(probe, uri.query().unwrap_or_default()).await;
     Reply::http(page.status, page.content_type, page.body.into(), slot)
 }
 

@@ -75,7 +75,7 @@ impl Reply {
 
 impl Exchange {
     pub(super) fn new(route: &'static Route, metadata: Metadata, body: Body, slot: Slot) -> Self {
-        let (connection, started) = (Arc::clone(&slot.0), Instant::now());
+        let (connection, started) = (Arc::clone(&slot.connection), Instant::now());
         let default = if route.blocks { FOREVER } else { DEFAULT_TIMEOUT };
         let deadline = started + metadata.timeout.map_or(default, |timeout| timeout.min(FOREVER));
         let call = Call::with_account(deadline, metadata.requires_leader, Arc::clone(&connection.responses));
@@ -90,7 +90,7 @@ impl Exchange {
 
     /// The request of a unary call.
     pub(super) async fn request<T: Rpc>(&mut self) -> Result<T, Status> {
-        self.context.request(&mut self.inbox, self.slot.is_excess()).await
+        self.context.request(&mut self.inbox, self.slot.is_excess).await
     }
 
     /// The reply of a unary call.
@@ -100,9 +100,9 @@ impl Exchange {
         let encoded = async {
             let response = outcome?;
             let length = response.encoded_len();
-            settle(&mut share, &slot.0, length)?;
+            settle(&mut share, &slot.connection, length)?;
             let data = encoding.encode(response, length, ["", ""]).await?;
-            settle(&mut share, &slot.0, data.len()).map(|()| data)
+            settle(&mut share, &slot.connection, data.len()).map(|()| data)
         };
         let encoded = encoded.await;
         drop(inbox);
@@ -124,8 +124,8 @@ impl Exchange {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let Self { mut context, inbox, slot } = self;
-        let (encoding, connection) = (context.metadata.encoding, Arc::clone(&slot.0));
-        if slot.is_excess() {
+        let (encoding, connection) = (context.metadata.encoding, Arc::clone(&slot.connection));
+        if slot.is_excess {
             context.code = Code::ResourceExhausted;
             return Reply::error(encoding, Status::TOO_MANY_REQUESTS, slot);
         }

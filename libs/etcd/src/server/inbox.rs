@@ -153,7 +153,7 @@ impl Inbox {
     ) -> Poll<Result<Option<T>, Status>> {
         loop {
             if discard {
-                self.decoder = Decoder::new(Encoding::Grpc);
+                self.decoder.clear();
             } else if let Some((request, bytes)) = self.decoder.pop(self.body.is_none())? {
                 self.decoded += bytes + size_of::<T>();
                 self.count()?;

@@ -4,6 +4,7 @@
 //! write. `http1` and `http2` hand each request to `dispatch`, which finds it in `routes` and starts an
 //! `exchange`. Memory is counted from the `inbox` to the moment when a `chunk` is written; `limits` has the bounds.
 
+mod authority;
 mod chunk;
 mod connection;
 mod decode;
@@ -16,6 +17,8 @@ mod inbox;
 mod limits;
 mod outbox;
 mod routes;
+#[cfg(test)]
+mod tests;
 mod transport;
 
 use std::sync::Arc;

@@ -41,12 +41,12 @@ impl Outbox {
 
     pub(crate) async fn ready(&self) {
         self.drained().await;
-        self.backlog.slot.0.responses.room(STREAM_MESSAGE_BYTES).await;
+        self.backlog.slot.connection.responses.room(STREAM_MESSAGE_BYTES).await;
     }
 
     pub(crate) async fn send(&self, message: impl Message) -> Result<(), Status> {
         let backlog = self.drained().await;
-        let (connection, length) = (&self.backlog.slot.0, message.encoded_len());
+        let (connection, length) = (&self.backlog.slot.connection, message.encoded_len());
         let mut share = None;
         if backlog + length + OVERHEAD_BYTES > FREE_BYTES {
             share.insert(connection.responses.share()).raise(length + OVERHEAD_BYTES).await;

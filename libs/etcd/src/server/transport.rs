@@ -9,6 +9,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
+use super::authority::AuthorityFilter;
+
 /// The start of HTTP/2's preface, which no request of HTTP/1.1 has.
 const PREFACE: [u8; 4] = *b"PRI ";
 
@@ -35,6 +37,8 @@ struct State<S> {
     stream: S,
     /// What was read to detect the protocol, and is read again.
     peeked: Vec<u8>,
+    /// For HTTP/2.
+    filter: Option<AuthorityFilter>,
     output: Vec<u8>,
     /// How much of the output has been written.
     written: usize,
@@ -43,13 +47,21 @@ struct State<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Mutex::new(State { stream, peeked: Vec::new(), output: Vec::new(), written: 0, corked: false }))
+        Self(Mutex::new(State {
+            stream,
+            peeked: Vec::new(),
+            filter: None,
+            output: Vec::new(),
+            written: 0,
+            corked: false,
+        }))
     }
 
     pub(super) async fn detect(mut self: &Self) -> io::Result<Protocol> {
         let mut start = [0; PREFACE.len()];
         self.read_exact(&mut start).await?;
-        self.state().peeked = start.to_vec();
+        let mut state = self.state();
+        (state.peeked, state.filter) = (start.to_vec(), (start == PREFACE).then(AuthorityFilter::new));
         Ok(if start == PREFACE { Protocol::Http2 } else { Protocol::Http1 })
     }
 
@@ -100,11 +112,15 @@ impl<S: AsyncWrite + Unpin> State<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Transport<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *self.state();
+        let (state, start) = (&mut *self.state(), buf.filled().len());
         if state.peeked.is_empty() {
-            return Pin::new(&mut state.stream).poll_read(cx, buf);
+            ready!(Pin::new(&mut state.stream).poll_read(cx, buf))?;
+        } else {
+            buf.put_slice(state.peeked.drain(..state.peeked.len().min(buf.remaining())).as_slice());
         }
-        buf.put_slice(state.peeked.drain(..state.peeked.len().min(buf.remaining())).as_slice());
+        if let Some(filter) = &mut state.filter {
+            filter.apply(&mut buf.filled_mut()[start..]);
+        }
         Poll::Ready(Ok(()))
     }
 }

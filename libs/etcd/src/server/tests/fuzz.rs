@@ -1,0 +1,124 @@
+//! Arbitrary bytes as the body of a request, and as a connection.
+
+use std::fmt::Debug;
+
+use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::rig::{PREFACE, Rig, frame, get, range_fields};
+use crate::grpc;
+use crate::messages::{
+    Compare, Json, PutRequest, RangeRequest, RequestOp, Rpc, TxnRequest, WatchCreateRequest, WatchRequest,
+};
+use crate::server::chunk::Encoding;
+use crate::server::decode::Decoder;
+use crate::server::limits::Limits;
+use crate::status::Status;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+fn txn() -> TxnRequest {
+    let inner = TxnRequest { success: vec![PutRequest::new("k", "{\"").into()], ..TxnRequest::default() };
+    TxnRequest {
+        compare: vec![Compare::mod_revision("k", -1)],
+        success: vec![inner.into(), RequestOp::default()],
+        failure: vec![RangeRequest { sort_order: 2, ..RangeRequest::prefix("k") }.into()],
+    }
+}
+
+fn watch() -> WatchRequest {
+    WatchCreateRequest { filters: vec![1, 0, 9], ..WatchCreateRequest::prefix("k") }.into()
+}
+
+/// The requests of a body that arrives in pieces of a size, up to the first error.
+fn decode<T: Rpc>(encoding: Encoding, body: &[u8], size: usize) -> Vec<Result<T, Status>> {
+    let (mut decoder, mut requests) = (Decoder::new(encoding), Vec::new());
+    for piece in body.chunks(size).chain([&[][..]]) {
+        decoder.push(piece);
+        while let Some(request) = decoder.pop(piece.is_empty()).transpose() {
+            requests.push(request.map(|(request, _)| request));
+            if requests.last().is_some_and(Result::is_err) {
+                return requests;
+            }
+        }
+    }
+    requests
+}
+
+/// It does not matter how a body is cut, and each request in it survives both encodings.
+fn check<T: Rpc + PartialEq + Debug>(encoding: Encoding, case: &Case) {
+    let whole = decode::<T>(encoding, &case.bytes, usize::MAX);
+    assert_eq!(decode::<T>(encoding, &case.bytes, usize::from(case.flavour) + 1), whole);
+    for request in whole.into_iter().flatten() {
+        let (protobuf, json) = (grpc::encode(&request), request.to_json());
+        let expected = [Ok::<T, _>(request)];
+        assert_eq!(decode(Encoding::Grpc, &protobuf, usize::MAX), expected);
+        assert_eq!(decode(Encoding::Json, &json, usize::MAX), expected);
+    }
+}
+
+#[test]
+fn protobuf_body() {
+    let samples = vec![grpc::encode(&txn()).to_vec(), grpc::encode(&watch()).repeat(2)];
+    fuzz!(samples, |case: &mut Case| {
+        check::<TxnRequest>(Encoding::Grpc, case);
+        check::<WatchRequest>(Encoding::Grpc, case);
+    });
+}
+
+#[test]
+fn json_body() {
+    let odd = br#" {"a\"}":[1.5,null],"createRequest":{"key":"-_8","watch_id":1e3}} {"#;
+    fuzz!(vec![txn().to_json(), watch().to_json().repeat(2), odd.to_vec()], |case: &mut Case| {
+        check::<TxnRequest>(Encoding::Json, case);
+        check::<WatchRequest>(Encoding::Json, case);
+    });
+}
+
+/// Whatever a client sends, its connection ends when it does, and leaves no call behind.
+#[test]
+fn connection() {
+    let http2 =
+        [PREFACE.to_vec(), frame(1, 4, 1, &range_fields(b"\x41\x03a/b")), frame(0, 1, 1, &get(5_000))];
+    let http1 = b"POST /v3/kv/range HTTP/1.1\r\ncontent-length: 14\r\n\r\n{\"key\":\"MQ==\"}\
+        POST /v3/lease/keepalive HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n4\r\n{}{}\r\n0\r\n\r\n\
+        GET /readyz?verbose HTTP/1.1\r\n\r\n";
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    fuzz!(vec![http2.concat(), http1.to_vec()], |case: &mut Case| runtime.block_on(async {
+        let rig = Rig::new(Limits::DEFAULT);
+        let (mut socket, served, _) = rig.socket();
+        socket.write_all(&case.bytes).await.unwrap();
+        // The end of the input cancels the calls that have not been answered by then.
+        for _ in 0..case.flavour % 8 {
+            tokio::task::yield_now().await;
+        }
+        socket.shutdown().await.unwrap();
+        socket.read_to_end(&mut Vec::new()).await.unwrap();
+        served.await.unwrap();
+        assert_eq!(rig.server.calls.load(std::sync::atomic::Ordering::Relaxed), 0);
+    }));
+}
+
+#[test]
+fn a_request_of_empty_or_nested_operations_takes_little_memory() {
+    let framed = |message: Vec<u8>| {
+        [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat()
+    };
+    let nest = |txn: TxnRequest| TxnRequest { failure: vec![txn.into()], ..TxnRequest::default() };
+    let deep = (0..40).fold(txn(), |txn, _| nest(txn));
+    let wide = nest(TxnRequest { success: vec![RequestOp::default(); 100_000], ..TxnRequest::default() });
+    let bodies = [
+        (Encoding::Grpc, framed(b"\x12\x00".repeat(700_000))),
+        (Encoding::Grpc, grpc::encode(&wide).to_vec()),
+        (Encoding::Grpc, grpc::encode(&deep).to_vec()),
+        (Encoding::Json, wide.to_json()),
+        (Encoding::Json, deep.to_json()),
+        (Encoding::Json, b"[".repeat(1_000_000)),
+    ];
+    for (encoding, body) in bodies {
+        let (requests, peak) = peak_of(|| decode::<TxnRequest>(encoding, &body, usize::MAX));
+        assert_eq!(requests, [Err(Status::TOO_MANY_OPERATIONS)]);
+        assert!(peak < 2 * body.len() + 4096, "{peak} bytes for {}", body.len());
+    }
+}
