@@ -6,7 +6,7 @@ use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::range::{Order, Projection, RangeOptions, ReadPoint, Span};
-use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transaction};
+use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Step, Test, Transaction};
 use quorumkv_protocol::{LeaseId, Version};
 
 use super::{HeldLease, Operation};
@@ -131,7 +131,13 @@ impl World {
             Step::Delete { span: self.some_span() }
         } else {
             let lease = self.some_lease().filter(|_| self.chance(2, 3));
-            Step::Put { key: self.some_key(), value: self.clients.next_value(), lease }
+            let (key, value) = (self.some_key(), self.clients.next_value());
+            match self.rng.u8(0..24) {
+                0 | 1 => Step::Update { key, value: Some(value), lease: LeaseUpdate::Keep },
+                2 => Step::Update { key, value: None, lease: LeaseUpdate::Set(lease) },
+                3 => Step::RequireVersion { version: self.recent_version() },
+                _ => Step::Put { key, value, lease },
+            }
         }
     }
 

@@ -14,7 +14,9 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::LeasePhase;
 use quorumkv_protocol::mutation::{Body, Control, Entry, Outcome};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, Span};
-use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test, Transaction, TransactionResult};
+use quorumkv_protocol::transaction::{
+    Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction, TransactionResult,
+};
 use quorumkv_protocol::{LeaseId, Rejection, RequestId, Version};
 
 pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
@@ -110,11 +112,23 @@ impl Serial {
     ) {
         let version = entry.id.version;
         let mut execution = Execution::new(self.newest(), &self.leases, version, settings.history.is_some());
+        execution.compacted = settings.compacted;
+        let turns_history_on = matches!(command, Command::SetHistory(Some(_))) && settings.history.is_none();
+        let mark = settings.compacted;
         let outcome = execution.command(command, settings).unwrap_or_else(|reason| {
             execution.changes.clear();
             Outcome::Rejected(reason)
         });
         let Execution { changes, reads, .. } = execution;
+        // A leader may know that there never was a key, and then keeps the mark.
+        let kept =
+            |control: &Control| matches!(control, Control::Settings(logged) if logged.compacted == mark);
+        if turns_history_on
+            && entry.controls().iter().any(kept)
+            && self.states.iter().all(|keys| keys.is_empty())
+        {
+            settings.compacted = mark;
+        }
         let effects: Vec<_> =
             entry.key_effects().iter().map(|effect| (effect.key().clone(), effect.item(version))).collect();
         let phase_of = |lease: LeaseId| {
@@ -168,6 +182,7 @@ struct Execution<'a> {
     leases: &'a Leases,
     version: Version,
     has_history: bool,
+    compacted: Version,
     keys: Keys,
     changes: Vec<(Bytes, Option<KeyValue>)>,
     reads: Vec<RangeResult>,
@@ -178,7 +193,18 @@ struct Execution<'a> {
 impl<'a> Execution<'a> {
     fn new(before: &'a Keys, leases: &'a Leases, version: Version, has_history: bool) -> Self {
         let (keys, changes, reads, path) = (before.clone(), Vec::new(), Vec::new(), Path::default());
-        Self { before, leases, version, has_history, keys, changes, reads, path, conditions: 0 }
+        Self {
+            before,
+            leases,
+            version,
+            has_history,
+            compacted: Version::ZERO,
+            keys,
+            changes,
+            reads,
+            path,
+            conditions: 0,
+        }
     }
 
     fn command(&mut self, command: &Command, settings: &mut ClusterSettings) -> Result<Outcome, Rejection> {
@@ -251,6 +277,24 @@ impl<'a> Execution<'a> {
                 rest = tail;
             }
             Step::Put { key, value, lease } => self.put(key, value, *lease)?,
+            Step::Update { key, value, lease } => {
+                let old = self.before.get(key);
+                let lease = match *lease {
+                    LeaseUpdate::Keep => old.and_then(|old| old.lease),
+                    LeaseUpdate::Set(lease) => lease,
+                };
+                lease.map_or(Ok(()), |lease| self.require_live(lease))?;
+                let old = old.ok_or(Rejection::KeyNotFound)?;
+                self.put(key, value.as_ref().unwrap_or(&old.value), lease)?;
+            }
+            Step::RequireVersion { .. } if !self.has_history => return Err(Rejection::HistoryOff),
+            Step::RequireVersion { version } if *version >= self.version => {
+                return Err(Rejection::FutureVersion { newest: self.version.previous() });
+            }
+            Step::RequireVersion { version } if *version < self.compacted => {
+                return Err(Rejection::Compacted { oldest: self.compacted });
+            }
+            Step::RequireVersion { .. } => {}
             Step::Delete { span } => self.delete(span),
             Step::Get { span, options } => self.reads.push(get(&self.keys, span, *options)),
             _ => unreachable!("no client sends {step:?}"),
