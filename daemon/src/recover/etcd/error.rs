@@ -71,8 +71,8 @@ pub enum EtcdError {
     Outrun(u32),
     /// The writers were not stopped.
     #[error(
-        "etcd is still being written to after {waited:.0?} of waiting, at revision {revision} ({last}), so a copy would \
-         lose writes: stop all writers and run this again, or use --follow to copy while they run"
+        "etcd is still being written to after {waited:.0?} of waiting, at revision {revision} ({last}), so a copy \
+         would lose writes: stop all writers and run this again, or use --follow to copy while they run"
     )]
     StillWritten {
         /// The time since the copy was complete.

@@ -1,4 +1,5 @@
 //! etcd's v3 API on kvd: compared with etcd itself, and used by real clients and applications.
 
+mod moving;
 pub(crate) mod peer;
 mod printed;
