@@ -9,7 +9,8 @@ use quorumkv_history::transactional::{Call, Reply, Step, Transaction};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::keyspace::{Keyspace, refused};
+use crate::api::Api;
+use crate::keyspace::Keyspace;
 use crate::recorder::Recorder;
 
 /// The delay after a failed request, so that a cluster that is down is not flooded.
@@ -28,7 +29,9 @@ pub(crate) struct Shared {
 /// A client with one request in flight.
 pub(crate) struct Actor {
     pub(crate) id: u32,
+    /// For the lock and the status of nodes.
     pub(crate) client: Client,
+    pub(crate) api: Box<dyn Api>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) random: Rng,
     puts: u64,
@@ -37,9 +40,9 @@ pub(crate) struct Actor {
 }
 
 impl Actor {
-    pub(crate) fn new(id: u32, client: Client, shared: &Arc<Shared>, seed: u64) -> Self {
+    pub(crate) fn new(id: u32, client: Client, api: Box<dyn Api>, shared: &Arc<Shared>, seed: u64) -> Self {
         let random = Rng::with_seed(seed ^ u64::from(id) << 32);
-        Self { id, client, shared: Arc::clone(shared), random, puts: 0, unknown: 0 }
+        Self { id, client, api, shared: Arc::clone(shared), random, puts: 0, unknown: 0 }
     }
 
     /// Sleeps, and returns whether the workload is still running.
@@ -64,11 +67,7 @@ impl Actor {
         let receipt = format!("receipts/{}-{}", self.id, self.unknown);
         transaction.then.push(self.put(receipt.clone(), None));
         transaction.otherwise.push(self.put(receipt, None));
-        let keyspace = &self.shared.keyspace;
-        let txn = keyspace.transaction(&transaction);
-        let response =
-            async { self.client.txn(txn).await.map_or_else(refused, |response| keyspace.reply(&response)) };
-        let reply = self.record(Call::Transaction(transaction), response).await;
+        let reply = self.record(Call::Transaction(transaction.clone()), self.api.write(&transaction)).await;
         self.unknown += u64::from(reply == Reply::Unknown);
         reply
     }

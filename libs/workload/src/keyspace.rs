@@ -19,6 +19,7 @@ pub(crate) fn data_key(number: u8) -> String {
 }
 
 /// The keys of one workload.
+#[derive(Clone)]
 pub(crate) struct Keyspace {
     /// The prefix of the keys in the history.
     keys: String,

@@ -12,10 +12,12 @@
 //! | `lock/`, `fenced` | the lock, and the key that its holders write; they are not part of the history |
 
 mod actor;
+mod api;
 mod health;
 mod keyspace;
 mod leases;
 mod lock;
+mod native;
 mod recorder;
 mod transactions;
 mod watches;
@@ -32,7 +34,10 @@ use tokio_util::sync::CancellationToken;
 
 use actor::{Actor, Shared};
 use keyspace::{Keyspace, data_key};
+use native::NativeApi;
 use recorder::Recorder;
+
+pub use api::{Api, Deliveries, WatchError};
 
 /// The number of clients of each kind.
 const TRANSACTION_CLIENTS: u32 = 4;
@@ -94,6 +99,22 @@ impl Workload {
     /// # Errors
     /// Those of `connect`.
     pub fn start<E>(settings: &Settings, mut connect: impl FnMut() -> Result<Client, E>) -> Result<Self, E> {
+        Self::start_through(settings, || {
+            let client = connect()?;
+            let api = NativeApi { client: client.clone(), keyspace: Keyspace::new(&settings.prefix) };
+            Ok((client, Box::new(api) as _))
+        })
+    }
+
+    /// Like [`Self::start`], but transactions, leases and watches go through another protocol. The lock and
+    /// the status of nodes use the native client.
+    ///
+    /// # Errors
+    /// Those of `connect`.
+    pub fn start_through<E>(
+        settings: &Settings,
+        mut connect: impl FnMut() -> Result<(Client, Box<dyn Api>), E>,
+    ) -> Result<Self, E> {
         let shared = Arc::new(Shared {
             keyspace: Keyspace::new(&settings.prefix),
             recorder: Recorder::new(settings.has_history),
@@ -104,7 +125,8 @@ impl Workload {
         let mut actors = 0;
         let mut actor = || {
             actors += 1;
-            Ok(Actor::new(actors, connect()?, &shared, settings.seed))
+            let (client, api) = connect()?;
+            Ok(Actor::new(actors, client, api, &shared, settings.seed))
         };
         let (mut writers, mut observers, mut watchers) = (JoinSet::new(), JoinSet::new(), Vec::new());
         for span in

@@ -7,7 +7,7 @@ use quorumkv_history::transactional::{
 };
 
 use crate::actor::Actor;
-use crate::keyspace::{DATA, DATA_KEYS, LEASED, data_key, read_point, refused};
+use crate::keyspace::{DATA, DATA_KEYS, LEASED, data_key};
 
 /// How far a read at an old version goes back at most, in versions.
 const MAX_AGE: u64 = 2000;
@@ -52,19 +52,8 @@ fn get_prefix(prefix: &str) -> Step {
 
 /// Reads a prefix in pages, all of which must be of one version.
 async fn read_range(actor: &Actor, prefix: &str, at: ReadPoint, page_size: u32) -> Reply {
-    let keyspace = &actor.shared.keyspace;
-    let range = actor.client.range(keyspace.span(&Span::Prefix(prefix.to_owned())));
-    let response = async {
-        range.at(read_point(at)).page_size(page_size).fetch().await.map_or_else(refused, |range| {
-            Reply::Done {
-                version: range.at.get(),
-                held: true,
-                reads: Some(vec![keyspace.items(&range.items)]),
-            }
-        })
-    };
     let transaction = Transaction { then: vec![get_prefix(prefix)], ..Transaction::default() };
-    actor.record(Call::Read { transaction, at }, response).await
+    actor.record(Call::Read { transaction, at }, actor.api.range(prefix, at, page_size)).await
 }
 
 struct Transactor {
@@ -100,15 +89,8 @@ impl Transactor {
             then: vec![self.get(), self.get()],
             otherwise: vec![get_prefix(DATA)],
         };
-        let Actor { client, shared, .. } = &self.actor;
-        let txn = shared.keyspace.transaction(&transaction);
-        let response = async {
-            client
-                .query(txn, read_point(at))
-                .await
-                .map_or_else(refused, |response| shared.keyspace.reply(&response))
-        };
-        self.actor.record(Call::Read { transaction, at }, response).await
+        let response = self.actor.api.read(&transaction, at);
+        self.actor.record(Call::Read { transaction: transaction.clone(), at }, response).await
     }
 
     fn tests(&mut self) -> Vec<Test> {

@@ -1,11 +1,11 @@
 //! Clients that watch keys. The client library resumes a watch when its node fails; these clients also end their
 //! watches now and then, and resume them from the last bookmark.
 
-use quorumkv_client::{Rejection, RequestError, Version};
 use quorumkv_history::transactional::{Span, Watch};
 use tokio::time::sleep;
 
 use crate::actor::{Actor, RETRY_PAUSE};
+use crate::api::WatchError;
 
 /// The range of the number of deliveries after which a watch is ended.
 const DELIVERIES: std::ops::Range<u32> = 1..400;
@@ -16,9 +16,8 @@ pub(crate) async fn run(mut actor: Actor, span: Span) {
         match follow(&mut actor, &span, &mut cursor).await {
             // Now and then, a watch of the present leaves a gap.
             Ok(()) => cursor = cursor.filter(|_| actor.random.u8(..4) > 0),
-            Err(error) => {
-                cursor = cursor.filter(|_| !matches!(error.rejection(), Some(Rejection::Compacted { .. })));
-            }
+            Err(WatchError::Compacted) => cursor = None,
+            Err(WatchError::Interrupted) => {}
         }
         // The next watch has to catch up.
         sleep(RETRY_PAUSE.mul_f64(1.0 + 3.0 * actor.random.f64())).await;
@@ -26,23 +25,15 @@ pub(crate) async fn run(mut actor: Actor, span: Span) {
 }
 
 /// Runs one watch from the cursor on, and advances the cursor.
-async fn follow(actor: &mut Actor, span: &Span, cursor: &mut Option<u64>) -> Result<(), RequestError> {
-    let (keyspace, recorder) = (&actor.shared.keyspace, &actor.shared.recorder);
+async fn follow(actor: &mut Actor, span: &Span, cursor: &mut Option<u64>) -> Result<(), WatchError> {
+    let recorder = &actor.shared.recorder;
     let (previous, resumes, called) =
         (actor.shared.has_history && actor.random.bool(), *cursor, recorder.now());
-    let mut request = actor.client.watch(keyspace.span(span)).with_progress();
-    if previous {
-        request = request.with_previous();
-    }
-    if let Some(after) = resumes {
-        request = request.after(Version::new(after));
-    }
-    let mut watch = request.start().await?;
-    let (after, span) = (watch.after().get(), span.clone());
+    let (after, mut watch) = actor.api.watch(span, previous, resumes).await?;
     let index = recorder.watch(Watch {
         client: actor.id,
         called,
-        span,
+        span: span.clone(),
         previous,
         resumes,
         after,
@@ -50,13 +41,9 @@ async fn follow(actor: &mut Actor, span: &Span, cursor: &mut Option<u64>) -> Res
     });
     *cursor = Some(after);
     for _ in 0..actor.random.u32(DELIVERIES) {
-        let changes = watch.next().await?;
-        recorder.deliver(
-            index,
-            changes.events().iter().map(|event| keyspace.event(event)).collect(),
-            changes.upto().get(),
-        );
-        *cursor = Some(changes.upto().get());
+        let (events, upto) = watch.next().await?;
+        recorder.deliver(index, events, upto);
+        *cursor = Some(upto);
     }
     Ok(())
 }
