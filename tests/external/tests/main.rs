@@ -14,3 +14,4 @@ mod metrics;
 mod packaged;
 mod python;
 mod sequeld;
+mod sequences;

@@ -7,7 +7,6 @@ mod ops;
 mod run;
 mod shrink;
 
-use std::env;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result, bail};
@@ -16,6 +15,7 @@ use ops::Step;
 use run::{Transcript, run};
 
 use crate::keeperd::servers::{Kind, Server};
+use crate::sequences::{self, seeds};
 
 /// Steps of a sequence.
 const STEPS: usize = 60;
@@ -25,19 +25,10 @@ const SEEDS: u64 = 200;
 #[test]
 fn keeper_answers_as_apache_zookeeper_does() -> Result<()> {
     let (apache, keeper) = (Server::apache()?, Server::keeper()?);
-    for seed in seeds()? {
+    for seed in seeds(SEEDS)? {
         compare_seed(&apache, &keeper, seed)?;
     }
     Ok(())
-}
-
-fn seeds() -> Result<std::ops::Range<u64>> {
-    let number =
-        |name: &str| env::var(name).ok().map(|value| value.parse::<u64>().context(value)).transpose();
-    Ok(match (number("SEED")?, number("SEEDS")?) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, count) => 0..count.unwrap_or(SEEDS),
-    })
 }
 
 fn compare_seed(apache: &Server, keeper: &Server, seed: u64) -> Result<()> {
@@ -45,7 +36,9 @@ fn compare_seed(apache: &Server, keeper: &Server, seed: u64) -> Result<()> {
     let (one, other) = (&apache.address, &keeper.address);
     let Some(difference) = difference(one, other, &steps)? else { return Ok(()) };
     eprintln!("seed {seed} differs: {difference}\nlooking for a shorter sequence");
-    let shorter = shrink::shrink(steps, |steps| matches!(self::difference(one, other, steps), Ok(Some(_))));
+    let shorter = sequences::shrink(steps, shrink::smaller, |steps| {
+        matches!(self::difference(one, other, steps), Ok(Some(_)))
+    });
     let difference = self::difference(one, other, &shorter)?.unwrap_or(difference);
     let shorter: Vec<String> = shorter.iter().map(|step| format!("{step:?}")).collect();
     bail!("SEED={seed}: {difference}\n\nthe shorter sequence:\n{}", shorter.join("\n"))
