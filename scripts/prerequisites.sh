@@ -6,6 +6,7 @@ missing_packages() {
     local pair
     for pair in docker=docker.io jlink=openjdk-17-jdk-headless strace=strace cc=gcc python3=python3 \
         ip=iproute2 nft=nftables umount=mount etcd=etcd-server redis-server=redis-server chromium=chromium \
+        etcdctl=etcd-client curl=curl protoc=protobuf-compiler \
         node=nodejs mkfs.btrfs=btrfs-progs promtool=prometheus shellcheck=shellcheck go=golang-go; do
         command -v "${pair%%=*}" >/dev/null || echo "${pair#*=}"
     done
@@ -15,6 +16,7 @@ missing_packages() {
     [[ -e /usr/include/zookeeper/zookeeper.h ]] || printf '%s\n' libzookeeper-mt-dev libc6-dev
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo postgresql-15
     [[ -e /usr/share/java/postgresql.jar ]] || echo libpostgresql-jdbc-java
+    [[ -e /usr/include/google/protobuf/descriptor.proto ]] || echo libprotobuf-dev
     [[ -e /usr/share/gocode/src/github.com/Shopify/sarama ]] || echo golang-github-shopify-sarama-dev
 }
 

@@ -2,6 +2,6 @@
 
 mod name_server;
 mod names;
-mod namespaces;
+pub(crate) mod namespaces;
 mod recover_volumes;
 mod remote_stop;

@@ -1,0 +1,82 @@
+//! Where etcd is no oracle.
+//!
+//! Debian has 3.4.23. In these cases today's etcd answers differently, and kvd follows that:
+//!
+//! | Request | 3.4.23 | Today | Here |
+//! |---|---|---|---|
+//! | an unknown `sort_order` or `sort_target` | ignored, or a crash | `invalid sort option` | not generated |
+//! | a watch with a negative start | starts in the past | ended as compacted | not generated |
+//! | a transaction with a failing range before a failing put | the put's error | the range's | not generated |
+//! | progress without a watch, or with one that starts in the future | answered | no answer | [`answers_progress`] |
+//! | a watch from the compaction mark, with a delete at it | may lose the event | sends it | [`remove_events_at_compaction`] |
+//!
+//! In two cases kvd differs from every etcd: it refuses a transaction with an [overlooked duplicate], and it has
+//! the previous values of the events at the compaction mark.
+//!
+//! [overlooked duplicate]: has_overlooked_duplicate
+
+use serde_json::Value;
+
+use super::step::for_each_field;
+use super::watches::Watches;
+
+/// Whether all versions of etcd answer a request for progress on this stream.
+pub(super) fn answers_progress(watches: &Watches) -> bool {
+    !watches.ids().is_empty() && watches.requests().all(|request| request["start_revision"] != "@future")
+}
+
+/// Removes the deletes at the rank of the compaction mark, and the previous values of the puts. kvd still has
+/// those values, and no version of etcd does.
+pub(super) fn remove_events_at_compaction(answer: &mut Value, compacted: usize) {
+    for_each_field(answer, &mut |name, field| {
+        let ("events", Value::Array(events)) = (name, field) else { return };
+        events.retain_mut(|event| {
+            if event["kv"]["mod_revision"] != compacted {
+                return true;
+            }
+            event.as_object_mut().and_then(|fields| fields.remove("prev_kv"));
+            event["type"] != "DELETE"
+        });
+    });
+}
+
+/// Whether one path of a transaction puts and deletes a key in a way that etcd's check for duplicates misses:
+/// the deleted range has no end, or both are in nested transactions and the delete is in the later one.
+pub(super) fn has_overlooked_duplicate(transaction: &Value) -> bool {
+    branches(transaction).any(|operations| {
+        operations.iter().enumerate().any(|(i, putting)| {
+            let is_overlooked = |(j, deleting): (usize, &Value)| {
+                let is_later =
+                    i < j && [putting, deleting].iter().all(|both| both["request_txn"].is_object());
+                let deletes = all_of("request_delete_range", deleting);
+                let mut missed = deletes.iter().filter(|delete| is_later || delete["range_end"] == "\0");
+                i != j
+                    && missed.any(|delete| {
+                        all_of("request_put", putting).iter().any(|put| deletes_key(delete, put))
+                    })
+            };
+            has_overlooked_duplicate(&putting["request_txn"])
+                || operations.iter().enumerate().any(is_overlooked)
+        })
+    })
+}
+
+fn branches(transaction: &Value) -> impl Iterator<Item = &Vec<Value>> {
+    ["success", "failure"].into_iter().filter_map(|branch| transaction[branch].as_array())
+}
+
+/// The requests of one kind in an operation, at any depth.
+fn all_of<'a>(kind: &str, operation: &'a Value) -> Vec<&'a Value> {
+    let nested = branches(&operation["request_txn"]).flatten().flat_map(|nested| all_of(kind, nested));
+    nested.chain(operation.get(kind)).collect()
+}
+
+fn deletes_key(delete: &Value, put: &Value) -> bool {
+    let [key, start, end] =
+        [&put["key"], &delete["key"], &delete["range_end"]].map(|text| text.as_str().unwrap_or_default());
+    match end {
+        "" => key == start,
+        "\0" => key >= start,
+        _ => (start..end).contains(&key),
+    }
+}

@@ -1,0 +1,111 @@
+//! Runs the transactional workload through the etcd port while nodes are killed and paused, and checks its
+//! history.
+
+mod api;
+mod translate;
+mod watch;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, ensure};
+use quorumkv_etcd::client::Client;
+use quorumkv_etcd::messages::{CompactionRequest, RangeRequest};
+use quorumkv_history::transactional::{Tolerance, check};
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
+use quorumkv_tests::zookeeper::{ZooKeeper, random};
+use quorumkv_workload::{Settings, Workload};
+
+use api::EtcdApi;
+
+const TOLERANCE: Tolerance = Tolerance { clock_drift_percent: 1, expiry_delay: 10_000_000_000 };
+
+/// How often each fault happens.
+const ROUNDS: usize = 2;
+
+/// The number of answered writes during each fault, and after it.
+const WRITES: u64 = 100;
+
+/// What all clients share.
+struct Shared {
+    urls: Vec<String>,
+    /// The number of answered writes.
+    writes: AtomicU64,
+    /// How often a watch has lost its stream, and gone on over another.
+    resumptions: AtomicU64,
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Kill,
+    Pause,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let cluster = Cluster::builder().etcd().start(&zookeeper).await?;
+    let shared = Arc::new(Shared { urls: cluster.etcd_urls(), writes: 0.into(), resumptions: 0.into() });
+    let mut mark = revision(&cluster, 0).await?.1;
+    let settings = Settings {
+        prefix: "native/".to_owned(),
+        duration: Duration::from_secs(200),
+        has_history: true,
+        seed: random(),
+    };
+    let mut clients = 0;
+    let workload = Workload::start_through(&settings, || {
+        clients += 1;
+        Ok::<_, Infallible>((cluster.client(), Box::new(EtcdApi::new(&shared, clients)) as _))
+    })?;
+    for _ in 0..ROUNDS {
+        for (fault, distance) in [(Fault::Kill, 0), (Fault::Kill, 1), (Fault::Pause, 0), (Fault::Pause, 2)] {
+            let victim = (cluster.leader().await? + distance) % cluster.size();
+            inject(&cluster, &shared, fault, victim).await?;
+        }
+        // Like Kubernetes, it compacts at the revision of the round before.
+        let (client, now) = revision(&cluster, 0).await?;
+        client
+            .call(CompactionRequest { revision: std::mem::replace(&mut mark, now), physical: false })
+            .await?;
+    }
+    let history = workload.finish(WAIT_TIMEOUT).await?;
+    let coverage = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
+    let resumptions = shared.resumptions.load(Ordering::Relaxed);
+    println!("{coverage:?}, {resumptions} resumptions");
+    let counts = [coverage.reads, coverage.old_reads, coverage.events, coverage.expiries, resumptions];
+    ensure!(counts.iter().all(|count| *count > 0), "the history lacks a kind of operation");
+    Ok(cluster.end().await?)
+}
+
+async fn inject(cluster: &Cluster, shared: &Shared, fault: Fault, victim: usize) -> Result<()> {
+    match fault {
+        Fault::Kill => cluster.kill(victim)?,
+        Fault::Pause => cluster.pause(victim)?,
+    }
+    wait_for_writes(shared).await?;
+    match fault {
+        Fault::Kill => cluster.start_node(victim)?,
+        Fault::Pause => cluster.resume(victim)?,
+    }
+    cluster.wait_ready().await?;
+    wait_for_writes(shared).await
+}
+
+async fn wait_for_writes(shared: &Shared) -> Result<()> {
+    let goal = shared.writes.load(Ordering::Relaxed) + WRITES;
+    let reached = async || match goal.saturating_sub(shared.writes.load(Ordering::Relaxed)) {
+        0 => Ok(()),
+        missing => Err(format!("{missing} are missing")),
+    };
+    Ok(wait_until(WAIT_TIMEOUT, "writes are answered", reached).await?)
+}
+
+/// A client of a node, and the current revision.
+async fn revision(cluster: &Cluster, node: usize) -> Result<(Client, i64)> {
+    let client = Client::connect(&cluster.etcd_urls()[node]).await?;
+    let response = client.call(RangeRequest::key("absent")).await?;
+    Ok((client, response.header.unwrap_or_default().revision))
+}
