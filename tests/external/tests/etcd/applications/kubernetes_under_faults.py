@@ -1,0 +1,133 @@
+"""Kubernetes' control plane on three nodes of kvd, which are killed and restarted throughout.
+
+With KV_TEST_KUBERNETES_SOAK set, it goes on until the API server has made its own consistency checks. Their period
+of 5 to 7.5 minutes is compiled in.
+"""
+
+import itertools
+import os
+import random
+import threading
+
+import kubernetes_controllers
+import kubernetes_storage
+from control_plane import ControlPlane
+from harness import Store, kubernetes, run, say, started
+from kube_api import PATIENCE, named, until
+from kubernetes_client import Client, join, spawn
+from kubernetes_history import History
+
+MIN_KILLS = 6
+# Seconds for which a killed node stays away, and for which all three then run. A new leader restarts the TTL of a
+# young lease, so an event can expire only if leaders last longer than that.
+DOWNTIME, UPTIME = 1, 2.5
+SOAK = "KV_TEST_KUBERNETES_SOAK" in os.environ
+CHECKS = "apiserver_storage_consistency_checks_total"
+
+
+class World:
+    """What the scenarios share: two API servers, custom resources, a controller manager and a scheduler."""
+
+    compaction_interval = 20
+    event_ttl = 3
+    election = ("--leader-elect-lease-duration=30s", "--leader-elect-renew-deadline=25s")
+
+    def __init__(self, store, plane):
+        self.store, self.plane = store, plane
+        # Set when the scenarios of a fixed length have ended.
+        self.done = threading.Event()
+        self.kills = 0
+        self.widget = {"apiVersion": "example.com/v1", "kind": "Widget"}
+        flags = [f"--etcd-compaction-interval={self.compaction_interval}s", f"--event-ttl={self.event_ttl}s"]
+        plane.start_api_server("cached", store.urls(), *flags)
+        plane.start_api_server("uncached", store.urls(), *flags, "--watch-cache=false")
+        self.servers = self.cached, self.uncached = Client(plane.api("cached")), Client(plane.api("uncached"))
+        self.define("example.com", "Widget", "Namespaced")
+        self.define("large.example.com", "Blob", "Cluster")
+        plane.start_controller_manager("controller-manager", "cached", *self.election)
+        plane.start_scheduler("first-scheduler", "cached", *self.election)
+
+    def define(self, group, kind, scope):
+        plural = f"{kind.lower()}s"
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        spec = {"group": group, "scope": scope, "names": {"plural": plural, "kind": kind}}
+        spec["versions"] = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+        definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+        self.cached.create(definitions, {**named(f"{plural}.{group}"), "spec": spec})
+        for api in self.servers:
+            for path in (f"/apis/{group}/v1/{plural}", f"/apis/{group}/v1"):
+                until(f"{api.name} serves {path}", lambda api=api, path=path: api.find(path))
+
+    def widgets(self, namespace):
+        return f"/apis/example.com/v1/namespaces/{namespace}/widgets"
+
+    def total(self, metric, **labels):
+        return sum(value for has, value in self.cached.metric(metric) if labels.items() <= has.items())
+
+
+def kill_nodes(world):
+    """Kills the leader and a follower in turn."""
+    store = world.store
+    for kills_leader in itertools.cycle([True, False]):
+        if world.done.wait(UPTIME):
+            return
+        store.check_running()
+        world.plane.check_running()
+        leader = store.leader()
+        victim = leader if kills_leader else random.choice([port for port in store.ports() if port != leader])
+        store.kill(str(victim))
+        world.done.wait(DOWNTIME)
+        store.restart(victim)
+        world.kills += 1
+
+
+def run_scenarios(world):
+    def announced(scenario):
+        scenario(world)
+        say(f"passed: {scenario.__name__}")
+
+    scenarios = kubernetes_storage.SCENARIOS + kubernetes_controllers.SCENARIOS
+    join([spawn(announced, scenario) for scenario in scenarios])
+    until(f"{MIN_KILLS} nodes were killed", lambda: world.kills >= MIN_KILLS)
+    if SOAK:
+        def are_checked():
+            world.done.wait(10)
+            return all(world.total(CHECKS, resource=name) for name in ("secrets", "pods", "leases", "widgets"))
+
+        until("the API server has checked its caches", are_checked, 450 + PATIENCE)
+    world.done.set()
+
+
+def check_metrics(world, initializations):
+    assert world.cached.metric("apiserver_watch_cache_initializations_total") == initializations, "a cache was refilled"
+    reads = "apiserver_watch_cache_consistent_read_total"
+    assert world.total(reads, fallback="true") == 0, world.cached.metric(reads)
+    served, checked = world.total(reads, success="true"), world.total(CHECKS, status="success")
+    assert served > 0, "the API server does not trust the store's progress notifications"
+    assert world.total(CHECKS) == checked, world.cached.metric(CHECKS)
+    say(f"{len(initializations)} caches, {served:.0f} consistent lists from them, {checked:.0f} own checks")
+    waits = "apiserver_watch_cache_read_wait_seconds_bucket"
+    series = world.cached.metric(waits)
+    counts = {bound: sum(int(n) for has, n in series if has["le"] == bound) for bound in ("0.2", "1", "2", "+Inf")}
+    say(f"reads by the most seconds that they waited for a cache: {counts}")
+
+
+def main(data):
+    store = started(Store(data))
+    world = World(store, started(ControlPlane(data, kubernetes())))
+    secrets = world.cached.namespace("history") + "/secrets"
+    histories = [History(world, secrets, {}), History(world, world.widgets("history"), world.widget)]
+    initializations = world.cached.metric("apiserver_watch_cache_initializations_total")
+    assert initializations
+    say("the control plane is ready")
+    jobs = [spawn(job, world) for job in (kill_nodes, run_scenarios, kubernetes_storage.caches_match_the_store)]
+    jobs += [spawn(history.check) for history in histories]
+    join(jobs)
+    say(f"{world.kills} nodes were killed, and {Client.lost} requests lost their connection")
+    check_metrics(world, initializations)
+    store.check_no_crash()
+    world.plane.check_running()
+
+
+if __name__ == "__main__":
+    run(main)
