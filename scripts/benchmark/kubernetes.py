@@ -1,0 +1,211 @@
+"""Measures the processor time and memory of kvd and of etcd, three nodes each, under the same Kubernetes load.
+
+The load is a fixed amount of work at a fixed pace, through kube-apiserver, kube-controller-manager and kube-scheduler.
+In each round, Deployments are created in a new namespace, their pods are scheduled, reported as running and listed,
+and the namespace of the round before is deleted. Meanwhile each node renews its Lease every ten seconds.
+
+The API server uses an etcd older than 3.5.13 differently: it reads each consistent list from the store. So with such
+an etcd, kvd is also measured while it claims etcd's version.
+"""
+
+import argparse
+import itertools
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from control_plane import ControlPlane
+from kube_api import Api, deployment, named, node, until
+from measure import Watch, sample
+from runs import build, count
+from systems import TARGET, Cluster, Etcd, Kvd, KvdWithEtcdApi
+
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+# Seconds between two renewals of a node's Lease, as in the kubelet.
+HEARTBEAT = 10
+PODS_PER_DEPLOYMENT = 20
+# The default limits of 20 and 50 requests per second would set the pace.
+UNTHROTTLED = ("--kube-api-qps=500", "--kube-api-burst=500")
+FLOOR, GOAL = 0.5, 0.25
+
+
+@dataclass(frozen=True)
+class Usage:
+    """The seconds of processor time during the load, and the peak of resident memory in MiB."""
+
+    cpu: float
+    memory: float
+
+
+@dataclass(frozen=True)
+class Result:
+    nodes: Usage
+    keeper: Usage
+    seconds: float
+    requests: float
+
+
+class Meter:
+    """Measures processes from its creation on."""
+
+    def __init__(self, processes: list[int]) -> None:
+        self.watch, self.first = Watch(processes), sample(processes)
+        self.watch.start()
+
+    def stop(self) -> Usage:
+        self.watch.ended.set()
+        self.watch.join()
+        last = sample(self.watch.servers)
+        return Usage(last["cpu"] - self.first["cpu"], max(s["memory"] for s in [*self.watch.samples, last]) / 2**20)
+
+
+class KvdAsOldEtcd(KvdWithEtcdApi):
+    version = ""
+
+    def node_flags(self, port: int) -> list[str]:
+        return [*super().node_flags(port), "--etcd-version", self.version]
+
+
+def renew_leases(api: Api, nodes: list[str], ended: threading.Event) -> None:
+    begun = time.monotonic()
+    for number, name in enumerate(itertools.cycle(nodes)):
+        if ended.wait(begun + number * HEARTBEAT / len(nodes) - time.monotonic()):
+            return
+        api.patch(f"{LEASES}/{name}", {"spec": {"renewTime": time.strftime("%FT%T.000000Z", time.gmtime())}})
+
+
+def run_pods(api: Api, namespace: str, deployments: int) -> None:
+    """Creates pods, and does the kubelet's part of starting them."""
+    api.create("/api/v1/namespaces", named(namespace))
+    core = f"/api/v1/namespaces/{namespace}"
+    until("pods are admitted", lambda: api.get(f"{core}/serviceaccounts", resourceVersion=0)["items"])
+    for number in range(deployments):
+        api.create(f"/apis/apps/v1/namespaces/{namespace}/deployments", deployment(f"d{number}", PODS_PER_DEPLOYMENT))
+    waiting = deployments * PODS_PER_DEPLOYMENT
+    for kind, pod in api.watch(f"{core}/pods", fieldSelector="spec.nodeName!=", resourceVersion=0):
+        if kind != "ADDED":
+            continue
+        name = pod["metadata"]["name"]
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        api.patch(f"{core}/pods/{name}/status", {"status": status})
+        subject = {"kind": "Pod", "namespace": namespace, "name": name}
+        api.create(f"{core}/events", {**named(f"{name}.started"), "involvedObject": subject, "reason": "Started"})
+        waiting -= 1
+        if waiting % PODS_PER_DEPLOYMENT == 0:
+            list(api.pages("/api/v1/pods", 500))
+        if waiting == 0:
+            return
+    sys.exit(f"bench: {waiting} pods were not scheduled")
+
+
+def apply_load(api: Api, sizes: argparse.Namespace) -> None:
+    begun, ended = time.monotonic(), threading.Event()
+    nodes = [f"node-{number}" for number in range(sizes.nodes)]
+    for name in nodes:
+        api.create("/api/v1/nodes", node(name))
+        api.create(LEASES, {**named(name), "spec": {"holderIdentity": name}})
+    with ThreadPoolExecutor() as pool:
+        heartbeats = pool.submit(renew_leases, api, nodes, ended)
+        try:
+            for number in range(sizes.rounds):
+                if number > 0:
+                    api.delete(f"/api/v1/namespaces/round-{number - 1}")
+                run_pods(api, f"round-{number}", sizes.deployments)
+                time.sleep(max(0, begun + (number + 1) * sizes.seconds - time.monotonic()))
+            terminating = {"fieldSelector": "status.phase=Terminating", "resourceVersion": 0}
+            until("the namespaces are gone", lambda: not api.get("/api/v1/namespaces", **terminating)["items"])
+        finally:
+            ended.set()
+        heartbeats.result()
+
+
+def measure(store: KvdWithEtcdApi | Etcd, data: str, sizes: argparse.Namespace) -> Result:
+    with store, ControlPlane(data, sizes.kubernetes) as plane:
+        begun = time.monotonic()
+        keeper = [process.pid for name, process in store.processes.items() if name == "keeper"]
+        meters = Meter(store.servers()), Meter(keeper)
+        plane.start_api_server("api", store.urls())
+        api = plane.api("api")
+        plane.start_controller_manager("controller-manager", "api", *UNTHROTTLED)
+        plane.start_scheduler("scheduler", "api", *UNTHROTTLED)
+        apply_load(api, sizes)
+        store.check_running()
+        plane.check_running()
+        requests = sum(value for _, value in api.metric("etcd_requests_total"))
+        result = Result(meters[0].stop(), meters[1].stop(), time.monotonic() - begun, requests)
+    print(f"{store.name}: {result}", file=sys.stderr)
+    return result
+
+
+def show(results: dict[str, Result], etcd: Result) -> None:
+    def cells(nodes: float, keeper: float, theirs: float) -> list[str]:
+        ratio = (nodes + keeper) / theirs
+        verdict = "goal" if ratio <= GOAL else "floor" if ratio <= FLOOR else "MISSED"
+        return [f"{nodes:.1f} + {keeper:.1f}", f"{ratio:.2f} ({verdict})"]
+
+    print("| store | seconds | requests | CPU seconds, nodes + keeper | of etcd's | MiB, nodes + keeper | of etcd's |")
+    print("|---|---:|---:|---:|---:|---:|---:|")
+    for title, result in results.items():
+        row = [title, f"{result.seconds:.0f}", f"{result.requests:,.0f}"]
+        if result is etcd:
+            row += [f"{etcd.nodes.cpu:.1f}", "", f"{etcd.nodes.memory:.1f}", ""]
+        else:
+            row += cells(result.nodes.cpu, result.keeper.cpu, etcd.nodes.cpu)
+            row += cells(result.nodes.memory, result.keeper.memory, etcd.nodes.memory)
+        print(f"| {' | '.join(row)} |")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench kubernetes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("programs", type=Path, nargs="?", metavar="DIR", help="a directory with kvd, keeperd and kvctl (builds them)")
+    installed = os.environ.get("KV_TEST_KUBERNETES", TARGET.parent / "kubernetes-1.34/bin")
+    add("--kubernetes", type=Path, default=installed, metavar="DIR", help="its programs (those of scripts/test)")
+    add("--etcd", default="etcd", metavar="PROGRAM", help="the etcd to compare with (etcd)")
+    add("--nodes", type=count, default=200, metavar="N", help="of Kubernetes (200)")
+    add("--deployments", type=count, default=10, metavar="N", help=f"of {PODS_PER_DEPLOYMENT} pods, per round (10)")
+    add("--rounds", type=count, default=6, metavar="N", help="of the load (6)")
+    add("--seconds", type=count, default=15, help="for each round (15)")
+    sizes = parser.parse_args()
+    if not shutil.which(sizes.etcd):
+        parser.error(f"{sizes.etcd} is not installed: on Debian, install etcd-server")
+    if not (sizes.kubernetes / "kube-apiserver").is_file():
+        parser.error(f"{sizes.kubernetes} lacks kube-apiserver: `scripts/test kubernetes` installs it")
+    if sizes.deployments * PODS_PER_DEPLOYMENT * 2 > sizes.nodes * 110:
+        parser.error("the pods of two rounds must fit on the nodes, 110 on each")
+    if sizes.programs is None:
+        build()
+    programs = (sizes.programs or TARGET).resolve()
+    if missing := [name for name in ("kvd", "keeperd", "kvctl") if not (programs / name).is_file()]:
+        parser.error(f"{programs} lacks {', '.join(missing)}")
+    Kvd.programs, Cluster.kvctl_program, Etcd.program = programs, programs / "kvctl", sizes.etcd
+    return sizes
+
+
+def main() -> None:
+    sizes = parse_arguments()
+    version = re.findall(r"etcd Version: ([\d.]+)", subprocess.check_output([sizes.etcd, "--version"], text=True))[0]
+    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryDirectory(prefix="kvd-bench-") as data:
+        etcd = measure(Etcd(data), data, sizes)
+        results = {f"etcd {version}": etcd, "kvd": measure(KvdWithEtcdApi(data), data, sizes)}
+        if tuple(map(int, version.split("."))) < (3, 5, 13):
+            KvdAsOldEtcd.version = version
+            results[f"kvd --etcd-version {version}"] = measure(KvdAsOldEtcd(data), data, sizes)
+    show(results, etcd)
+
+
+if __name__ == "__main__":
+    main()
