@@ -17,6 +17,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::applications::drive;
 use super::peer::Etcd;
 use support::{AT_ONCE, Destination, Proxy, check_equal, fill, keys_at, lease, number, revision};
 
@@ -249,4 +250,9 @@ async fn keys_that_kvd_cannot_hold_are_all_named() -> Result<()> {
         "{said}"
     );
     Ok(())
+}
+
+#[test]
+fn an_api_server_moves_without_losing_an_object() -> Result<()> {
+    drive("python3", "kubernetes_moves.py", &[])
 }
