@@ -173,6 +173,18 @@ impl Cluster {
         self.nodes[i].start_with(change)
     }
 
+    /// The most memory that node `i` has had resident, in MiB.
+    ///
+    /// # Errors
+    /// It does not run.
+    pub fn peak_mib(&self, i: usize) -> Result<usize, ClusterError> {
+        let failed = |source| ClusterError::Io { action: format!("read the memory of node {i}"), source };
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid(i)?)).map_err(failed)?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+        let kib = kib.and_then(|kib| kib.parse::<usize>().ok());
+        kib.map(|kib| kib >> 10).ok_or_else(|| failed(std::io::ErrorKind::InvalidData.into()))
+    }
+
     /// Kills node `i` with SIGKILL.
     ///
     /// # Errors

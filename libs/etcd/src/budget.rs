@@ -60,6 +60,11 @@ impl Budget {
         self.awaited.load(SeqCst) || refused.is_some_and(|at| at.elapsed() < within)
     }
 
+    /// Small shares have a quarter more, so that they do not queue behind large ones.
+    const fn limit_for(&self, bytes: usize) -> usize {
+        if bytes <= self.limit / 128 { self.limit.saturating_add(self.limit / 4) } else { self.limit }
+    }
+
     fn try_add(&self, part: &mut Part, bytes: usize, limit: usize) -> bool {
         if part.overdraft || bytes <= part.bytes {
             return true;
@@ -80,7 +85,9 @@ impl Budget {
 
     fn try_raise(&self, part: &mut Part, bytes: usize) -> bool {
         // The next overdraft belongs to the first in the queue, which could starve otherwise.
-        if self.try_add(part, bytes, self.limit) || (!self.awaited.load(SeqCst) && self.try_overdraw(part)) {
+        if self.try_add(part, bytes, self.limit_for(bytes))
+            || (!self.awaited.load(SeqCst) && self.try_overdraw(part))
+        {
             return true;
         }
         *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -100,7 +107,7 @@ impl Budget {
         let _turn = self.queue.lock().await;
         self.awaited.store(true, SeqCst);
         let _waiter = Waiter(&self.awaited);
-        while !(self.try_add(part, bytes, self.limit) || self.try_overdraw(part)) {
+        while !(self.try_add(part, bytes, self.limit_for(bytes)) || self.try_overdraw(part)) {
             self.released.notified().await;
         }
     }
@@ -213,6 +220,14 @@ mod tests {
         assert!(take(&first, 1).is_none() && !node.is_short(time));
         assert!(take(&second, 6).is_none() && node.is_short(time));
         assert!(take(&second, 5).is_some() && !node.is_short(Duration::ZERO));
+    }
+
+    #[test]
+    fn small_shares_pass_when_large_ones_have_filled_the_budget() {
+        let account = Account::new(usize::MAX, &Budget::new(1_280));
+        let _large = [1_280, 5_000].map(|bytes| take(&account, bytes).unwrap());
+        assert!(take(&account, 11).is_none());
+        assert_eq!(std::iter::from_fn(|| take(&account, 10)).collect::<Vec<_>>().len(), 32);
     }
 
     #[test]

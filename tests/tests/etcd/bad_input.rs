@@ -1,7 +1,5 @@
 //! Malformed and oversized requests, and clients that take too much. The texts are those of etcd 3.4.23.
 
-use std::time::Duration;
-
 use futures::future::{join_all, try_join_all};
 use quorumkv_etcd::grpc;
 use quorumkv_etcd::messages::{
@@ -18,18 +16,13 @@ use crate::support::{client, start};
 const RANGE: &str = RangeRequest::PATH;
 const MEGABYTE: usize = 1_000_000;
 
-/// The most memory that the node has had, in MiB.
-fn peak_mib(cluster: &Cluster) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0).unwrap())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    kib.unwrap().parse::<usize>().unwrap() >> 10
-}
+/// Without its budgets, a node would grow by a gigabyte or more in the tests of clients that stall.
+const GROWTH_MIB: usize = 300;
 
 #[track_caller]
-fn check_growth(cluster: &Cluster, before: usize, limit_mib: usize) {
-    let growth = peak_mib(cluster).saturating_sub(before);
-    println!("the node grew by {growth} MiB");
-    assert!(growth < limit_mib, "the node grew by {growth} MiB");
+fn check_growth(cluster: &Cluster, before: usize) {
+    let growth = cluster.peak_mib(0).unwrap().saturating_sub(before);
+    assert!(growth < GROWTH_MIB, "the node grew by {growth} MiB");
 }
 
 #[tokio::test]
@@ -102,7 +95,7 @@ async fn oversized_requests_are_refused_in_both_encodings() {
 #[tokio::test]
 async fn one_connection_carries_thousands_of_streams_and_calls() {
     let (_zookeeper, cluster) = start(1).await;
-    let (client, before) = (client(&cluster, 0).await, peak_mib(&cluster));
+    let (client, before) = (client(&cluster, 0).await, cluster.peak_mib(0).unwrap());
     let mut watches = try_join_all((0..3_000).map(|_| client.stream::<WatchRequest>())).await.unwrap();
     for (sender, _) in &mut watches {
         sender.send(WatchCreateRequest::key("a").into()).await.unwrap();
@@ -119,7 +112,7 @@ async fn one_connection_carries_thousands_of_streams_and_calls() {
     for (_, receiver) in &mut watches {
         assert_eq!(receiver.next().await.unwrap().unwrap().events.len(), 1);
     }
-    check_growth(&cluster, before, 300);
+    check_growth(&cluster, before);
     cluster.end().await.unwrap();
 }
 
@@ -129,7 +122,7 @@ async fn clients_that_never_read_take_bounded_memory_and_delay_nobody() {
     let client = client(&cluster, 0).await.with_timeout(WAIT_TIMEOUT);
     let put = || client.call(PutRequest::new("a", vec![0; MEGABYTE]));
     let start_revision = put().await.unwrap().header.unwrap().revision;
-    let before = peak_mib(&cluster);
+    let before = cluster.peak_mib(0).unwrap();
 
     // One leaves its windows closed. The other opens them, and does not read its socket.
     let closed = Http2::over(socket(&cluster).await, 0).await;
@@ -153,14 +146,14 @@ async fn clients_that_never_read_take_bounded_memory_and_delay_nobody() {
         put().await.unwrap();
         assert_eq!(client.call(RangeRequest::key("a")).await.unwrap().kvs[0].value.len(), MEGABYTE);
     }
-    check_growth(&cluster, before, 300);
+    check_growth(&cluster, before);
     cluster.end().await.unwrap();
 }
 
 #[tokio::test]
 async fn requests_that_never_end_take_bounded_memory() {
     let (_zookeeper, cluster) = start(1).await;
-    let (raw, before) = (Http2::connect(&cluster).await, peak_mib(&cluster));
+    let (raw, before) = (Http2::connect(&cluster).await, cluster.peak_mib(0).unwrap());
     let start = grpc::encode(&PutRequest::new("a", vec![0; MEGABYTE])).slice(..MEGABYTE);
     let calls = (0..1_000).map(|_| {
         let (response, mut body) = raw.open(PutRequest::PATH, &[]);
@@ -170,10 +163,10 @@ async fn requests_that_never_end_take_bounded_memory() {
     let (refused, _, _others) = futures::future::select_all(calls).await;
     assert_eq!(refused, Err(Status::TOO_MANY_REQUESTS));
 
-    let client = client(&cluster, 0).await.with_timeout(Duration::from_secs(30));
+    let client = client(&cluster, 0).await.with_timeout(WAIT_TIMEOUT);
     let puts = join_all((0..4).map(|_| client.call(PutRequest::new("a", vec![0; MEGABYTE])))).await;
     assert!(puts.iter().all(Result::is_ok), "{puts:?}");
     assert_eq!(outcome(raw.post(RANGE, &[], grpc::encode(&RangeRequest::key("b")))).await, Ok(()));
-    check_growth(&cluster, before, 300);
+    check_growth(&cluster, before);
     cluster.end().await.unwrap();
 }

@@ -243,9 +243,8 @@ async fn clients_that_do_not_read_take_no_memory_and_delay_nobody() -> Result<()
         expect(&mut watch, &put_all(&client, 1, MIB).await?).await?;
     }
     // A copy of these events for each client would take 1,200 MiB.
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0)?))?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no peak of memory")?;
-    ensure!(peak.trim_end_matches("kB").trim().parse::<usize>()? << 10 < 400 * MIB, "{peak}");
+    let peak = cluster.peak_mib(0)?;
+    ensure!(peak < 400, "{peak} MiB");
     drop(stalled);
     until_metric(&cluster, 0, "kvd_watches", 1.0).await?;
     Ok(cluster.end().await?)

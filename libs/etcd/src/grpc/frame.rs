@@ -13,17 +13,18 @@ pub const PREFIX_BYTES: usize = 5;
 /// # Panics
 /// The message has 4 GiB or more.
 pub fn encode(message: &impl Message) -> Bytes {
-    encode_with_length(message, message.encoded_len())
+    let length = message.encoded_len();
+    let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
+    encode_into(&mut frame, message, length);
+    frame.into()
 }
 
-/// As [`encode`], for a caller that has the message's `encoded_len` already.
-pub(crate) fn encode_with_length(message: &impl Message, length: usize) -> Bytes {
-    let mut frame = Vec::with_capacity(PREFIX_BYTES + length);
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
+/// Appends a message with its prefix. `length` is its `encoded_len`.
+pub(crate) fn encode_into(buffer: &mut Vec<u8>, message: &impl Message, length: usize) {
+    buffer.put_u8(0);
+    buffer.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
     // `encode` would compute the length again.
-    message.encode_raw(&mut frame);
-    frame.into()
+    message.encode_raw(buffer);
 }
 
 /// Decodes what a [`Deframer`] returned. Fields of bytes share its buffer if that is a `Bytes`.

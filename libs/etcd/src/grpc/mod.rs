@@ -7,6 +7,6 @@ mod send;
 mod tests;
 
 pub use frame::{Deframer, PREFIX_BYTES, decode, encode};
-pub(crate) use frame::{encode_with_length, take, too_long};
+pub(crate) use frame::{encode_into, take, too_long};
 pub use metadata::{CONTENT_TYPE, TIMEOUT, format_timeout, parse_timeout, read_status, write_status};
 pub use send::send;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::{Buf, Bytes};
 use futures::task::AtomicWaker;
+use tokio::sync::Semaphore;
 
 use super::connection::{Connection, Slot};
 use super::limits::FREE_BYTES;
@@ -18,6 +19,9 @@ pub(super) const OVERHEAD_BYTES: usize = 320;
 
 /// A longer message is encoded on another thread, so that it does not hold up the runtime.
 const INLINE_BYTES: usize = 2 << 20;
+
+/// The turns of such messages. Each is in memory twice while it is encoded.
+static ENCODERS: Semaphore = Semaphore::const_new(2);
 
 /// gRPC's limit for a response, less room for its prefix in one of `h2`'s frames.
 const MAX_BYTES: usize = i32::MAX as usize - grpc::PREFIX_BYTES;
@@ -107,21 +111,32 @@ impl Encoding {
         length: usize,
         [before, after]: [&'static str; 2],
     ) -> Result<Bytes, Status> {
-        let encode = move || match self {
-            Self::Grpc => grpc::encode_with_length(&message, length),
-            Self::Json => {
-                let mut text = Vec::with_capacity(length + length / 2 + 128);
-                text.extend_from_slice(before.as_bytes());
-                message.write_json(&mut text);
-                text.extend_from_slice(after.as_bytes());
-                text.shrink_to_fit();
-                text.into()
+        let is_inline = check_length(length)? <= INLINE_BYTES;
+        let turn = if is_inline { None } else { ENCODERS.acquire().await.ok() };
+        // The allocator reuses a freed buffer only on the thread that made it, and the other thread may go idle.
+        let mut buffer = Vec::with_capacity(match self {
+            Self::Grpc => grpc::PREFIX_BYTES + length,
+            Self::Json => 2 * length + 128,
+        });
+        let encode = move || {
+            match self {
+                Self::Grpc => grpc::encode_into(&mut buffer, &message, length),
+                Self::Json => {
+                    buffer.extend_from_slice(before.as_bytes());
+                    message.write_json(&mut buffer);
+                    buffer.extend_from_slice(after.as_bytes());
+                }
             }
+            drop((message, turn));
+            buffer
         };
-        let data = match check_length(length)? {
-            ..=INLINE_BYTES => encode(),
-            _ => tokio::task::spawn_blocking(encode).await.map_err(|_| Status::STOPPED)?,
+        let mut buffer = if is_inline {
+            encode()
+        } else {
+            tokio::task::spawn_blocking(encode).await.map_err(|_| Status::STOPPED)?
         };
+        buffer.shrink_to_fit();
+        let data = Bytes::from(buffer);
         check_length(data.len()).map(|_| data)
     }
 }
@@ -131,9 +146,9 @@ pub(super) fn settle(share: &mut Option<Share>, connection: &Connection, bytes: 
     if share.is_none() && bytes <= FREE_BYTES {
         return Ok(());
     }
-    // A write may have been applied by now, and `too many requests` would say that it was not.
+    // A write may have been applied by now, and any other error would say that it was not.
     let settled = share.get_or_insert_with(|| connection.responses.share()).try_settle(bytes);
-    if settled { Ok(()) } else { Err(Status::TIMED_OUT) }
+    if settled { Ok(()) } else { Err(Status::OUTCOME_UNKNOWN) }
 }
 
 fn check_length(length: usize) -> Result<usize, Status> {

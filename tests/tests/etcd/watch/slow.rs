@@ -1,6 +1,6 @@
 //! Clients that do not read.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use quorumkv_etcd::messages::{CompactionRequest, DeleteRangeRequest, WatchCreateRequest};
 use quorumkv_etcd::status::{Code, Status};
 
@@ -23,9 +23,8 @@ async fn a_client_that_stalls_delays_nobody_and_loses_nothing_until_a_compaction
         fast.expect(&written[written.len() - 1..]).await?;
     }
     // A copy of these events for each client would take 480 MiB.
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0)?))?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no peak of memory")?;
-    assert!(peak.trim_end_matches("kB").trim().parse::<usize>()? << 10 < 300 * MIB, "{peak}");
+    let peak = cluster.peak_mib(0)?;
+    assert!(peak < 300, "{peak} MiB");
 
     // With history, the ring does not keep them either.
     until_metric(&cluster, "kvd_watch_ring_bytes", |bytes| bytes < (2 * MIB) as f64).await?;
