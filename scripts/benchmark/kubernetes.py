@@ -19,6 +19,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -90,21 +91,24 @@ def run_pods(api: Api, namespace: str, deployments: int) -> None:
     until("pods are admitted", lambda: api.get(f"{core}/serviceaccounts", resourceVersion=0)["items"])
     for number in range(deployments):
         api.create(f"/apis/apps/v1/namespaces/{namespace}/deployments", deployment(f"d{number}", PODS_PER_DEPLOYMENT))
-    waiting = deployments * PODS_PER_DEPLOYMENT
-    for kind, pod in api.watch(f"{core}/pods", fieldSelector="spec.nodeName!=", resourceVersion=0):
-        if kind != "ADDED":
-            continue
-        name = pod["metadata"]["name"]
+    names = itertools.islice(scheduled_pods(api, f"{core}/pods"), deployments * PODS_PER_DEPLOYMENT)
+    for number, name in enumerate(names, 1):
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
         api.patch(f"{core}/pods/{name}/status", {"status": status})
         subject = {"kind": "Pod", "namespace": namespace, "name": name}
         api.create(f"{core}/events", {**named(f"{name}.started"), "involvedObject": subject, "reason": "Started"})
-        waiting -= 1
-        if waiting % PODS_PER_DEPLOYMENT == 0:
+        if number % PODS_PER_DEPLOYMENT == 0:
             list(api.pages("/api/v1/pods", 500))
-        if waiting == 0:
-            return
-    sys.exit(f"bench: {waiting} pods were not scheduled")
+
+
+def scheduled_pods(api: Api, path: str) -> Iterator[str]:
+    """The name of each, once. The API server ends a watch that is read slowly."""
+    seen = set()
+    while True:
+        for _, pod in api.watch(path, fieldSelector="spec.nodeName!=", resourceVersion=0):
+            if (name := pod["metadata"]["name"]) not in seen:
+                seen.add(name)
+                yield name
 
 
 def apply_load(api: Api, sizes: argparse.Namespace) -> None:

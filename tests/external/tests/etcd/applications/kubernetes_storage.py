@@ -90,28 +90,29 @@ def selections(world):
 def large_objects(world):
     """An event holds two values, and the list exceeds gRPC's default limit of 4 MiB.
 
-    These have a resource of their own. A slow machine takes seconds to decode them, and its cache lags meanwhile.
+    A PriorityClass may have any size, and no other scenario waits for its cache. As custom resources, such objects
+    would take a slow machine longer than the API server allows.
     """
-    path = "/apis/large.example.com/v1/blobs"
+    path, size = "/apis/scheduling.k8s.io/v1/priorityclasses", 1_500_000
 
-    def blob(name, size, letter="x"):
-        return {"apiVersion": "large.example.com/v1", "kind": "Blob", **named(name), "spec": {"text": letter * size}}
+    def large(name, length, letter="x"):
+        return {**named(name, labels={"large": "yes"}), "description": letter * length}
 
     def follow(api, after):
         events = api.watch(path, resourceVersion=after, fieldSelector="metadata.name=large-0")
-        return [(kind, item["spec"]["text"]) for kind, item in itertools.islice(events, 3)]
+        return [(kind, item["description"]) for kind, item in itertools.islice(events, 3)]
 
-    size = 1_500_000
     watchers = [spawn(follow, api, version(api.get(path))) for api in world.servers]
     for number in range(3):
-        world.uncached.create(path, blob(f"large-{number}", size))
-    last = version(world.cached.patch(f"{path}/large-0", blob("large-0", size, "y")))
+        world.uncached.create(path, large(f"large-{number}", size))
+    last = version(world.cached.update(f"{path}/large-0", large("large-0", size, "y")))
     until("the cache has all", lambda: version(world.cached.get(f"{path}/large-0", resourceVersion=0)) == last)
     for api in world.servers:
-        assert [item["spec"]["text"] for item in api.items(path)] == ["y" * size, "x" * size, "x" * size]
+        texts = [item["description"] for item in api.items(path, labelSelector="large")]
+        assert texts == ["y" * size, "x" * size, "x" * size]
     with refused(500, "etcdserver: request is too large"):
-        world.uncached.create(path, blob("too-large", 1_700_000))
-    world.cached.delete(path)
+        world.uncached.create(path, large("too-large", 1_700_000))
+    world.cached.delete(path, labelSelector="large")
     for seen in join(watchers):
         assert seen == [("ADDED", "x" * size), ("MODIFIED", "y" * size), ("DELETED", "y" * size)]
 
@@ -193,4 +194,7 @@ def caches_match_the_store(world):
         assert version(world.cached.get(path, limit=1)) >= version(cached)
 
 
-SCENARIOS = [conditional_writes, optimistic_updates, selections, large_objects, future_versions, compaction, events_expire]
+SCENARIOS = [conditional_writes, optimistic_updates, selections, future_versions]
+# A watch without a cache asks for no progress notifications. When its node is killed, it resumes at its last event,
+# which a slow machine may have compacted by then.
+BEFORE_COMPACTION = [large_objects, events_expire]

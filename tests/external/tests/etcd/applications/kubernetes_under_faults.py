@@ -26,7 +26,7 @@ CHECKS = "apiserver_storage_consistency_checks_total"
 
 
 class World:
-    """What the scenarios share: two API servers, custom resources, a controller manager and a scheduler."""
+    """What the scenarios share: two API servers, a custom resource, a controller manager and a scheduler."""
 
     compaction_interval = 20
     event_ttl = 3
@@ -38,24 +38,27 @@ class World:
         self.done = threading.Event()
         self.kills = 0
         self.widget = {"apiVersion": "example.com/v1", "kind": "Widget"}
-        flags = [f"--etcd-compaction-interval={self.compaction_interval}s", f"--event-ttl={self.event_ttl}s"]
+        flags = ["--etcd-compaction-interval=0", f"--event-ttl={self.event_ttl}s"]
         plane.start_api_server("cached", store.urls(), *flags)
         plane.start_api_server("uncached", store.urls(), *flags, "--watch-cache=false")
         self.servers = self.cached, self.uncached = Client(plane.api("cached")), Client(plane.api("uncached"))
-        self.define("example.com", "Widget", "Namespaced")
-        self.define("large.example.com", "Blob", "Cluster")
+        self.define_widgets()
         plane.start_controller_manager("controller-manager", "cached", *self.election)
         plane.start_scheduler("first-scheduler", "cached", *self.election)
 
-    def define(self, group, kind, scope):
-        plural = f"{kind.lower()}s"
+    def start_compacting(self):
+        """Starts a third API server for that. No other setting delays the first compaction."""
+        interval = f"--etcd-compaction-interval={self.compaction_interval}s"
+        self.plane.start_api_server("compacting", self.store.urls(), interval, "--watch-cache=false")
+
+    def define_widgets(self):
         schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-        spec = {"group": group, "scope": scope, "names": {"plural": plural, "kind": kind}}
+        spec = {"group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"}}
         spec["versions"] = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
         definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-        self.cached.create(definitions, {**named(f"{plural}.{group}"), "spec": spec})
+        self.cached.create(definitions, {**named("widgets.example.com"), "spec": spec})
         for api in self.servers:
-            for path in (f"/apis/{group}/v1/{plural}", f"/apis/{group}/v1"):
+            for path in (self.widgets("default"), "/apis/example.com/v1"):
                 until(f"{api.name} serves {path}", lambda api=api, path=path: api.find(path))
 
     def widgets(self, namespace):
@@ -86,8 +89,13 @@ def run_scenarios(world):
         scenario(world)
         say(f"passed: {scenario.__name__}")
 
+    def before_and_after_compaction():
+        join([spawn(announced, scenario) for scenario in kubernetes_storage.BEFORE_COMPACTION])
+        world.start_compacting()
+        announced(kubernetes_storage.compaction)
+
     scenarios = kubernetes_storage.SCENARIOS + kubernetes_controllers.SCENARIOS
-    join([spawn(announced, scenario) for scenario in scenarios])
+    join([spawn(before_and_after_compaction), *(spawn(announced, scenario) for scenario in scenarios)])
     until(f"{MIN_KILLS} nodes were killed", lambda: world.kills >= MIN_KILLS)
     if SOAK:
         def are_checked():
