@@ -203,8 +203,15 @@ impl Cluster<'_> {
                 Err(error) => return Err(unreachable_node(address, &error)),
             }
         };
+        if status.cluster.is_none() {
+            let remarks = printable(status.remarks.as_bytes());
+            let message = format!("the node at {address} has not joined a cluster yet: {remarks}");
+            return Err(Failure::new(Code::PreconditionFailed, message).advise(
+                "nothing was changed: try again when it has started, with the --zookeeper of this cluster",
+            ));
+        }
         if status.cluster != Some(self.members.cluster) {
-            let message = format!("the node at {address} is waiting to bootstrap a different cluster");
+            let message = format!("the node at {address} belongs to a different cluster");
             return Err(Failure::new(Code::PreconditionFailed, message)
                 .advise("nothing was changed: start it with the --zookeeper of this cluster"));
         }
