@@ -186,14 +186,21 @@ fn is_transient(status: &Status) -> bool {
             .any(|text| status.message.contains(text))
 }
 
+/// Leases up to this TTL begin again with all of it. Their holders may renew them in etcd after the copy, which makes
+/// no revision, and rely on the answer. Longer ones, such as those of Kubernetes' events, keep their remaining time.
+const MAX_RESTARTED_TTL_MS: u64 = 5 * 60 * 1000;
+
 /// `None` if the lease no longer exists.
 fn lease_of(time: &LeaseTimeToLiveResponse) -> Option<Lease> {
     let ms = |seconds: i64| seconds.max(0).cast_unsigned().saturating_mul(1000);
     let ttl_ms = ms(time.granted_ttl).clamp(Limit::MinTtl.value(), Limit::MaxTtl.value());
     // etcd rounds down, and a lease must not end early.
     let remaining_ms = ms(time.ttl).saturating_add(1000);
-    let phase =
-        if remaining_ms < ttl_ms { LeasePhase::Checkpointed { remaining_ms } } else { LeasePhase::Fresh };
+    let phase = if remaining_ms < ttl_ms && ttl_ms > MAX_RESTARTED_TTL_MS {
+        LeasePhase::Checkpointed { remaining_ms }
+    } else {
+        LeasePhase::Fresh
+    };
     (time.granted_ttl > 0).then_some(Lease { id: LeaseId::new(time.id.cast_unsigned()), ttl_ms, phase })
 }
 
@@ -202,16 +209,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_lease_is_rounded_up() {
+    fn a_short_lease_begins_again_and_the_time_of_a_long_one_is_rounded_up() {
         let phase = |ttl, granted_ttl| {
             let time =
                 LeaseTimeToLiveResponse { id: 7, ttl, granted_ttl, ..LeaseTimeToLiveResponse::default() };
             lease_of(&time).map(|lease| lease.phase)
         };
-        assert_eq!(phase(59, 60), Some(LeasePhase::Fresh));
-        assert_eq!(phase(10, 60), Some(LeasePhase::Checkpointed { remaining_ms: 11_000 }));
+        assert_eq!(phase(10, 300), Some(LeasePhase::Fresh));
+        assert_eq!(phase(599, 600), Some(LeasePhase::Fresh));
+        assert_eq!(phase(10, 600), Some(LeasePhase::Checkpointed { remaining_ms: 11_000 }));
         // It has run out, but still has its keys.
-        assert_eq!(phase(-1, 60), Some(LeasePhase::Checkpointed { remaining_ms: 1000 }));
+        assert_eq!(phase(-1, 600), Some(LeasePhase::Checkpointed { remaining_ms: 1000 }));
         assert_eq!(phase(-1, 0), None);
     }
 }
