@@ -6,8 +6,9 @@ use crate::config::flags::Flags;
 use crate::dev::{DemoFlags, DevFlags};
 use crate::recover::{RecoverFlags, RestoreFlags};
 
-const EXAMPLE: &str = "Examples: a cluster to try out; a node of a cluster of three on one machine\n  \
+const EXAMPLE: &str = "Examples: a cluster to try out; one for etcd's clients; a node of a cluster of three on one machine\n  \
     kvd dev\n  \
+    kvd dev --etcd\n  \
     kvd --port 5000 --zookeeper 127.0.0.1:2181 --cluster-size 3 --data-dir /var/lib/kvd-5000";
 
 const ADMIN_PORT_HELP: &str =

@@ -47,6 +47,9 @@ pub enum EtcdConfigError {
         "--etcd-listen {0} is reachable from other machines, but {1}: add --insecure if the network is trusted"
     )]
     NotLoopback(SocketAddr, &'static str),
+    /// The port is another one of the node.
+    #[error("--etcd-listen needs a port of its own, and {0} is that of --{1}")]
+    PortTaken(u16, &'static str),
     /// `--etcd-version` is not a version.
     #[error("--etcd-version: {0:?} is not a version such as {VERSION}")]
     Version(String),
@@ -57,6 +60,7 @@ impl EtcdConfig {
     pub(super) fn from_flags(
         flags: &Flags,
         common: &Common,
+        admin_port: Option<u16>,
         node: &HostPort,
     ) -> Result<Option<Self>, EtcdConfigError> {
         let Some(listen) = &flags.etcd_listen else {
@@ -67,6 +71,11 @@ impl EtcdConfig {
             };
         };
         let listen = listen_address(listen, common)?;
+        for (flag, port) in [("port", Some(common.port)), ("admin-port", admin_port)] {
+            if listen.ip() == common.host && port == Some(listen.port()) {
+                return Err(EtcdConfigError::PortTaken(listen.port(), flag));
+            }
+        }
         let advertise = match &flags.etcd_advertise {
             Some(url) => {
                 let (scheme, address) = parse_url("etcd-advertise", url)?;

@@ -141,7 +141,7 @@ impl Config {
         // A log segment must hold the largest entry that a client can write.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
         let advertise = advertise(flags.advertise.clone(), host, port)?;
-        let etcd = EtcdConfig::from_flags(&flags, &common, &advertise)?;
+        let etcd = EtcdConfig::from_flags(&flags, &common, admin_port, &advertise)?;
         let storage = flags.storage.unwrap_or_default();
         Ok(Self {
             data_dir: data_dir(storage, flags.data_dir, &advertise)?,

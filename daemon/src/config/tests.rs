@@ -105,6 +105,7 @@ fn a_wrong_setting_of_the_etcd_port_is_explained() {
         (&["--etcd-listen", "https://127.0.0.1:2379"], "no TLS"),
         (&["--etcd-listen", "http://127.0.0.1:2379,http://10.0.0.1:2379"], "one address"),
         (&["--etcd-listen", "kv1:2379"], "--etcd-advertise"),
+        (&["--etcd-listen", "6000"], "that of --admin-port"),
         (&["--etcd-listen", "0"], "1 to 65535"),
         (&["--etcd-listen", "2379", "--etcd-version", "3.6"], "such as 3.6.0"),
         (&["--etcd-advertise", "kv1:2379"], "without --etcd-listen"),
