@@ -48,8 +48,10 @@ use status::role;
 pub(crate) const CONNECTED: &str = "connected";
 
 /// The maximum number of ranges and queries that are read at once. Further ones wait until their deadline. Each
-/// takes a thread, and the memory of a response that is not charged yet.
-const BLOCKING_READS: usize = 16;
+/// takes a thread, whose allocator keeps the memory of its largest responses, so there are few.
+fn blocking_reads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).clamp(4, 16)
+}
 
 /// The state that the tasks of a node share.
 #[derive(Debug)]
@@ -185,7 +187,7 @@ impl Node {
             state: parts.state,
             snapshots: ClientSnapshots::default(),
             connections: Semaphore::new(parts.config.common.max_connections),
-            blocking_reads: Arc::new(Semaphore::new(BLOCKING_READS)),
+            blocking_reads: Arc::new(Semaphore::new(blocking_reads())),
             version_waiters: VersionWaiters::default(),
             cluster: OnceLock::new(),
             configurations: RwLock::new(Arc::new(Configurations {

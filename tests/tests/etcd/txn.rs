@@ -217,3 +217,14 @@ async fn a_transaction_is_applied_once_with_its_own_reads_when_the_leader_is_kil
     tokio::try_join!(try_join_all((0..16).map(write)), kill)?;
     Ok(cluster.end().await?)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_reads_one_key_thousands_of_times_is_cut_short() -> Result<()> {
+    let (_zookeeper, cluster) = start(1).await;
+    let client = client(&cluster, 0).await.with_timeout(WAIT_TIMEOUT);
+    client.call(PutRequest::new("large", vec![7; 1 << 20])).await?;
+    let nested = RequestOp::from(then(vec![read("large"); 64]));
+    let refusal = client.call(then(vec![nested; 64])).await.map(drop).expect_err("4 GiB are too many");
+    assert_eq!(refusal.message, "kvd: the response exceeds 256 MiB: read the keys in pages");
+    Ok(cluster.end().await?)
+}

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::{Buf, Bytes};
 use futures::task::AtomicWaker;
 use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{Connection, Slot};
 use super::limits::FREE_BYTES;
@@ -112,13 +113,11 @@ impl Encoding {
         [before, after]: [&'static str; 2],
     ) -> Result<Bytes, Status> {
         let is_inline = check_length(length)? <= INLINE_BYTES;
-        let turn = if is_inline { None } else { ENCODERS.acquire().await.ok() };
-        // The allocator reuses a freed buffer only on the thread that made it, and the other thread may go idle.
-        let mut buffer = Vec::with_capacity(match self {
+        let capacity = match self {
             Self::Grpc => grpc::PREFIX_BYTES + length,
             Self::Json => 2 * length + 128,
-        });
-        let encode = move || {
+        };
+        let encode = move |mut buffer: Vec<u8>| {
             match self {
                 Self::Grpc => grpc::encode_into(&mut buffer, &message, length),
                 Self::Json => {
@@ -127,13 +126,20 @@ impl Encoding {
                     buffer.extend_from_slice(after.as_bytes());
                 }
             }
-            drop((message, turn));
             buffer
         };
         let mut buffer = if is_inline {
-            encode()
+            encode(Vec::with_capacity(capacity))
         } else {
-            tokio::task::spawn_blocking(encode).await.map_err(|_| Status::STOPPED)?
+            // In a task of its own, because the handler of a client that does not read is not polled, and would keep
+            // its turn for ever.
+            let encoded = AbortOnDropHandle::new(tokio::spawn(async move {
+                let turn = ENCODERS.acquire().await;
+                // The allocator reuses a freed buffer only on the thread that made it, and the other may go idle.
+                let buffer = Vec::with_capacity(capacity);
+                tokio::task::spawn_blocking(move || (encode(buffer), turn)).await.map(|(buffer, _)| buffer)
+            }));
+            encoded.await.flatten().map_err(|_| Status::STOPPED)?
         };
         buffer.shrink_to_fit();
         let data = Bytes::from(buffer);

@@ -72,7 +72,7 @@ impl Limits {
         connection_request_bytes: 64 * MIB,
         node_request_bytes: 256 * MIB,
         connection_response_bytes: 32 * MIB,
-        node_response_bytes: 256 * MIB,
+        node_response_bytes: 128 * MIB,
         preface: Duration::from_secs(20),
         body: Duration::from_secs(30),
         stall: Duration::from_secs(2),

@@ -38,7 +38,7 @@ impl Service {
     pub(crate) async fn range(&self, call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
         validate::range(&request)?;
         // Also for an old revision: the header has the present one, and a compaction may have passed it.
-        if !request.serializable {
+        if !self.may_be_stale(&request) {
             self.store.barrier(call.deadline).await?;
         }
         let past = past_version(request.revision);
@@ -61,6 +61,13 @@ impl Service {
         });
         let response = read.await?;
         Ok(RangeResponse { header: Some(self.header(present)), ..response })
+    }
+
+    /// Whether a range needs no barrier. One at a revision that this node lacks does: the client may have it from
+    /// another node, and does not repeat a read after `future revision`.
+    pub(super) fn may_be_stale(&self, request: &RangeRequest) -> bool {
+        request.serializable
+            && past_version(request.revision).is_none_or(|version| version <= self.store.position().version)
     }
 
     pub(crate) async fn put(&self, call: &Call, request: PutRequest) -> Result<PutResponse, Status> {

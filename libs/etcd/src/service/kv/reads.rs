@@ -9,7 +9,7 @@ use super::after_commit;
 use crate::call::{Call, Share};
 use crate::messages::KeyValue;
 use crate::service::Service;
-use crate::status::Status;
+use crate::status::{Code, Status};
 use crate::store::View;
 
 /// The most single keys that are read in the task of a call.
@@ -18,6 +18,12 @@ const MAX_INLINE_KEYS: usize = 8;
 /// A share grows by this much at least, and a smaller response takes none. With its encoding, such a response is
 /// within what the server leaves to each call.
 const SHARE_STEP: usize = 3 << 10;
+
+/// gRPC's limit for a response. A read ends there, and does not first collect what cannot be sent.
+const MAX_RESPONSE_BYTES: usize = 2 << 30;
+
+/// The limit for the response of a transaction, which may read the same keys thousands of times.
+pub(crate) const MAX_TXN_RESPONSE_BYTES: usize = 256 << 20;
 
 /// How much a job reads: a number of single keys, where a range counts as too many for a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,6 +34,7 @@ pub(crate) struct Memory {
     share: Share,
     used: usize,
     granted: usize,
+    limit: usize,
 }
 
 impl Cost {
@@ -49,7 +56,12 @@ impl std::ops::AddAssign for Cost {
 
 impl Memory {
     pub(crate) const fn new(share: Share) -> Self {
-        Self { share, used: 0, granted: SHARE_STEP }
+        Self { share, used: 0, granted: SHARE_STEP, limit: MAX_RESPONSE_BYTES }
+    }
+
+    pub(crate) const fn limited_to(&mut self, limit: usize) -> &mut Self {
+        self.limit = limit;
+        self
     }
 
     /// The memory of one key in a response.
@@ -57,8 +69,13 @@ impl Memory {
         size_of::<KeyValue>() + item.key.len() + item.value.len()
     }
 
-    /// Fails if other calls have the memory. The job must then end with that error.
+    /// Fails beyond the limit, or if other calls have the memory. The job must then end with that error.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
+        if self.used + bytes > self.limit {
+            let message =
+                format!("kvd: the response exceeds {} MiB: read the keys in pages", self.limit >> 20);
+            return Err(Status::new(Code::ResourceExhausted, message));
+        }
         self.used += bytes;
         if self.is_exceeded() {
             if !self.share.try_raise(self.used + SHARE_STEP) {

@@ -15,11 +15,11 @@ use quorumkv_protocol::transaction::Test;
 
 use super::Service;
 use super::kv::keys::Keys;
-use super::kv::reads::Cost;
+use super::kv::reads::{Cost, MAX_TXN_RESPONSE_BYTES};
 use super::kv::validate;
 use crate::call::Call;
 use crate::messages::request_op::Request;
-use crate::messages::{TxnRequest, TxnResponse};
+use crate::messages::{RangeRequest, TxnRequest, TxnResponse};
 use crate::status::Status;
 use crate::store::View;
 use respond::{Outcome, Responder, Source};
@@ -36,13 +36,14 @@ impl Service {
     }
 
     async fn query(&self, call: &Call, request: TxnRequest, cost: Cost) -> Result<TxnResponse, Status> {
-        if !is_serializable(&request) {
+        if !is_serializable(&request, |range| self.may_be_stale(range)) {
             self.store.barrier(call.deadline).await?;
         }
         let (view, counts) = (self.store.view(call.deadline)?, Arc::clone(&self.counts));
         let version = view.version();
         let outcome = Outcome { version, is_logged: false, changes_keys: false, deleted_by_each: None };
         let read = self.read(call, view, cost, move |view, memory| {
+            let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut |request| all_hold(request, view))
         });
@@ -75,6 +76,7 @@ impl Service {
         }
         let counts = Arc::clone(&self.counts);
         let read = self.read_before(call, version, cost, move |view, memory| {
+            let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut decider())
         });
@@ -144,10 +146,10 @@ fn cost_if_read_only(request: &TxnRequest) -> Option<Cost> {
 }
 
 /// Whether it consists of serializable ranges. Unlike in etcd, comparisons alone are linearizable.
-fn is_serializable(request: &TxnRequest) -> bool {
+fn is_serializable(request: &TxnRequest, may_be_stale: impl Fn(&RangeRequest) -> bool) -> bool {
     all_requests(request).next().is_some()
         && all_requests(request)
-            .all(|request| matches!(request, Request::RequestRange(range) if range.serializable))
+            .all(|request| matches!(request, Request::RequestRange(range) if may_be_stale(range)))
 }
 
 fn all_hold(request: &TxnRequest, view: &dyn View) -> Result<bool, Status> {

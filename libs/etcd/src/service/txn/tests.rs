@@ -51,9 +51,9 @@ fn the_largest_transactions_without_nested_comparisons_fit_the_native_limits() {
 #[test]
 fn only_ranges_that_are_all_serializable_need_no_barrier() {
     let stale = RequestOp::from(RangeRequest { serializable: true, ..RangeRequest::key("a") });
-    assert!(is_serializable(&list(vec![stale.clone()])));
-    assert!(!is_serializable(&guarded(stale)));
-    assert!(!is_serializable(&list(Vec::new())));
+    assert!(is_serializable(&list(vec![stale.clone()]), |range| range.serializable));
+    assert!(!is_serializable(&guarded(stale), |range| range.serializable));
+    assert!(!is_serializable(&list(Vec::new()), |range| range.serializable));
 }
 
 #[test]
