@@ -57,7 +57,7 @@ impl Port {
         config: &EtcdConfig,
         closing: CancellationToken,
     ) -> Self {
-        let store = Arc::new(NodeStore::new(Arc::clone(node), forwarder));
+        let store = Arc::new(NodeStore::new(Arc::clone(node), Arc::clone(hub), forwarder));
         let cluster = Arc::new(cluster::NodeCluster::new(Arc::clone(node), config));
         let service = Service::new(store.clone(), Arc::new(events::HubEvents(Arc::clone(hub))), cluster);
         let metrics = Arc::clone(&node.metrics);

@@ -12,27 +12,29 @@ use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Projection};
 use quorumkv_protocol::{ClusterId, Version};
 use tokio::sync::Mutex;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 
 use super::leader::{Backoff, LeaderClient, is_transient};
 use super::view::{NodeView, checked};
 use crate::serve::{Forwarder, blocking_slot};
 use crate::shared::Node;
+use crate::watch::Hub;
 
-/// How long a read waits at a node that is cut off. etcd's clients then repeat it at another node.
-const CUT_OFF_PATIENCE: Duration = Duration::from_secs(1);
+/// How often a waiting read checks whether its node is isolated. etcd's clients then repeat it at another node.
+const ISOLATION_CHECK: Duration = Duration::from_secs(1);
 
 pub(super) struct NodeStore {
     node: Arc<Node>,
+    hub: Arc<Hub>,
     leader: LeaderClient,
     /// Held by the one request that turns history on.
     enabling_history: Mutex<()>,
 }
 
 impl NodeStore {
-    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
+    pub(super) fn new(node: Arc<Node>, hub: Arc<Hub>, forwarder: Forwarder) -> Self {
         let leader = LeaderClient::new(Arc::clone(&node), forwarder);
-        Self { node, leader, enabling_history: Mutex::default() }
+        Self { node, hub, leader, enabling_history: Mutex::default() }
     }
 
     fn has_history(&self) -> bool {
@@ -59,25 +61,27 @@ impl NodeStore {
 
     /// Passes a read barrier, retrying through a takeover.
     pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Status> {
-        let (mut backoff, mut cut_off) = (Backoff::until(deadline), None);
-        loop {
-            let status = if self.node.is_cut_off() {
-                if cut_off.get_or_insert_with(Instant::now).elapsed() >= CUT_OFF_PATIENCE {
+        let pass = async {
+            let mut backoff = Backoff::until(deadline);
+            loop {
+                let Err(failure) = self.node.barrier(deadline).await else { return Ok(()) };
+                if !is_transient(failure.code) || self.node.is_quarantined() || !backoff.pause().await {
+                    return Err(failure.into());
+                }
+            }
+        };
+        let give_up = async {
+            loop {
+                sleep(ISOLATION_CHECK).await;
+                if self.hub.is_isolated() {
                     return Err(Status::NO_LEADER);
                 }
-                Status::NO_LEADER
-            } else {
-                match self.node.barrier(deadline).await {
-                    Ok(()) => return Ok(()),
-                    Err(failure) if is_transient(failure.code) && !self.node.is_quarantined() => {
-                        failure.into()
-                    }
-                    Err(failure) => return Err(failure.into()),
-                }
-            };
-            if !backoff.pause().await {
-                return Err(status);
             }
+        };
+        tokio::select! {
+            biased;
+            passed = pass => passed,
+            failed = give_up => failed,
         }
     }
 

@@ -42,6 +42,11 @@ impl Hub {
         })
     }
 
+    /// Whether this node is cut off, or has had no leader for much longer than a takeover lasts.
+    pub(crate) fn is_isolated(&self) -> bool {
+        matches!(self.current_outage(true), Some(Outage::Leaderless | Outage::CutOff))
+    }
+
     /// Waits until clients have to watch at another node.
     pub(crate) async fn outage(&self, requires_leader: bool) -> Outage {
         loop {

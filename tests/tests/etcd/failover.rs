@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorumkv_etcd::client::Client;
-use quorumkv_etcd::messages::{PutRequest, RangeRequest};
+use quorumkv_etcd::messages::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use tokio::task::JoinSet;
@@ -122,6 +122,36 @@ async fn without_a_quorum_only_serializable_reads_are_answered() -> Result<()> {
     let delayed = tokio::spawn(async move { last.call(PutRequest::new("key", "new")).await });
     cluster.start_node(1)?;
     delayed.await??;
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_peers_are_frozen_sends_its_clients_elsewhere_and_drops_cancelled_puts() -> Result<()> {
+    let (_zookeeper, cluster) = start(3).await;
+    let leader = cluster.leader().await?;
+    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let patient = client(&cluster, follower).await.with_timeout(WAIT_TIMEOUT);
+    let lease = patient.call(LeaseGrantRequest::new(3600)).await?.id;
+    cluster.pause(leader)?;
+    cluster.pause(other)?;
+    assert_eq!(patient.call(RangeRequest::key("key")).await, Err(Status::NO_LEADER));
+    let demanding = patient.requiring_leader();
+    assert_eq!(demanding.call(PutRequest::new("refused", "")).await, Err(Status::NO_LEADER));
+    let (mut renewals, mut renewed) = demanding.stream::<LeaseKeepAliveRequest>().await?;
+    renewals.send(LeaseKeepAliveRequest { id: lease }).await?;
+    assert_eq!(renewed.next().await, Err(Status::NO_LEADER));
+
+    // Its deadline is far away, but its caller gives up. Each read then takes a second.
+    tokio::select! {
+        put = patient.call(PutRequest::new("cancelled", "")) => panic!("{put:?}"),
+        _ = patient.call(RangeRequest::key("key")) => {}
+    }
+    assert_eq!(patient.call(RangeRequest::key("key")).await, Err(Status::NO_LEADER));
+    cluster.resume(leader)?;
+    cluster.resume(other)?;
+    patient.call(PutRequest::new("key", "")).await?;
+    let all = patient.call(RangeRequest::all()).await?.kvs;
+    assert_eq!(all.iter().map(|item| &item.key).collect::<Vec<_>>(), ["key"]);
     Ok(cluster.end().await?)
 }
 

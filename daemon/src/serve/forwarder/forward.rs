@@ -53,6 +53,11 @@ impl Forward {
         Self { request, deadline, reply, sent: 0, _unanswered: unanswered.token() }
     }
 
+    /// Whether no client waits for the response any more.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.reply.is_abandoned()
+    }
+
     /// Whether a leader with this protocol version can decode the request.
     pub(super) const fn is_supported_by(&self, protocol: u16) -> bool {
         matches!(self.request, LeaderOperation::Base(_)) || protocol >= TRANSACTIONS

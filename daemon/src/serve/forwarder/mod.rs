@@ -308,6 +308,8 @@ impl Pending {
     }
 
     fn expire(&mut self) {
+        // Without a leader, a client that keeps cancelling its requests would fill the memory with them.
+        self.forwards.retain(|_, forward| !forward.is_abandoned());
         let now = Instant::now();
         let lost =
             if self.node.is_cut_off() { Some(LEADER_TIMEOUT) } else { self.lost.map(|since| now - since) };

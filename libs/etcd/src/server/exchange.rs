@@ -154,6 +154,7 @@ impl Context {
             return Err(Status::TOO_MANY_REQUESTS);
         }
         let request = inbox.only(self.started.into()).await?;
+        self.service().check_leader(&self.call)?;
         if self.is_overdue() { Err(DEADLINE_EXCEEDED) } else { Ok(request) }
     }
 

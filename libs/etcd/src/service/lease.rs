@@ -89,7 +89,12 @@ impl Service {
             }
             // The version is from before the renewal, so that no lease is seen alive after its revocation.
             let version = self.store.position().version;
-            let ttls = self.renew(&leases, version, step_deadline(call)).await?;
+            let ttls = tokio::select! {
+                biased;
+                ttls = self.renew(&leases, version, step_deadline(call)) => ttls?,
+                // The client may still reach the leader through another node before the lease ends.
+                status = self.events.outage(true), if call.requires_leader => return Err(status),
+            };
             let header = Some(self.header(version));
             for (lease, ttl) in leases.into_iter().zip(ttls) {
                 responses

@@ -12,11 +12,14 @@ mod watch;
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use quorumkv_protocol::Version;
 
 use self::kv::counts::Counts;
 use self::watch::StalledMemory;
+use crate::call::Call;
 use crate::messages::ResponseHeader;
+use crate::status::Status;
 use crate::store::{Cluster, Events, Store};
 
 /// etcd's API on one node.
@@ -32,6 +35,12 @@ impl Service {
     /// Serves a node's store.
     pub fn new(store: Arc<dyn Store>, events: Arc<dyn Events>, cluster: Arc<dyn Cluster>) -> Self {
         Self { store, events, cluster, counts: Arc::default(), stalled_watches: StalledMemory::default() }
+    }
+
+    /// Refuses a call that requires a leader, if this node has been without one for seconds.
+    pub(crate) fn check_leader(&self, call: &Call) -> Result<(), Status> {
+        let outage = call.requires_leader.then(|| self.events.outage(true).now_or_never()).flatten();
+        outage.filter(|status| *status == Status::NO_LEADER).map_or(Ok(()), Err)
     }
 
     /// The header of a response that shows the store at a version.
