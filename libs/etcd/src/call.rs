@@ -1,16 +1,14 @@
 //! What a handler sees of a call, whether it came by gRPC or as JSON.
 
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Sink, SinkExt, Stream, StreamExt};
+use futures::{Stream, StreamExt};
 
 pub use crate::budget::Share;
 use crate::budget::{Account, Budget};
-use crate::messages::Message;
-use crate::server::Outbox;
 use crate::status::Status;
 
 /// The context of a call. Its handler is dropped when the client gives up or disconnects.
@@ -29,11 +27,13 @@ pub struct Call {
 pub struct Requests<T>(BoxStream<'static, Result<T, Status>>);
 
 /// The messages to the client of a stream.
-pub struct Responses<T>(Destination<T>);
+pub struct Responses<T>(Box<dyn Destination<T>>);
 
-enum Destination<T> {
-    Connection(Outbox),
-    Sink(Pin<Box<dyn Sink<T, Error = Status> + Send>>),
+/// The queue of a connection, behind [`Responses`].
+pub(crate) trait Destination<T>: Send + Sync {
+    fn ready(&self) -> BoxFuture<'_, ()>;
+
+    fn send(&self, message: T) -> BoxFuture<'_, Result<(), Status>>;
 }
 
 impl Call {
@@ -91,39 +91,22 @@ impl<T> Requests<T> {
     }
 }
 
-impl<T: Message> Responses<T> {
-    /// Gives the messages to a sink.
-    pub fn new(sink: impl Sink<T, Error = Status> + Send + 'static) -> Self {
-        Self(Destination::Sink(Box::pin(sink)))
-    }
-
-    pub(crate) fn to_connection(outbox: Outbox) -> Self {
-        Self(Destination::Connection(outbox))
+impl<T> Responses<T> {
+    pub(crate) fn new(destination: impl Destination<T> + 'static) -> Self {
+        Self(Box::new(destination))
     }
 
     /// Waits until the client has room for more. Call it before building a large message, so that a client that
     /// does not read costs little memory. It is cancel safe.
-    ///
-    /// # Errors
-    /// The client is gone.
-    pub async fn ready(&mut self) -> Result<(), Status> {
-        match &mut self.0 {
-            Destination::Connection(outbox) => {
-                outbox.ready().await;
-                Ok(())
-            }
-            Destination::Sink(sink) => std::future::poll_fn(|cx| sink.as_mut().poll_ready(cx)).await,
-        }
+    pub async fn ready(&mut self) {
+        self.0.ready().await;
     }
 
     /// Waits for room, and queues a message. If it is cancelled, the message is lost.
     ///
     /// # Errors
-    /// The client is gone.
+    /// The message is too large.
     pub async fn send(&mut self, message: T) -> Result<(), Status> {
-        match &mut self.0 {
-            Destination::Connection(outbox) => outbox.send(message).await,
-            Destination::Sink(sink) => sink.feed(message).await,
-        }
+        self.0.send(message).await
     }
 }

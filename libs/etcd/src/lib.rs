@@ -1,4 +1,21 @@
-//! etcd's v3 API.
+//! etcd's v3 API, over gRPC and JSON (docs/design/etcd.md).
+//!
+//! ```text
+//! connection ──► server ──► service ──► store: three traits, which kvd implements
+//!                framing,   etcd's rules,
+//!                routes,    in native commands
+//!                limits     and reads
+//! ```
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`messages`], [`status`] | etcd's messages in protobuf and JSON; its codes and error texts |
+//! | [`grpc`] | gRPC's framing on HTTP/2, for both sides |
+//! | [`server`] | connections, the routing table, the JSON gateway, limits |
+//! | [`call`] | what a procedure sees of its call |
+//! | [`service`] | the procedures |
+//! | [`store`] | what they need from a node |
+//! | [`client`] | a gRPC client, for `kvd restore --from-etcd`, benchmarks and tests |
 
 mod budget;
 pub mod call;

@@ -130,7 +130,7 @@ impl Exchange {
             return Reply::error(encoding, Status::TOO_MANY_REQUESTS, slot);
         }
         let outbox = Outbox::new(encoding, slot);
-        let handler = Box::pin(handler(context, inbox, Responses::to_connection(outbox.clone())));
+        let handler = Box::pin(handler(context, inbox, Responses::new(outbox.clone())));
         let mut outflow = Outflow::new(outbox, handler);
         if encoding == Encoding::Json {
             // The HTTP status tells of a failure before the first message.

@@ -31,7 +31,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::connection::Connection;
 use self::limits::Limits;
-pub(crate) use self::outbox::Outbox;
 use self::transport::{Protocol, Transport};
 use crate::budget::Budget;
 use crate::service::Service;

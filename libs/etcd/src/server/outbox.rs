@@ -14,12 +14,13 @@ use super::chunk::{Backlog, Chunk, Encoding, OVERHEAD_BYTES, settle};
 use super::connection::Slot;
 use super::gateway;
 use super::limits::{FREE_BYTES, STREAM_BACKLOG_BYTES, STREAM_MESSAGE_BYTES};
+use crate::call::Destination;
 use crate::messages::Message;
 use crate::status::Status;
 
 /// The handler's end.
 #[derive(Clone)]
-pub(crate) struct Outbox {
+pub(super) struct Outbox {
     encoding: Encoding,
     backlog: Arc<Backlog>,
     /// Bounded by the backlog, which counts its chunks.
@@ -39,12 +40,12 @@ impl Outbox {
         Self { encoding, backlog: Arc::new(backlog), queue: Arc::default() }
     }
 
-    pub(crate) async fn ready(&self) {
+    async fn room(&self) {
         self.drained().await;
         self.backlog.slot.connection.responses.room(STREAM_MESSAGE_BYTES).await;
     }
 
-    pub(crate) async fn send(&self, message: impl Message) -> Result<(), Status> {
+    async fn push(&self, message: impl Message) -> Result<(), Status> {
         let backlog = self.drained().await;
         let (connection, length) = (&self.backlog.slot.connection, message.encoded_len());
         let mut share = None;
@@ -72,6 +73,16 @@ impl Outbox {
 
     fn queue(&self) -> std::sync::MutexGuard<'_, VecDeque<Chunk>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T: Message> Destination<T> for Outbox {
+    fn ready(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.room())
+    }
+
+    fn send(&self, message: T) -> BoxFuture<'_, Result<(), Status>> {
+        Box::pin(self.push(message))
     }
 }
 

@@ -39,7 +39,7 @@ impl Service {
         let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
         let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
         loop {
-            responses.ready().await?;
+            responses.ready().await;
             let (span, left) = (rest.clone(), limit(&request) - sent);
             let view = self.store.view(call.deadline)?.at(version)?;
             let read = self.read(call, view, Cost::RANGE, move |view, memory| {

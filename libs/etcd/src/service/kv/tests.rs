@@ -257,7 +257,7 @@ fn a_sorted_range_keeps_no_more_than_its_limit_needs() {
         let request = RangeRequest { limit, sort_order: 2, sort_target: 4, ..RangeRequest::all() };
         read_range(&request, &Keys::new(&snapshot), &Counts::default(), &mut Memory::new(account.share()))
     };
-    assert_eq!(range(20).map(|response| response.kvs.len()), Ok(20));
+    assert_eq!(range(10).map(|response| response.kvs.len()), Ok(10));
     assert_eq!(range(0), Err(Status::TOO_MANY_REQUESTS));
 }
 

@@ -161,6 +161,7 @@ impl Observer<'_> {
         self.responses
             .send(LeaderResponse { header: Some(self.service.header(version)), kv: Some(leader) })
             .await?;
-        self.responses.ready().await
+        self.responses.ready().await;
+        Ok(())
     }
 }

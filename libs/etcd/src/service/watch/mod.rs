@@ -162,7 +162,7 @@ impl Session<'_> {
     /// Reads one batch of events, and sends it. A client that does not read only falls behind.
     async fn send_batch(&mut self) -> Result<(), Status> {
         if self.assembly.is_none() {
-            self.responses.ready().await?;
+            self.responses.ready().await;
         }
         let batch = self.watches.read().await?;
         let bytes = self.watches.held_bytes() + batch.iter().map(answers::batch_bytes).sum::<usize>();
