@@ -38,7 +38,8 @@ class World:
         self.done = threading.Event()
         self.kills = 0
         self.widget = {"apiVersion": "example.com/v1", "kind": "Widget"}
-        flags = ["--etcd-compaction-interval=0", f"--event-ttl={self.event_ttl}s"]
+        # They do not compact. With an interval of 0, they would not notice compactions either.
+        flags = ["--etcd-compaction-interval=24h", f"--event-ttl={self.event_ttl}s"]
         plane.start_api_server("cached", store.urls(), *flags)
         plane.start_api_server("uncached", store.urls(), *flags, "--watch-cache=false")
         self.servers = self.cached, self.uncached = Client(plane.api("cached")), Client(plane.api("uncached"))
