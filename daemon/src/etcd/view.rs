@@ -84,12 +84,8 @@ impl View for NodeView {
     }
 
     fn count(&self, span: &Span) -> Result<u64, Status> {
-        let mut count = 0;
-        self.scan(span, Order::Ascending, Projection::Count, &mut |_| {
-            count += 1;
-            ControlFlow::Continue(())
-        })?;
-        Ok(count)
+        let count = self.view.count_span(span, &mut || Instant::now() < self.deadline);
+        self.checked(count)?.ok_or(Status::TIMED_OUT)
     }
 
     fn attached(

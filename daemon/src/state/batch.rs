@@ -1,7 +1,7 @@
 //! The changes of consecutive entries, which go into the database together.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::OnceLock;
 
 use ahash::RandomState;
@@ -43,7 +43,9 @@ pub(super) struct Batch {
     /// The keys of `data`. They are sorted only for ranges.
     order: OnceLock<BTreeSet<Bytes>>,
     /// The changes that belong to the history, in the order of the log.
-    history: Vec<(ChangeId, Bytes)>,
+    history: Vec<(ChangeId, Range<usize>)>,
+    /// Their keys, end to end.
+    history_keys: Vec<u8>,
     /// Their size, without the rows that they replace in the database.
     pub(super) history_size: Ledger,
     /// `None` if the entry removes the lease.
@@ -105,6 +107,7 @@ impl Batch {
             data: HashMap::default(),
             order: OnceLock::new(),
             history: Vec::new(),
+            history_keys: Vec::new(),
             history_size: Ledger::default(),
             leases: BTreeMap::new(),
             attached: BTreeSet::new(),
@@ -217,11 +220,12 @@ impl Batch {
             self.data.insert(key, KeyChanges { older: Vec::new(), latest: change });
         }
         if let Some(position) = position {
-            let row = ChangeRow::new(owned(key), replaced_length);
             // In the database, the key is in `changes` and in `past` too.
-            self.bytes += 2 * key.len() + size_of::<(ChangeId, Bytes)>();
-            self.history_size.add(version, row.size());
-            self.history.push((ChangeId { version, position }, row.key));
+            self.bytes += 2 * key.len() + size_of::<(ChangeId, Range<usize>)>();
+            self.history_size.add(version, ChangeRow::new(key, replaced_length).size());
+            let start = self.history_keys.len();
+            self.history_keys.extend_from_slice(key);
+            self.history.push((ChangeId { version, position }, start..self.history_keys.len()));
         }
     }
 
@@ -233,6 +237,11 @@ impl Batch {
     /// The changed keys.
     pub(super) fn changes(&self) -> impl ExactSizeIterator<Item = (&Bytes, &KeyChanges)> {
         self.data.iter()
+    }
+
+    /// The number of changes that belong to the history.
+    pub(super) const fn history_len(&self) -> usize {
+        self.history.len()
     }
 
     /// The changed keys and their last records; `None` for a deleted key.
@@ -284,11 +293,13 @@ impl Batch {
 
     /// The first change of the history from this one on.
     pub(super) fn next_in_history(&self, from: ChangeId) -> Option<(ChangeId, Bytes)> {
-        let is_effective = |(id, key): &&(ChangeId, Bytes)| {
+        let is_effective = |(id, key): &(ChangeId, &[u8])| {
             self.change_at(key, id.version)
                 .is_some_and(|change| (change.version, change.position) == (id.version, Some(id.position)))
         };
-        self.history[self.history.partition_point(|(id, _)| *id < from)..].iter().find(is_effective).cloned()
+        let later = self.history[self.history.partition_point(|(id, _)| *id < from)..].iter();
+        let (id, key) = later.map(|(id, key)| (*id, &self.history_keys[key.clone()])).find(is_effective)?;
+        Some((id, owned(key)))
     }
 
     /// The first changed key within the bounds.

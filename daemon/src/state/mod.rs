@@ -82,6 +82,7 @@ pub use error::{
 };
 pub use options::Options;
 pub use prune::Pruner;
+pub use recent::Fill;
 pub use reclaim::Reclaimer;
 pub use restore::{Progress, Staging};
 pub use scrub::{Scrub, Scrubbed};
@@ -95,6 +96,9 @@ use worker::Mode;
 
 /// The longest key in bytes, because fjall keeps the length in 16 bits. The shortest key has one byte.
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
+
+/// The maximum number of sealed batches in the write buffer. Every read searches all of them.
+const MAX_SEALED_BATCHES: usize = 3;
 
 /// Linux's tmpfs for shared memory. It gets no reserve.
 const MEMORY: &str = "/dev/shm";
@@ -196,35 +200,34 @@ impl State {
     /// If the entries do not follow [`applied`](Self::applied) without a gap, or if a key's length is not
     /// within 1..=[`MAX_KEY_LENGTH`]. Entries are validated before they reach the log.
     pub fn apply<E: Borrow<Entry>>(&self, entries: &[E]) -> Result<(), ApplyError> {
-        self.apply_and_notify(entries, || ())
-    }
-
-    /// Like [`apply`](Self::apply), and calls `notify` as soon as readers see the entries.
-    ///
-    /// # Errors
-    /// As for [`apply`](Self::apply).
-    pub fn apply_and_notify<E: Borrow<Entry>>(
-        &self,
-        entries: &[E],
-        notify: impl FnOnce(),
-    ) -> Result<(), ApplyError> {
-        let _writer = self.shared.lock_writer();
-        let is_much = self.shared.gather(entries);
-        notify();
-        if is_much && self.shared.move_to_database()? {
+        if self.gather(entries) >= Fill::High && self.shared.move_upto(self.applied().version)? {
             self.shared.clean()?;
         }
         Ok(())
     }
 
-    /// Like [`apply`](Self::apply), but only in memory. Returns whether there is so much that it should soon
-    /// be moved to the database with [`move_to_database`](Self::move_to_database).
+    /// Like [`apply`](Self::apply), but only in memory. The caller has to
+    /// [move the entries to the database](Self::move_to_database) as the result demands; another thread may do so.
     ///
     /// # Panics
     /// As for [`apply`](Self::apply).
-    pub fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
+    pub fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> Fill {
         let _writer = self.shared.lock_writer();
         self.shared.gather(entries)
+    }
+
+    /// Keeps the entries that are applied by now apart from later ones, so that [`view_at`](Self::view_at) can show
+    /// this version while more are applied. Returns `false` if the database is too far behind for that.
+    #[must_use]
+    pub fn seal(&self) -> bool {
+        let store = self.store();
+        // On a full disk, deletes must be able to cancel the puts that are still in memory.
+        let is_possible =
+            !self.shared.space.is_full() && store.read_recent().sealed_count() < MAX_SEALED_BATCHES;
+        if is_possible {
+            store.seal_batch();
+        }
+        is_possible
     }
 
     /// Moves the applied entries from memory into the database, if there is space for them, and frees some of
@@ -233,7 +236,16 @@ impl State {
     /// # Errors
     /// As for [`apply`](Self::apply).
     pub fn move_to_database(&self) -> Result<bool, ApplyError> {
-        Ok(self.shared.move_to_database()? && self.shared.recover()? && self.shared.clean()?)
+        self.move_upto(self.applied().version)
+    }
+
+    /// Like [`move_to_database`](Self::move_to_database), for the entries up to a version. Later ones go with them,
+    /// unless a [seal](Self::seal) is in between.
+    ///
+    /// # Errors
+    /// As for [`apply`](Self::apply).
+    pub fn move_upto(&self, upto: Version) -> Result<bool, ApplyError> {
+        Ok(self.shared.move_upto(upto)? && self.shared.recover()? && self.shared.clean()?)
     }
 
     /// Frees some of the space that replaced values take. Returns whether there is more to do.
@@ -346,22 +358,42 @@ impl State {
     /// # Errors
     /// See [`ReadError`].
     pub fn view(&self) -> Result<View, ReadError> {
-        match self.shared.move_to_database() {
+        match self.shared.move_upto(self.applied().version) {
             Ok(true) => View::open(self.store()),
             Ok(false) => Ok(self.reader()),
             Err(error) => Err(ReadError::Move(error)),
         }
     }
 
+    /// Like [`view`](Self::view), at the applied version or a [sealed](Self::seal) one. `None` if there is no space
+    /// for its entries, or if the database is beyond it.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn view_at(&self, version: Version) -> Result<Option<View>, ReadError> {
+        if !self.shared.move_upto(version).map_err(ReadError::Move)? {
+            return Ok(None);
+        }
+        Ok(Some(View::open(self.store())?).filter(|view| view.version() == version))
+    }
+
     /// Makes the applied entries durable. Returns the last entry that is certainly durable: the last one that
-    /// was [applied](Self::applied) when the call began. No entries can be applied during the sync.
+    /// was [applied](Self::applied) when the call began.
     ///
     /// # Errors
     /// There is no space, or the sync failed. After a failed sync, the process must exit, because another try
     /// can lose data silently.
     pub fn persist(&self) -> Result<EntryId, PersistError> {
         let applied = self.applied();
-        if self.shared.persist()? { Ok(applied) } else { Err(PersistError::NoSpace) }
+        self.persist_upto(applied.version).map(|()| applied)
+    }
+
+    /// Like [`persist`](Self::persist), for the entries up to an applied version.
+    ///
+    /// # Errors
+    /// As for [`persist`](Self::persist).
+    pub fn persist_upto(&self, upto: Version) -> Result<(), PersistError> {
+        if self.shared.persist(upto)? { Ok(()) } else { Err(PersistError::NoSpace) }
     }
 
     /// Like [`persist`](Self::persist), for a disk without space for the entries that are only in memory. Makes
@@ -391,7 +423,7 @@ impl Shared {
     }
 
     /// Applies entries in memory. The caller holds the writer's lock.
-    fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
+    fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> Fill {
         if entries.iter().any(|entry| !entry.borrow().controls().is_empty()) {
             self.has_settings.store(true, Ordering::Release);
         }

@@ -7,6 +7,7 @@
 //! A reader copies nothing of the buffer. It keeps a [handle](BatchHandle) to each batch, and ignores the changes
 //! after its version. While there are readers, a batch keeps the replaced values that they can see.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -18,6 +19,7 @@ use quorumkv_replica::requests::{Requests, Row};
 use super::Record;
 use super::batch::Batch;
 use super::row_cache::RowCache;
+use super::store::Tracking;
 
 /// The entries since the last move into the database, and those that are being moved.
 #[derive(Debug)]
@@ -27,12 +29,28 @@ pub(super) struct Recent {
     handle: BatchHandle,
     /// The version of the newest reader.
     read_at: AtomicU64,
-    /// The batch that is being moved. It stays visible here until the database has it.
-    moving: Option<Arc<Batch>>,
+    /// The batches that take no more entries, oldest first. They stay visible here until the database has them.
+    sealed: VecDeque<Sealed>,
+    /// Whether the first of them is being moved.
+    is_moving: bool,
     /// How many times the database has changed.
     moves: u64,
     /// While history is on, this node has all changes from this version on. Some may be compacted.
     complete_from: Version,
+}
+
+/// A batch that takes no more entries, and what its move has to maintain.
+pub(super) type Sealed = (Arc<Batch>, Tracking);
+
+/// How much the write buffer holds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Fill {
+    /// Nothing has to be done.
+    Low,
+    /// It should be moved to the database.
+    High,
+    /// No more entries should be applied before a move has ended.
+    Full,
 }
 
 /// Refers to a batch. It is empty while that is the open one, and keeps it alive afterwards.
@@ -57,7 +75,8 @@ impl Recent {
             open: Batch::after(applied, settings),
             handle: BatchHandle::default(),
             read_at: AtomicU64::new(0),
-            moving: None,
+            sealed: VecDeque::new(),
+            is_moving: false,
             moves: 0,
             complete_from: settings.compacted,
         }
@@ -80,12 +99,17 @@ impl Recent {
 
     /// The batches, oldest first.
     pub(super) fn batches(&self) -> impl DoubleEndedIterator<Item = &Batch> {
-        self.moving.as_deref().into_iter().chain([&self.open])
+        self.sealed.iter().map(|(batch, _)| &**batch).chain([&self.open])
     }
 
     /// The batch that follows what the database certainly has.
     pub(super) fn oldest(&self) -> &Batch {
-        self.moving.as_deref().unwrap_or(&self.open)
+        self.sealed.front().map_or(&self.open, |(batch, _)| batch)
+    }
+
+    /// The number of batches that take no more entries.
+    pub(super) fn sealed_count(&self) -> usize {
+        self.sealed.len()
     }
 
     /// Applies an entry, and updates the table of requests.
@@ -111,9 +135,9 @@ impl Recent {
     /// The batches after the entry `stored`, oldest first, for a reader at the applied version.
     pub(super) fn share(&self, stored: EntryId) -> Vec<BatchHandle> {
         self.read_at.store(self.applied().version.get(), Ordering::Relaxed);
-        let moving = self.moving.clone().filter(|batch| batch.applied != stored);
+        let sealed = self.sealed.iter().filter(|(batch, _)| batch.applied.version > stored.version);
         let open = (!self.open.is_empty()).then(|| self.handle.clone());
-        moving.map(|batch| BatchHandle(Arc::new(batch.into()))).into_iter().chain(open).collect()
+        sealed.map(|(batch, _)| BatchHandle(Arc::new(Arc::clone(batch).into()))).chain(open).collect()
     }
 
     /// The first version from which on this node has all changes, if history is on.
@@ -131,44 +155,48 @@ impl Recent {
         (!self.oldest().is_empty()).then(|| self.batches().map(|batch| batch.bytes).sum())
     }
 
-    /// Returns the batch to move now, or nothing if nothing was applied. `results` are those of the open batch.
-    /// The next one keeps its keys sorted if it `is_ordered`. `Err` if the last move has failed.
-    pub(super) fn begin_move(
-        &mut self,
-        results: Vec<Row>,
-        is_ordered: bool,
-    ) -> Result<Option<Arc<Batch>>, MoveFailed> {
-        if self.moving.is_some() {
-            return Err(MoveFailed);
-        }
+    /// Ends the open batch, unless it is empty. `results` are those of its entries. The next one keeps its keys
+    /// sorted if it `is_ordered`.
+    pub(super) fn seal(&mut self, results: Vec<Row>, has_leases: bool, is_ordered: bool) {
         if !self.open.is_empty() {
             let next = self.open.successor(is_ordered);
             self.open.results = results;
             let batch = Arc::new(std::mem::replace(&mut self.open, next));
             std::mem::take(&mut self.handle).0.get_or_init(|| Arc::clone(&batch));
-            self.moving = Some(batch);
+            self.sealed.push_back((batch, Tracking { history_from: self.complete_from(), has_leases }));
         }
-        Ok(self.moving.clone())
+    }
+
+    /// Returns the sealed batch to move now, if there is one. `Err` if the last move has failed.
+    pub(super) fn begin_move(&mut self) -> Result<Option<Sealed>, MoveFailed> {
+        if self.is_moving {
+            return Err(MoveFailed);
+        }
+        self.is_moving = !self.sealed.is_empty();
+        Ok(self.sealed.front().cloned())
     }
 
     /// The database has the batch. `rows` holds some of it in memory.
     pub(super) fn moved(&mut self, rows: &RowCache) {
-        if let Some(batch) = self.moving.take() {
+        if let Some((batch, _)) = self.sealed.pop_front() {
             rows.moved(&batch);
         }
+        self.is_moving = false;
         self.moves += 1;
     }
 
-    /// Takes back the batch of a failed move, after the database was reopened with the state after the entry
-    /// `applied`. `None` if that does not fit the entries in memory.
+    /// Takes back the batches that a failed move has left, after the database was reopened with the state after
+    /// the entry `applied`. `None` if that does not fit the entries in memory.
     pub(super) fn after_failure(mut self, applied: EntryId) -> Option<Self> {
-        if let Some(moving) = self.moving.take()
-            && moving.applied != applied
-        {
-            self.open = Arc::unwrap_or_clone(moving).followed_by(self.open);
+        if std::mem::take(&mut self.is_moving) {
+            while let Some((batch, _)) = self.sealed.pop_back() {
+                if batch.applied != applied {
+                    self.open = Arc::unwrap_or_clone(batch).followed_by(self.open);
+                }
+            }
         }
         self.moves += 1;
-        (self.open.before == applied).then_some(self)
+        (self.oldest().before == applied).then_some(self)
     }
 
     /// How many times the database has changed. A row that was read from it is up to date as long as this

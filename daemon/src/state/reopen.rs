@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::EntryId;
+use quorumkv_protocol::{EntryId, Version};
 
 use super::Shared;
 use super::compaction::MANIFEST_BYTES;
@@ -24,9 +24,12 @@ const READER_TIMEOUT: Duration = Duration::from_millis(50);
 const MIN_REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// Moves the applied entries from memory into the database. Returns `false` if there is no space for
-    /// them. They then stay in memory, and nothing is lost.
-    pub(super) fn move_to_database(&self) -> Result<bool, ApplyError> {
+    /// Moves the entries up to a version from memory into the database. Returns `false` if there is no space
+    /// for them. They then stay in memory, and nothing is lost.
+    pub(super) fn move_upto(&self, upto: Version) -> Result<bool, ApplyError> {
+        if self.store().stored().version >= upto {
+            return Ok(true);
+        }
         let Some(bytes) = self.store().buffered_bytes() else { return Ok(true) };
         // The rows go to the journal, and then to a table.
         let has_room = || self.space.permits_writes(2 * bytes as u64 + MANIFEST_BYTES);
@@ -37,14 +40,14 @@ impl Shared {
                 return Ok(false);
             }
         }
-        match self.store().move_to_database() {
+        match self.store().move_upto(upto) {
             Err(error) if self.space.explains(&error) => {}
             settled => return Ok(settled.map(|()| true)?),
         }
         if !self.reopen()? {
             return Ok(false);
         }
-        match self.store().move_to_database() {
+        match self.store().move_upto(upto) {
             Err(error) if self.space.explains(&error) => Ok(false),
             settled => Ok(settled.map(|()| true)?),
         }
@@ -69,9 +72,9 @@ impl Shared {
         }
     }
 
-    /// Makes all applied entries durable. Returns `false` if there is no space for them.
-    pub(super) fn persist(&self) -> Result<bool, PersistError> {
-        if !self.move_to_database()? {
+    /// Makes the entries up to a version durable. Returns `false` if there is no space for them.
+    pub(super) fn persist(&self, upto: Version) -> Result<bool, PersistError> {
+        if !self.move_upto(upto)? {
             return Ok(false);
         }
         // The database may have failed in the background with nothing left to move. Only the sync shows that.
@@ -79,7 +82,7 @@ impl Shared {
             Err(error) if self.space.explains(&error) => {}
             synced => return Ok(synced.map(|()| true)?),
         }
-        if !self.reopen()? || !self.move_to_database()? {
+        if !self.reopen()? || !self.move_upto(upto)? {
             return Ok(false);
         }
         match self.store().sync() {

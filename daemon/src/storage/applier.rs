@@ -1,11 +1,11 @@
-//! Applies committed entries. Its thread does all work that has to wait for the disk: it moves applied
-//! entries into the database, stores snapshots, and makes the state durable.
+//! Applies committed entries to the write buffer. The owner does that itself if there are few. A thread takes the
+//! others, and all work that has to be ordered with them; what writes the database goes on to the [`Flusher`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
@@ -14,9 +14,10 @@ use quorumkv_replica::{DigestTask, footprint};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::background::BackgroundThreads;
+use super::flusher::{Flusher, Task};
 use crate::fatal::die;
 use crate::shared::Done;
-use crate::state::{ApplyError, Cause, PersistError, Progress, RestoreError, Staging, State};
+use crate::state::{Fill, Progress, RestoreError, Staging, State};
 
 /// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;
@@ -24,16 +25,6 @@ const BATCH_ENTRIES: usize = 1024;
 /// Up to this many bytes of entries are applied by the owner itself if the thread is idle. That takes a
 /// fraction of a millisecond, which is less than the handover to the thread and back.
 const DIRECT_APPLY_BYTES: usize = 512 << 10;
-
-/// If nothing was applied for this long, the entries in memory are moved to the database. So the directory of
-/// an idle node has everything that the node knows to be committed.
-const IDLE_BEFORE_MOVE: Duration = Duration::from_millis(500);
-
-/// While entries trickle in, they are moved to the database this often, so that deletes free space.
-const MAX_TIME_BEFORE_MOVE: Duration = Duration::from_secs(10);
-
-/// The pause between two steps that free the space of replaced values, while there are no jobs.
-const VALUE_GC_PAUSE: Duration = Duration::from_millis(20);
 
 /// The pause after a snapshot had no space on the disk. The next attempt begins with its first chunk again.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
@@ -49,8 +40,8 @@ pub(crate) enum Job {
     WriteChunk(SnapshotChunk),
     /// Replace the state with the snapshot.
     Install(EntryId),
-    /// Move the applied entries into the database.
-    MoveToDatabase,
+    /// Wait for the flusher, because the write buffer is full.
+    AwaitFlush,
     /// Make the state durable.
     Persist,
 }
@@ -75,12 +66,14 @@ pub(crate) struct Applier {
     /// The number of unfinished jobs of the thread. As long as there are any, no entries are applied
     /// directly.
     unfinished: Arc<AtomicUsize>,
-    thread: JoinHandle<()>,
+    flusher: Flusher,
+    /// The applier's thread and the flusher's, in the order in which they end.
+    threads: [JoinHandle<()>; 2],
     _background: BackgroundThreads,
 }
 
 impl Applier {
-    /// Starts the thread. It sends its results to `done`.
+    /// Starts the threads. They send their results to `done`.
     pub(crate) fn start(
         state: State,
         done: UnboundedSender<Done>,
@@ -88,23 +81,22 @@ impl Applier {
     ) -> std::io::Result<Self> {
         let (jobs, queue) = channel();
         let unfinished = Arc::new(AtomicUsize::new(0));
+        let (flusher, flusher_thread) = Flusher::start(state.clone(), done.clone())?;
         let worker = Worker {
             state: state.clone(),
             observer: observer.clone(),
             done,
             unfinished: Arc::clone(&unfinished),
             taken: 0,
-            seen: EntryId::ZERO,
-            moved_at: Instant::now(),
-            is_collecting: false,
+            flusher: flusher.clone(),
             staging: None,
             digest: None,
-            is_broken: false,
         };
         let thread =
             std::thread::Builder::new().name("applier".to_owned()).spawn(move || worker.run(&queue))?;
         let background = BackgroundThreads::start(state.clone())?;
-        Ok(Self { state, observer, jobs, unfinished, thread, _background: background })
+        let threads = [thread, flusher_thread];
+        Ok(Self { state, observer, jobs, unfinished, flusher, threads, _background: background })
     }
 
     /// Queues a job.
@@ -120,24 +112,30 @@ impl Applier {
     pub(crate) fn apply(&self, entries: Vec<Arc<Entry>>) -> Option<Version> {
         let last = entries.last()?.id.version;
         let bytes: usize = entries.iter().map(|entry| footprint(entry)).sum();
-        if bytes > DIRECT_APPLY_BYTES || self.unfinished.load(Ordering::Acquire) > 0 {
+        if bytes > DIRECT_APPLY_BYTES
+            || self.unfinished.load(Ordering::Acquire) > 0
+            || self.flusher.is_broken()
+        {
             self.submit(Job::Apply(entries));
             return None;
         }
-        let is_much = self.state.gather(&entries);
+        let fill = self.state.gather(&entries);
         self.observer.iter().for_each(|observer| observer.applied(&entries));
-        if is_much {
-            self.submit(Job::MoveToDatabase);
+        if fill >= Fill::High {
+            self.flusher.request_move(last);
+        }
+        if fill == Fill::Full {
+            self.submit(Job::AwaitFlush);
         }
         Some(last)
     }
 
-    /// Finishes all queued jobs, makes the state durable, and ends the thread. Blocks.
+    /// Finishes all queued jobs, makes the state durable, and ends the threads. Blocks.
     pub(crate) fn close(self) {
         self.submit(Job::Persist);
-        drop(self.jobs);
-        if self.thread.join().is_err() {
-            die("the thread that applies entries has failed");
+        drop((self.jobs, self.flusher));
+        if self.threads.into_iter().any(|thread| thread.join().is_err()) {
+            die("a thread that writes the state has failed");
         }
     }
 }
@@ -149,15 +147,9 @@ struct Worker {
     unfinished: Arc<AtomicUsize>,
     /// Jobs that were taken from the queue since `unfinished` was last updated.
     taken: usize,
-    /// The last applied entry when the thread was last idle.
-    seen: EntryId,
-    moved_at: Instant,
-    /// Whether there is more space of replaced values to free.
-    is_collecting: bool,
+    flusher: Flusher,
     staging: Option<Staging>,
     digest: Option<DigestTask>,
-    /// Whether no more entries can be applied, because the state is damaged. Another state has to replace it.
-    is_broken: bool,
 }
 
 impl Worker {
@@ -167,13 +159,13 @@ impl Worker {
             match job {
                 Job::Digest(task) => {
                     self.digest = Some(task);
-                    self.hand_out_view();
+                    self.start_digest();
                 }
                 Job::Apply(entries) => next = self.apply(entries, queue),
                 Job::WriteChunk(chunk) => self.write_chunk(&chunk),
                 Job::Install(snapshot) => self.install(snapshot),
-                Job::MoveToDatabase => drop(self.move_to_database()),
-                Job::Persist => self.persist(),
+                Job::AwaitFlush => self.flusher.wait(),
+                Job::Persist => self.flusher.submit(Task::Persist(self.state.applied())),
             }
             if next.is_none() {
                 next = self.wait(queue);
@@ -183,45 +175,13 @@ impl Worker {
 
     /// Waits for a job; `None` if there will be no more.
     fn wait(&mut self, queue: &Receiver<Job>) -> Option<Job> {
-        // A digest needs the state after a later entry, and a broken state accepts no entries.
-        if self.digest.is_none() && !self.is_broken {
+        // A digest needs the state after a later entry.
+        if self.digest.is_none() {
             self.unfinished.fetch_sub(std::mem::take(&mut self.taken), Ordering::Release);
         }
-        loop {
-            match queue.recv_timeout(if self.is_collecting { VALUE_GC_PAUSE } else { IDLE_BEFORE_MOVE }) {
-                Ok(job) => {
-                    // Under load, each move frees space in proportion to what it writes.
-                    self.is_collecting &= !matches!(job, Job::Apply(_) | Job::MoveToDatabase);
-                    self.taken += 1;
-                    return Some(job);
-                }
-                Err(RecvTimeoutError::Disconnected) => return None,
-                Err(RecvTimeoutError::Timeout) => {
-                    let applied = self.state.applied();
-                    let is_idle = std::mem::replace(&mut self.seen, applied) == applied;
-                    if (is_idle && !self.is_collecting) || self.moved_at.elapsed() > MAX_TIME_BEFORE_MOVE {
-                        self.is_collecting = self.move_to_database();
-                    } else if self.is_collecting {
-                        self.is_collecting = self.maintain(State::clean);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Returns whether there is more space of replaced values to free.
-    fn move_to_database(&mut self) -> bool {
-        self.moved_at = Instant::now();
-        self.maintain(State::move_to_database)
-    }
-
-    /// Runs `work` unless the state is broken. Returns `false` if it did not run, or failed.
-    fn maintain(&mut self, work: fn(&State) -> Result<bool, ApplyError>) -> bool {
-        !self.is_broken
-            && work(&self.state).unwrap_or_else(|error| {
-                self.failed(&error.to_string(), error.cause());
-                false
-            })
+        let job = queue.recv().ok()?;
+        self.taken += 1;
+        Some(job)
     }
 
     /// Applies entries together with those queued behind them. Returns the next job, if one was taken from
@@ -244,69 +204,38 @@ impl Worker {
         let upto = self.digest.as_ref().and_then(position).map_or(0, |at| at + 1);
         let (before, after) = entries.split_at(upto);
         self.apply_all(before);
-        self.hand_out_view();
+        self.start_digest();
         self.apply_all(after);
         next
     }
 
     /// Applies entries a few at a time, because readers of the state, among them the owner, wait while
     /// entries are applied.
-    fn apply_all(&mut self, mut entries: &[Arc<Entry>]) {
-        while !self.is_broken && !entries.is_empty() {
+    fn apply_all(&self, mut entries: &[Arc<Entry>]) {
+        while !self.flusher.is_broken() && !entries.is_empty() {
             let (some, others) = entries.split_at(few(entries));
-            let notify = || self.observer.iter().for_each(|observer| observer.applied(some));
-            match self.state.apply_and_notify(some, notify) {
-                Ok(()) => self.report(Done::Applied(some[some.len() - 1].id.version)),
-                Err(error) => self.failed(&error.to_string(), error.cause()),
+            let (fill, last) = (self.state.gather(some), some[some.len() - 1].id.version);
+            self.observer.iter().for_each(|observer| observer.applied(some));
+            self.report(Done::Applied(last));
+            if fill >= Fill::High {
+                self.flusher.request_move(last);
+            }
+            if fill == Fill::Full {
+                self.flusher.wait();
             }
             entries = others;
         }
     }
 
-    fn persist(&mut self) {
-        let mut persisted = None;
-        if !self.is_broken {
-            let result = match self.state.persist() {
-                Err(PersistError::NoSpace) => self.state.persist_stored(),
-                result => result,
-            };
-            match result {
-                Ok(upto) => persisted = Some(upto),
-                Err(PersistError::NoSpace) => {}
-                Err(error) => self.failed(&error.to_string(), error.cause()),
-            }
-        }
-        self.report(Done::StatePersisted(persisted));
-    }
-
-    /// No more entries can be applied to this state. If the reason is damage, the leader's state can replace
-    /// it.
-    fn failed(&mut self, error: &str, cause: Cause) {
-        self.is_broken = true;
-        // The worker may have been idle. Until the state is replaced, nothing may be applied directly either.
-        self.taken += 1;
-        self.unfinished.fetch_add(1, Ordering::Relaxed);
-        let what = match cause {
-            Cause::Damage => Some(error.to_owned()),
-            Cause::Earlier => self.state.find_damage().ok().flatten(),
-            Cause::NoSpace | Cause::Disk => None,
-        };
-        match what {
-            Some(what) => self.report(Done::StateBroken { database: self.state.database(), what }),
-            None => die(error),
-        }
-    }
-
-    /// Hands out a view of the state for the wanted digest, if the state is at the right version.
-    fn hand_out_view(&mut self) {
+    /// Has a view of the state taken for the wanted digest, if the state is at the right version.
+    fn start_digest(&mut self) {
         let applied = self.state.applied().version;
         let Some(task) = self.digest.take_if(|task| task.compare.version <= applied) else { return };
-        if task.compare.version == applied && !self.is_broken {
-            match self.state.view() {
-                // The state is not compared while a part of it is only in memory.
-                Ok(view) if view.has_recent() => {}
-                Ok(view) => self.report(Done::StateAt { task, view }),
-                Err(error) => self.failed(&error.to_string(), error.cause()),
+        if task.compare.version == applied {
+            let is_sealed = self.state.seal();
+            self.flusher.submit(Task::Digest(task));
+            if !is_sealed {
+                self.flusher.wait();
             }
         }
     }
@@ -342,10 +271,8 @@ impl Worker {
         let Some(staging) = self.staging.take() else {
             die("cannot install a snapshot that was never received")
         };
-        if let Err(error) = staging.install() {
-            die(&format!("the snapshot of {snapshot} cannot be installed: {error}"));
-        }
-        self.is_broken = false;
+        self.flusher.submit(Task::Install(Box::new(staging)));
+        self.flusher.wait();
         self.observer.iter().for_each(|observer| observer.installed(snapshot));
         self.report(Done::Installed { snapshot });
     }

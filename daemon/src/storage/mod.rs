@@ -2,6 +2,7 @@
 
 mod applier;
 mod background;
+mod flusher;
 mod snapshots;
 
 #[cfg(test)]

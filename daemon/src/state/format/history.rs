@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use fjall::Slice;
 use quorumkv_protocol::{Limit, Version};
 
-use super::{Malformed, NUMBER, take};
+use super::{Malformed, NUMBER, joined, take};
 
 /// The longest key that can have a history or a lease.
 #[expect(clippy::cast_possible_truncation, reason = "the limit is a small constant")]
@@ -30,8 +30,8 @@ pub(in crate::state) struct ChangeId {
 
 /// A value of the keyspace `changes`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::state) struct ChangeRow {
-    pub(in crate::state) key: Bytes,
+pub(in crate::state) struct ChangeRow<K = Bytes> {
+    pub(in crate::state) key: K,
     /// The [length](super::DataRow::inline_length) of the row that the change moved to `past`; zero if the key
     /// was absent.
     pub(in crate::state) replaced_length: u32,
@@ -49,7 +49,7 @@ impl ChangeId {
     }
 
     pub(in crate::state) fn encode(self) -> Slice {
-        [&self.version.get().to_be_bytes()[..], &self.position.to_be_bytes()].concat().into()
+        joined(&self.version.get().to_be_bytes(), &self.position.to_be_bytes())
     }
 
     pub(in crate::state) fn decode(mut key: &[u8]) -> Result<Self, Malformed> {
@@ -60,19 +60,21 @@ impl ChangeId {
 }
 
 impl ChangeRow {
-    /// The change of a key whose row had this length.
-    pub(in crate::state) fn new(key: Bytes, replaced_length: usize) -> Self {
-        Self { key, replaced_length: u32::try_from(replaced_length).expect("the log has no longer values") }
-    }
-
-    pub(in crate::state) fn encode(&self) -> Slice {
-        [&self.replaced_length.to_be_bytes()[..], &self.key].concat().into()
-    }
-
     pub(in crate::state) fn decode(mut value: &[u8]) -> Result<Self, Malformed> {
         let replaced_length = value.try_get_u32().ok().filter(|_| is_tracked(value));
         let replaced_length = replaced_length.ok_or(Malformed("a change"))?;
         Ok(Self { key: Bytes::copy_from_slice(value), replaced_length })
+    }
+}
+
+impl<K: AsRef<[u8]>> ChangeRow<K> {
+    /// The change of a key whose row had this length.
+    pub(in crate::state) fn new(key: K, replaced_length: usize) -> Self {
+        Self { key, replaced_length: u32::try_from(replaced_length).expect("the log has no longer values") }
+    }
+
+    pub(in crate::state) fn encode(&self) -> Slice {
+        joined(&self.replaced_length.to_be_bytes(), self.key.as_ref())
     }
 
     /// Whether `past` has a row for this change.
@@ -83,7 +85,7 @@ impl ChangeRow {
     /// The approximate bytes that this change adds to the history.
     pub(in crate::state) fn size(&self) -> u64 {
         let copies = if self.has_replaced() { 2 } else { 1 };
-        CHANGE_OVERHEAD + copies * self.key.len() as u64 + u64::from(self.replaced_length)
+        CHANGE_OVERHEAD + copies * self.key.as_ref().len() as u64 + u64::from(self.replaced_length)
     }
 }
 
@@ -125,9 +127,9 @@ pub(in crate::state) fn past_bounds(from: &[u8], to: Option<&[u8]>) -> (Bound<Sl
 
 fn escaped(key: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(key.len() + TERMINATOR.len() + NUMBER);
-    for &byte in key {
-        escaped.push(byte);
-        if byte == 0 {
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        escaped.put_slice(part);
+        if part.ends_with(&[0]) {
             escaped.push(ESCAPE);
         }
     }

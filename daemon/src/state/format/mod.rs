@@ -39,7 +39,7 @@ mod row;
 #[cfg(test)]
 mod tests;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use fjall::Slice;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -198,6 +198,12 @@ fn split_id(mut bytes: &[u8]) -> Option<(EntryId, &[u8])> {
     let epoch = Epoch::new(take(&mut bytes)?, NodeId::new(take(&mut bytes)?));
     let version = Version::new(take(&mut bytes)?);
     Some((EntryId::new(epoch, version), bytes))
+}
+
+/// Two parts in one allocation.
+fn joined(first: &[u8], second: &[u8]) -> Slice {
+    let mut both = Buf::chain(first, second).reader();
+    Slice::from_reader(&mut both, first.len() + second.len()).expect("memory is always read")
 }
 
 /// Takes a number from the front; `None` if there are too few bytes.

@@ -5,7 +5,7 @@ use fjall::Slice;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::{EntryId, LeaseId, Version};
 
-use super::{ID_LENGTH, Malformed, NUMBER, id_bytes, split_id, take};
+use super::{ID_LENGTH, Malformed, NUMBER, id_bytes, joined, split_id, take};
 use crate::state::Record;
 
 const POINTER_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
@@ -131,8 +131,7 @@ impl Place {
 /// in.
 pub(in crate::state) fn record_value(id: EntryId, meta: KeyMeta, value: &[u8]) -> Slice {
     let (header, length) = header(id, meta, 0);
-    let mut row = Buf::chain(&header[..length], value).reader();
-    Slice::from_reader(&mut row, length + value.len()).expect("memory is always read")
+    joined(&header[..length], value)
 }
 
 /// Encodes a row whose value is in a file.

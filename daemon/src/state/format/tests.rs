@@ -78,7 +78,7 @@ fn the_rows_of_format_4_are_stable() {
 
     assert_eq!(past_key(b"a\0b", id.version), b"a\0\xffb\0\0\0\0\0\0\0\0\0\x03");
     assert_eq!(ChangeId { version: id.version, position: 1 }.encode(), b"\0\0\0\0\0\0\0\x03\0\0\0\x01");
-    assert_eq!(ChangeRow::new("key".into(), 25).encode(), b"\0\0\0\x19key");
+    assert_eq!(ChangeRow::new("key", 25).encode(), b"\0\0\0\x19key");
     assert_eq!(attached_key(lease, b"key"), b"\0\0\0\0\0\0\0\x07key");
 
     assert_eq!(lease_key(lease), b"l\0\0\0\0\0\0\0\x07");

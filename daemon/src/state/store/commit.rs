@@ -11,26 +11,31 @@ use super::rows::Tracking;
 use super::{REQUESTS_INTACT, Store, lock};
 use crate::state::batch::Batch;
 use crate::state::error::RestoreError;
-use crate::state::format;
+use crate::state::format::{self, ChangeId, ChangeRow};
 use crate::state::ledger::Ledger;
 use crate::state::recent::{MoveFailed, Recent};
 use crate::state::snapshot::{StoredRow, Table};
 
 impl Store {
-    /// Moves all applied entries into the database.
-    pub(in crate::state) fn move_to_database(&self) -> fjall::Result<()> {
+    /// Ends the open batch of the write buffer.
+    pub(in crate::state) fn seal_batch(&self) {
+        // Nothing is applied while this lock is held, so the tables match the end of the batch.
+        let requests = self.requests.read().expect(REQUESTS_INTACT);
+        let before = self.read_recent().open().before.version;
+        let results = requests.rows_after(before).collect();
+        let has_leases = self.leases().count() > 0;
+        self.write_recent().seal(results, has_leases, self.has_ranges());
+    }
+
+    /// Moves batches into the database until that has the entries up to a version, or all applied ones.
+    pub(in crate::state) fn move_upto(&self, upto: Version) -> fjall::Result<()> {
         let _one_at_a_time = self.moving();
-        let (batch, tracking) = {
-            // Nothing is applied while this lock is held, so the tables match the end of the batch.
-            let requests = self.requests.read().expect(REQUESTS_INTACT);
-            let before = self.read_recent().open().before.version;
-            let results = requests.rows_after(before).collect();
-            let has_leases = self.leases().count() > 0;
-            let mut recent = self.write_recent();
-            let batch = recent.begin_move(results, self.has_ranges());
-            (batch, Tracking { history_from: recent.complete_from(), has_leases })
-        };
-        if let Some(batch) = batch.map_err(|MoveFailed| fjall::Error::Poisoned)? {
+        while self.stored().version < upto {
+            if self.read_recent().sealed_count() == 0 {
+                self.seal_batch();
+            }
+            let next = self.write_recent().begin_move();
+            let Some((batch, tracking)) = next.map_err(|MoveFailed| fjall::Error::Poisoned)? else { break };
             self.commit(&batch, tracking)?;
             self.write_recent().moved(&self.rows);
             self.left_garbage(batch.deletes());
@@ -48,7 +53,8 @@ impl Store {
     }
 
     fn commit(&self, batch: &Batch, mut tracking: Tracking) -> fjall::Result<()> {
-        let mut out = self.new_batch(batch.changes().len() + batch.results.len() + 3);
+        let mut out =
+            self.new_batch(batch.changes().len() + 2 * batch.history_len() + batch.results.len() + 3);
         for (id, lease) in batch.leases() {
             // The keys of a lease that has ended in this batch are still attached in the database.
             tracking.has_leases = true;
@@ -57,11 +63,18 @@ impl Store {
                 None => out.remove(&self.meta, format::lease_key(id)),
             }
         }
-        let mut sizes = Vec::new();
-        for changes in batch.changes() {
-            self.change_key(&mut out, changes, tracking, &mut sizes)?;
+        // In order, lookups share blocks, and insertions find their path through a memtable in the processor's cache.
+        let mut keys = Vec::from_iter(batch.changes());
+        keys.sort_unstable_by_key(|(key, _)| *key);
+        let mut history = Vec::with_capacity(batch.history_len());
+        for changes in keys {
+            self.change_key(&mut out, changes, tracking, &mut history)?;
         }
-        let ledger = self.ledger_after(batch.settings, sizes);
+        history.sort_unstable_by_key(|(id, _)| *id);
+        for (id, row) in &history {
+            out.insert(&self.changes, id.encode(), row.encode());
+        }
+        let ledger = self.ledger_after(batch.settings, &history);
         if let Some(ledger) = &ledger {
             out.insert(&self.meta, format::LEDGER, ledger.encode());
         }
@@ -99,13 +112,16 @@ impl Store {
     }
 
     /// The ledger with further changes and without the compacted ones, if that is another one.
-    fn ledger_after(&self, settings: ClusterSettings, mut sizes: Vec<(Version, u64)>) -> Option<Ledger> {
+    fn ledger_after(
+        &self,
+        settings: ClusterSettings,
+        history: &[(ChangeId, ChangeRow<&[u8]>)],
+    ) -> Option<Ledger> {
         let before = lock(&self.ledger).clone();
         let mut ledger = Ledger::default();
         if settings.history.is_some() {
             ledger.clone_from(&before);
-            sizes.sort_unstable();
-            sizes.into_iter().for_each(|(version, bytes)| ledger.add(version, bytes));
+            history.iter().for_each(|(id, row)| ledger.add(id.version, row.size()));
             ledger.compact(settings.compacted);
         }
         (ledger != before).then_some(ledger)

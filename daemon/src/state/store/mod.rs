@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use std::time::Instant;
 
 use fjall::compaction::Leveled;
+use fjall::config::FilterPolicy;
 use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable,
 };
@@ -23,14 +24,16 @@ use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::{RequestStatus, Requests};
 
 pub(super) use read::Checkpoint;
+pub(super) use rows::Tracking;
 
+use super::batch::Batch;
 use super::error::{ApplyError, OpenStateError};
 use super::fjall_journal;
 use super::foreign_files::HiddenFiles;
 use super::format::{self, Malformed, MetaRow};
 use super::leases::LeaseTable;
 use super::ledger::Ledger;
-use super::recent::Recent;
+use super::recent::{Fill, Recent};
 use super::row_cache::RowCache;
 use super::state_dir::Directory;
 use super::tombstone_search::Search;
@@ -69,7 +72,7 @@ pub(super) struct Store {
     recent: RwLock<Recent>,
     /// The row cache. It changes together with the database, while the write lock of `recent` is held.
     rows: RowCache,
-    /// The maximum number of bytes of applied entries to keep only in memory.
+    /// The bytes of applied entries at which they are moved into the database.
     recent_bytes: usize,
     /// Held while applied entries are moved into the database.
     moving: Mutex<()>,
@@ -135,7 +138,11 @@ impl Store {
         // A keyspace keeps the settings with which it was created.
         let compaction = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
         let keyspace = |name| {
-            let options = KeyspaceCreateOptions::default().compaction_strategy(compaction.clone());
+            let mut options = KeyspaceCreateOptions::default().compaction_strategy(compaction.clone());
+            // These are read by ranges, for which a Bloom filter is useless.
+            if matches!(name, "past" | "changes") {
+                options = options.filter_policy(FilterPolicy::disabled());
+            }
             database.keyspace(name, || options.max_memtable_size(2 * memtable_bytes(name)))
         };
         Ok(Self {
@@ -384,8 +391,8 @@ impl Store {
         self.database.persist(PersistMode::SyncAll)
     }
 
-    /// Applies entries in memory. Returns whether there is so much that it has to be moved to the database.
-    pub(super) fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> bool {
+    /// Applies entries in memory.
+    pub(super) fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> Fill {
         let (mut requests, mut recent) = (self.write_requests(), self.write_recent());
         for entry in entries {
             let entry = entry.borrow();
@@ -398,17 +405,29 @@ impl Store {
                 }
             }
         }
-        // Digests and snapshots have entries moved as well, and free no space.
-        let open = recent.open();
-        let is_much = open.bytes > self.recent_bytes
-            || self.values.written() > self.recent_bytes as u64
-            || open.taken > REPLAY_FACTOR * self.recent_bytes
-            || open.deleted > MAX_DELETED_KEYS;
         let newest = entries.iter().rev().find_map(|entry| entry.borrow().configuration());
         if let Some(configuration) = newest {
             self.set_configuration(configuration.clone());
         }
-        is_much
+        self.fill(&recent)
+    }
+
+    /// One batch may fill while another one is moved.
+    fn fill(&self, recent: &Recent) -> Fill {
+        let exceeds = |batches: usize, sum: &dyn Fn(fn(&Batch) -> usize) -> usize| {
+            sum(|batch| batch.bytes) > batches * self.recent_bytes
+                || sum(|batch| batch.taken) > batches * REPLAY_FACTOR * self.recent_bytes
+                || sum(|batch| batch.deleted) > batches * MAX_DELETED_KEYS
+        };
+        if exceeds(2, &|size| recent.batches().map(size).sum()) {
+            Fill::Full
+        // Digests and snapshots have entries moved as well, and free no space.
+        } else if exceeds(1, &|size| size(recent.open())) || self.values.written() > self.recent_bytes as u64
+        {
+            Fill::High
+        } else {
+            Fill::Low
+        }
     }
 
     /// Loads a stored row into memory.

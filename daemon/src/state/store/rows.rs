@@ -12,11 +12,11 @@ use crate::state::format::{self, ChangeId, ChangeRow, DataRow, StoredValue};
 
 /// What a move has to maintain besides `data`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tracking {
+pub(in crate::state) struct Tracking {
     /// The first version whose changes are kept; `None` if history is off.
-    pub(super) history_from: Option<Version>,
+    pub(in crate::state) history_from: Option<Version>,
     /// Whether a key in the database may have a lease.
-    pub(super) has_leases: bool,
+    pub(in crate::state) has_leases: bool,
 }
 
 impl Tracking {
@@ -28,37 +28,48 @@ impl Tracking {
 }
 
 impl Store {
-    /// Adds the changes of a key to a batch, and their versions and sizes to `sizes` if they enter the history.
+    /// Adds the changes of a key to a batch, except their rows of `changes`, which are added to `history`.
     /// The old row is looked up only for the history, or to detach the key from a lease.
-    pub(super) fn change_key(
+    pub(super) fn change_key<'a>(
         &self,
         out: &mut OwnedWriteBatch,
-        (key, changes): (&Bytes, &KeyChanges),
+        (key, changes): (&'a Bytes, &KeyChanges),
         tracking: Tracking,
-        sizes: &mut Vec<(Version, u64)>,
+        history: &mut Vec<(ChangeId, ChangeRow<&'a [u8]>)>,
     ) -> fjall::Result<()> {
         let latest = changes.latest.record.as_ref();
         let replaces_stored = changes.iter().take(1).any(|first| tracking.id_of(first).is_some());
-        let mut replaced = match tracking.has_leases || replaces_stored {
+        let mut stored = match tracking.has_leases || replaces_stored {
             true => self.old_row(key).map_err(ReadError::into_write_error)?,
             false => None,
         };
-        if let Some(lease) = replaced.as_ref().and_then(|row| row.meta.lease)
+        if let Some(lease) = stored.as_ref().and_then(|row| row.meta.lease)
             && latest.is_none_or(|record| record.meta.lease != Some(lease))
         {
             out.remove(&self.attached, format::attached_key(lease, key));
         }
-        if tracking.history_from.is_some() {
-            for change in changes.iter() {
-                if let Some(id) = tracking.id_of(change) {
-                    let row =
-                        ChangeRow::new(key.clone(), replaced.as_ref().map_or(0, DataRow::inline_length));
-                    sizes.push((id.version, row.size()));
-                    out.insert(&self.changes, id.encode(), row.encode());
-                    replaced.map(|replaced| self.put_past(out, key, id.version, replaced)).transpose()?;
-                }
-                replaced = change.record.clone().map(DataRow::from);
+        let mut previous: Option<&Change> = None;
+        for change in changes.iter() {
+            if let Some(id) = tracking.id_of(change) {
+                let replaced_length = match previous.map(|previous| &previous.record) {
+                    // Most rows of a busy history are encoded here, without a clone of their record.
+                    Some(Some(record)) if record.value.len() < self.large_value_bytes => {
+                        let row = format::record_value(record.id, record.meta, &record.value);
+                        let length = row.len();
+                        out.insert(&self.past, format::past_key(key, id.version), row);
+                        length
+                    }
+                    buffered => {
+                        let row = buffered
+                            .map_or_else(|| stored.take(), |record| record.clone().map(DataRow::from));
+                        let length = row.as_ref().map_or(0, DataRow::inline_length);
+                        row.map(|row| self.put_past(out, key, id.version, row)).transpose()?;
+                        length
+                    }
+                };
+                history.push((id, ChangeRow::new(key, replaced_length)));
             }
+            previous = Some(change);
         }
         match latest {
             Some(record) => self.put(out, key, record)?,

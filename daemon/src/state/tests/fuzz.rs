@@ -101,7 +101,7 @@ fn history_row() {
     let samples = [
         format::past_key(b"a\0\xff\0", Version::new(9)),
         ChangeId { version: Version::new(9), position: 1 }.encode(),
-        ChangeRow::new("key".into(), 30).encode(),
+        ChangeRow::new("key", 30).encode(),
         Place { file: 1, offset: 2, replaced: Some(Version::new(9)) }.encode(),
         ledger.encode(),
     ];
@@ -158,7 +158,7 @@ fn snapshot_chunk() {
     let meta: Vec<_> = meta_rows().iter().map(|(key, value)| chunk_row(1, key, value)).collect();
     let old = format::record_value(EntryId::new(id().epoch, Version::new(5)), metas()[1], b"old");
     let past = chunk_row(2, &format::past_key(b"k\0", id().version), &old);
-    let change = ChangeRow::new("k\0".into(), old.len()).encode();
+    let change = ChangeRow::new("k\0", old.len()).encode();
     let samples = vec![
         [past, chunk_row(3, &ChangeId::first_of(id().version).encode(), &change)].concat(),
         [data("a", "1"), data("key", "a longer value"), data("z", "")].concat(),

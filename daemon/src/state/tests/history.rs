@@ -77,8 +77,12 @@ fn run_model(seed: u64) {
             }
             1 => {
                 readers.clear();
-                state.store().write_recent().begin_move(Vec::new(), false).expect("a move that will fail");
+                state.store().seal_batch();
+                state.store().write_recent().begin_move().expect("a move that will fail");
                 state.gather(missing(&state));
+                if random.bool() {
+                    state.store().seal_batch();
+                }
                 model.check_state(&state, random);
                 reopen(&state);
             }
@@ -87,6 +91,12 @@ fn run_model(seed: u64) {
             18..22 => state.store().evacuate_all().expect("collect values"),
             22..34 => readers.push(state.reader()),
             34..40 => readers.clear(),
+            40..44 => state.store().seal_batch(),
+            44..46 if state.seal() => {
+                let sealed = state.applied().version;
+                state.gather(missing(&state));
+                model.check(&state.view_at(sealed).expect("move").expect("it was sealed"), random);
+            }
             _ => {}
         }
         state.gather(missing(&state));

@@ -135,10 +135,10 @@ fn a_database_that_failed_for_lack_of_space_is_reopened() {
     state.persist().expect("persist");
     disk.leave_free(0);
     // As if there had been space a moment ago.
-    state.store().move_to_database().expect("nothing to do");
+    state.store().move_upto(state.applied().version).expect("nothing to do");
     put_until(&state, 21);
     state.apply(&entries(22..=22)).expect("apply");
-    let failed = state.store().move_to_database().expect_err("there is no space");
+    let failed = state.store().move_upto(state.applied().version).expect_err("there is no space");
     assert!(state.shared.space.explains(&failed), "{failed}");
     assert!(state.view().expect("view").has_recent());
     disk.heal();
@@ -158,7 +158,7 @@ fn a_replica_that_is_restored_from_a_failed_database_does_not_keep_it_closed() {
     let first = snapshots.chunk(NodeId::new(7), None).expect("a chunk");
     disk.leave_free(0);
     put_until(&state, 21);
-    state.store().move_to_database().expect_err("there is no space");
+    state.store().move_upto(state.applied().version).expect_err("there is no space");
     disk.heal();
     state.move_to_database().expect("nothing has failed permanently");
     assert!(state.is_reopen_pending(), "the snapshot is open");

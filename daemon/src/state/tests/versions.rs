@@ -195,6 +195,7 @@ impl Versions {
             assert_eq!(scanned(view, &span, order, projection), expected, "{order:?} {view:?}");
             expected.reverse();
         }
+        assert_eq!(view.count_span(&span, &mut || true).expect("count"), Some(expected.len() as u64));
     }
 
     /// Builds events as a watch does that catches up.

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `stored` | the keys of the database at a version |
 //! | `overlay` | merges them with those of the batches |
-//! | `page` | pages and counts by prefix |
+//! | `page` | pages and counts |
 //! | `history` | the changes after a version, and those of one key |
 //! | `leases` | leases and their keys |
 

@@ -1,4 +1,4 @@
-//! Pages and counts of the keys with a prefix.
+//! Pages and counts of keys.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -9,6 +9,9 @@ use quorumkv_protocol::range::{Order, Span};
 use super::{Values, View};
 use crate::state::Record;
 use crate::state::error::ReadError;
+
+/// The number of keys between two checks whether a count is still wanted.
+const CHECK_INTERVAL: u64 = 1024;
 
 /// A page of keys with their records, in the order of the keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,6 +82,29 @@ impl View {
             ControlFlow::Continue(())
         })?;
         Ok((keys, last.filter(|_| more)))
+    }
+
+    /// The number of keys in a span. `proceed` is called every thousand keys; `None` if it returns `false`.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn count_span(
+        &self,
+        span: &Span,
+        proceed: &mut dyn FnMut() -> bool,
+    ) -> Result<Option<u64>, ReadError> {
+        if let Span::Key(key) = span {
+            return Ok(Some(self.row(key, self.version)?.is_some().into()));
+        }
+        let mut keys = 0;
+        for row in self.rows(span, Order::Ascending) {
+            row?;
+            keys += 1;
+            if keys % CHECK_INTERVAL == 0 && !proceed() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(keys))
     }
 
     /// Gives `visitor` the rows with a prefix after a key, in order. Returns whether it has declined one.
