@@ -21,8 +21,14 @@ const MAX_SPAN_BYTES: usize = 4096;
 pub(crate) struct Counts(Mutex<VecDeque<(Version, Span, u64)>>);
 
 impl Counts {
-    pub(super) fn get(&self, version: Version, span: &Span) -> Option<u64> {
-        self.lock().iter().rfind(|known| known.0 == version && known.1 == *span).map(|known| known.2)
+    /// The smallest known count that includes the keys of a span, and the span of its other keys. That is empty
+    /// unless other nodes have served the pages in between, as they do for etcd's Go client.
+    pub(super) fn enclosing(&self, version: Version, span: &Span) -> Option<(u64, Span)> {
+        let counts = self.lock();
+        let known = counts.iter().filter(|known| known.0 == version);
+        let enclosing = known.filter_map(|(_, known, count)| Some((*count, excess(known, span)?)));
+        let (count, (from, to)) = enclosing.min_by_key(|(count, _)| *count)?;
+        Some((count, Span::Range { from: from.clone(), to: Some(to.clone()) }))
     }
 
     pub(super) fn insert(&self, version: Version, mut span: Span, count: u64) {
@@ -42,5 +48,19 @@ impl Counts {
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(Version, Span, u64)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The bounds of the keys by which one range exceeds another, if they share an end.
+fn excess<'a>(outer: &'a Span, inner: &'a Span) -> Option<(&'a Bytes, &'a Bytes)> {
+    let (Span::Range { from: first, to: end }, Span::Range { from, to }) = (outer, inner) else {
+        return None;
+    };
+    if inner.is_empty() {
+        None
+    } else if end == to {
+        (first <= from).then_some((first, from))
+    } else {
+        to.as_ref().zip(end.as_ref()).filter(|(to, end)| first == from && to <= end)
     }
 }

@@ -41,8 +41,9 @@ pub(crate) fn read_range(
     let Some(stopped_at) = stopped_at else { return Ok(response) };
 
     let version = keys.view.version();
-    let count = match is_page.then(|| counts.get(version, &span)).flatten() {
-        Some(count) => count,
+    let count = match is_page.then(|| counts.enclosing(version, &span)).flatten() {
+        Some((count, passed)) if passed.is_empty() => count,
+        Some((count, passed)) => count.saturating_sub(keys.count(&passed)?),
         None => response.count.cast_unsigned() + keys.count(&span.after(&stopped_at, order))?,
     };
     if is_page && let Some(last) = response.kvs.last() {

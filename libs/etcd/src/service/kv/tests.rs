@@ -17,6 +17,7 @@ use super::reads::Memory;
 use super::validate;
 use crate::budget::{Account, Budget};
 use crate::call::Call;
+use crate::messages::range_request::SortOrder;
 use crate::messages::{Compare, KeyValue, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest};
 use crate::status::Status;
 use crate::store::View;
@@ -198,6 +199,25 @@ fn a_list_in_pages_reads_each_key_about_twice() {
     }
     let read = snapshot.read.into_inner();
     assert!(read <= 2100, "{read}");
+}
+
+#[test]
+fn a_list_whose_pages_go_to_three_nodes_in_turn_is_not_quadratic_either() {
+    for order in [SortOrder::Ascend, SortOrder::Descend] {
+        let (snapshot, nodes) = (Snapshot::new(1000), <[Counts; 3]>::default());
+        let mut request = RangeRequest { limit: 10, sort_order: order as i32, ..RangeRequest::prefix("k") };
+        for (page, counts) in (0..100).zip(nodes.iter().cycle()) {
+            let response = snapshot.range(&request, counts);
+            assert_eq!((response.count, response.more), (1000 - 10 * page, page < 99));
+            let last = response.kvs[9].key.clone();
+            match order {
+                SortOrder::Descend => request.range_end = last,
+                _ => request.key = [&last[..], b"\0"].concat().into(),
+            }
+        }
+        let read = snapshot.read.into_inner();
+        assert!(read <= 6100, "{read}");
+    }
 }
 
 #[test]
