@@ -1,21 +1,27 @@
 //! Opens an HTTP/2 connection, with or without TLS.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
+use futures::FutureExt;
 use h2::client::SendRequest;
 use http::Uri;
 use http::uri::{Authority, Scheme};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
+
+use crate::server::transport::Transport;
 
 /// The bytes that a server may send on a stream that is not being read.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -126,12 +132,12 @@ impl Connection {
         let socket = TcpStream::connect(authority.as_str()).await.map_err(ConnectError::Tcp)?;
         socket.set_nodelay(true).map_err(ConnectError::Tcp)?;
         let requests = match tls {
-            None => handshake(socket).await?,
+            None => start(socket).await?,
             Some(Tls(config)) => {
                 let host = authority.host().trim_matches(['[', ']']).to_owned();
                 let name = ServerName::try_from(host).map_err(|_| ConnectError::Url)?;
                 let socket = TlsConnector::from(Arc::clone(config)).connect(name, socket).await;
-                handshake(socket.map_err(ConnectError::Tls)?).await?
+                start(socket.map_err(ConnectError::Tls)?).await?
             }
         };
         Ok(Self { scheme, authority, requests })
@@ -147,11 +153,42 @@ fn parse(url: &str) -> Option<(Option<Scheme>, Authority)> {
     (is_http && !has_path).then_some((parts.scheme, authority))
 }
 
-/// Waits for the answer to a ping, which proves that the server has accepted the connection, and follows its
-/// settings.
-async fn handshake(
+/// Starts the task of a connection. The calls report its error.
+async fn start(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
 ) -> Result<SendRequest<Bytes>, h2::Error> {
+    let (mut opened, requests) = oneshot::channel();
+    tokio::spawn(async move {
+        let transport = Transport::new(socket);
+        let shaken = tokio::select! {
+            shaken = handshake(&transport) => shaken,
+            () = opened.closed() => return,
+        };
+        let (requests, mut connection) = match shaken {
+            Ok(both) => both,
+            Err(error) => return drop(opened.send(Err(error))),
+        };
+        drop(opened.send(Ok(requests)));
+        // `h2` would make a system call for each request of a few hundred bytes.
+        transport.cork();
+        poll_fn(|cx| {
+            let has_ended = connection.poll_unpin(cx).is_ready();
+            if has_ended || ready!(transport.poll_drain(cx)).is_err() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    });
+    requests.await.unwrap_or_else(|_| Err(h2::Reason::CANCEL.into()))
+}
+
+/// Waits for the answer to a ping, which proves that the server has accepted the connection, and follows its
+/// settings.
+async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: S,
+) -> Result<(SendRequest<Bytes>, h2::client::Connection<S>), h2::Error> {
     let (requests, mut connection) = h2::client::Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -165,9 +202,7 @@ async fn handshake(
         ended = &mut connection => return Err(ended.err().unwrap_or_else(|| h2::Reason::CONNECT_ERROR.into())),
         pong = pings.ping(h2::Ping::opaque()) => pong?,
     };
-    // The calls report the connection's error.
-    tokio::spawn(connection);
-    Ok(requests)
+    Ok((requests, connection))
 }
 
 #[cfg(test)]

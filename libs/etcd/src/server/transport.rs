@@ -1,4 +1,4 @@
-//! A client's socket, with its protocol detected and its writes gathered.
+//! A socket whose writes are gathered, and whose protocol a server can detect.
 
 use std::io;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ pub(super) enum Protocol {
 }
 
 /// A reference reads and writes, so that the connection can flush while `h2` has one. Only one task uses it.
-pub(super) struct Transport<S>(Mutex<State<S>>);
+pub(crate) struct Transport<S>(Mutex<State<S>>);
 
 struct State<S> {
     stream: S,
@@ -46,7 +46,7 @@ struct State<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S) -> Self {
         Self(Mutex::new(State {
             stream,
             peeked: Vec::new(),
@@ -66,12 +66,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     }
 
     /// From now on, only [`poll_drain`](Self::poll_drain) flushes. `h2` does so after each frame of 1 KiB or more.
-    pub(super) fn cork(&self) {
+    pub(crate) fn cork(&self) {
         self.state().corked = true;
     }
 
     /// Writes all that has gathered.
-    pub(super) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.state();
         ready!(state.poll_write_out(cx))?;
         if state.output.capacity() > IDLE_BYTES {
