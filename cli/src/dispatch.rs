@@ -34,6 +34,9 @@ fn dispatch(invocation: Invocation, output: &mut Output) -> Result<(), Failure> 
     if let Task::BenchApi(arguments) = &invocation.task {
         return run_on(1, bench::api::run(&invocation.options, arguments, output));
     }
+    if let Task::BenchEtcd(arguments) = &invocation.task {
+        return run_on(1, bench::etcd::run(&invocation.options, arguments, output));
+    }
     if let Task::Verify(arguments) = &invocation.task {
         return run_on(1, verify::run(&invocation.options, arguments, output));
     }
@@ -83,6 +86,7 @@ async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failu
         Task::Bench(_)
         | Task::BenchElection(_)
         | Task::BenchApi(_)
+        | Task::BenchEtcd(_)
         | Task::Verify(_)
         | Task::Completions(_)
         | Task::Recover(_) => {

@@ -11,6 +11,7 @@ use crate::args::{Arguments, Command};
 use crate::commands::backup::{BackupArguments, RestoreArguments};
 use crate::commands::bench::api::ApiArguments;
 use crate::commands::bench::arguments::{BenchArguments, BenchCommand, ElectionArguments};
+use crate::commands::bench::etcd::EtcdArguments;
 use crate::commands::count::CountArguments;
 use crate::commands::delete::Selection;
 use crate::commands::export::Export;
@@ -75,6 +76,7 @@ pub(crate) enum Task {
     Bench(BenchArguments),
     BenchElection(ElectionArguments),
     BenchApi(ApiArguments),
+    BenchEtcd(EtcdArguments),
     Verify(VerifyArguments),
     Completions(Shell),
 }
@@ -171,6 +173,7 @@ fn task(command: Command, timeout: Duration, given_timeout: Option<Duration>) ->
             Task::BenchElection(arguments)
         }
         Command::Bench { command: Some(BenchCommand::Api(arguments)), .. } => Task::BenchApi(arguments),
+        Command::Bench { command: Some(BenchCommand::Etcd(arguments)), .. } => Task::BenchEtcd(arguments),
         Command::Bench { command: None, load } => Task::Bench(load.check()?),
         Command::Verify(arguments) => Task::Verify(arguments.check()?),
         Command::Completions { shell } => Task::Completions(shell),

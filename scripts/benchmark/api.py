@@ -125,12 +125,12 @@ def cost_of_history(data: str, sizes: argparse.Namespace) -> tuple[float, float]
     return statistics.median(rates["on"]), statistics.median(rates["off"])
 
 
-def show(sizes: argparse.Namespace, kvd: dict[str, float], etcd: dict[str, float]) -> None:
+def show(table: list[Row], kvd: dict[str, float], etcd: dict[str, float]) -> None:
     def number(value: float) -> str:
         return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
     print("| | kvd | etcd | kvd / etcd | floor | goal | reached |\n|---|---:|---:|---:|---:|---:|---|")
-    for row in rows(sizes):
+    for row in table:
         ours, theirs = kvd[row.load], etcd[row.load]
         # A tiny load may add no measurable memory.
         ratio, verdict = (f"{ours / theirs:.2f}", row.verdict(ours / theirs)) if theirs > 0 else ("-", "-")
@@ -138,31 +138,37 @@ def show(sizes: argparse.Namespace, kvd: dict[str, float], etcd: dict[str, float
         print(f"| {' | '.join(cells)} |", flush=True)
 
 
+def choose_programs(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Parses the arguments, which may name a directory of programs. Otherwise it builds them."""
+    parser.add_argument(
+        "programs", type=Path, nargs="?", metavar="DIR", help="a directory with kvd, keeperd and kvctl (builds them)"
+    )
+    arguments = parser.parse_args()
+    if not shutil.which("etcd"):
+        parser.error("etcd is not installed: on Debian, install etcd-server")
+    if arguments.programs is None:
+        build()
+    programs = (arguments.programs or TARGET).resolve()
+    if missing := [name for name in ("kvd", "keeperd", "kvctl") if not (programs / name).is_file()]:
+        parser.error(f"{programs} lacks {', '.join(missing)}")
+    Kvd.programs, Cluster.kvctl_program = programs, programs / "kvctl"
+    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    return arguments
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/bench api", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
-    parser.add_argument(
-        "programs", type=Path, nargs="?", metavar="DIR", help="a directory with kvd, keeperd and kvctl (builds them)"
     )
     parser.add_argument("--seconds", type=count, default=5, help="for each measurement (5)")
     parser.add_argument("--clients", type=count, default=256, metavar="N", help="for transactions and puts (256)")
     parser.add_argument("--watchers", type=count, default=1000, metavar="N", help="of one prefix (1000)")
     parser.add_argument("--rate", type=count, default=1000, metavar="N", help="puts per second for the latency (1000)")
     parser.add_argument("--idle", type=count, default=100_000, metavar="N", help="idle watches, and leases (100000)")
-    sizes = parser.parse_args()
-    if not shutil.which("etcd"):
-        parser.error("etcd is not installed: on Debian, install etcd-server")
-    if sizes.programs is None:
-        build()
-    programs = (sizes.programs or TARGET).resolve()
-    if missing := [name for name in ("kvd", "keeperd", "kvctl") if not (programs / name).is_file()]:
-        parser.error(f"{programs} lacks {', '.join(missing)}")
-    Kvd.programs, Cluster.kvctl_program = programs, programs / "kvctl"
-    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    sizes = choose_programs(parser)
     with tempfile.TemporaryDirectory(prefix="kvd-bench-") as data:
-        show(sizes, measure_system(Kvd, data, sizes), measure_system(Etcd, data, sizes))
+        show(rows(sizes), measure_system(Kvd, data, sizes), measure_system(Etcd, data, sizes))
         on, off = cost_of_history(data, sizes)
     print(f"\nPlain puts per second: {on:,.0f} with history on, {off:,.0f} with history off ({on / off:.2f}).")
 

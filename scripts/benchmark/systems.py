@@ -283,27 +283,22 @@ class Etcd(Cluster):
         return [f"http://{address(port)}" for port in self.ports()]
 
     def start(self) -> None:
+        for port in self.ports():
+            self.start_node(port)
+        self.wait_for_ports()
+        time.sleep(3)
+
+    def start_node(self, port: int) -> None:
         def peer(port: int) -> str:
             return f"http://{address(port + 50)}"
 
-        members = ",".join(f"n{port}={peer(port)}" for port in self.ports())
-        for port in self.ports():
-            client = f"http://{address(port)}"
-            command: list[str | Path] = [
-                self.program,
-                "--name",
-                f"n{port}",
-                "--data-dir",
-                self.directory / str(port),
-                "--log-level",
-                "warn",
-            ]
-            command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-            command += ["--listen-peer-urls", peer(port), "--initial-advertise-peer-urls", peer(port)]
-            command += ["--initial-cluster", members, "--initial-cluster-state", "new"]
-            self.run(str(port), command)
-        self.wait_for_ports()
-        time.sleep(3)
+        members = ",".join(f"n{each}={peer(each)}" for each in self.ports())
+        client = f"http://{address(port)}"
+        command: list[str | Path] = [self.program, "--name", f"n{port}", "--data-dir", self.directory / str(port)]
+        command += ["--log-level", "warn", "--listen-client-urls", client, "--advertise-client-urls", client]
+        command += ["--listen-peer-urls", peer(port), "--initial-advertise-peer-urls", peer(port)]
+        command += ["--initial-cluster", members, "--initial-cluster-state", "new"]
+        self.run(str(port), command)
 
 
 class ZooKeeper(Cluster):

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use quorumkv_records::error::MAX_VALUE_BYTES;
 
 use super::api::ApiArguments;
+use super::etcd::EtcdArguments;
 use super::peers::Peer;
 use crate::exit::{Code, Failure};
 use crate::options::usage;
@@ -86,6 +87,11 @@ pub(crate) enum BenchCommand {
         protocol version 4, after which the cluster cannot return to an older release."
     )]
     Api(ApiArguments),
+    /// Measure etcd's gRPC API, on kvd or on etcd
+    #[command(after_help = "Examples:\n  kvctl bench etcd txn --etcd 127.0.0.1:2379\n  \
+        kvctl bench etcd list --keys 10000 --etcd 127.0.0.1:2379\n\n\
+        Use it only on a test cluster. It leaves keys under bench/.")]
+    Etcd(EtcdArguments),
 }
 
 /// How to measure elections

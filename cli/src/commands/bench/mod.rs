@@ -4,6 +4,8 @@ pub(crate) mod api;
 pub(crate) mod arguments;
 mod closed_loop;
 pub(crate) mod election;
+pub(crate) mod etcd;
+mod figures;
 mod histogram;
 mod kvd;
 mod peers;

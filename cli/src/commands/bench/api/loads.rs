@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
 use super::watchers::{Digest, Watchers, micros_since};
 use super::{ApiArguments, Store};
 use crate::commands::bench::closed_loop::{WARM_UP, histogram};
+use crate::commands::bench::figures::{Figures, percentiles, rate};
 use crate::commands::bench::work::noise;
 use crate::exit::{Code, Failure};
 
@@ -33,9 +33,6 @@ const LEASE_TTL: Duration = Duration::from_secs(3600);
 
 /// How often the counters of the watchers are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// Results by their names in the output.
-type Figures = Vec<(&'static str, f64)>;
 
 /// A system under load.
 pub(super) struct Bench<'a, S> {
@@ -247,15 +244,4 @@ impl<'a, S: Store> Bench<'a, S> {
 
 async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Result<T, Failure> {
     timeout(time, work).await.map_err(|_| Failure::new(Code::Other, "a request did not complete"))
-}
-
-#[expect(clippy::cast_precision_loss, reason = "figures of a benchmark have few digits")]
-fn rate(count: u64, time: Duration) -> f64 {
-    (count as f64 / time.as_secs_f64()).round()
-}
-
-#[expect(clippy::cast_precision_loss, reason = "figures of a benchmark have few digits")]
-fn percentiles(latencies: &Histogram<u64>) -> [(&'static str, f64); 2] {
-    [("p50_ms", 0.5), ("p99_ms", 0.99)]
-        .map(|(name, quantile)| (name, latencies.value_at_quantile(quantile) as f64 / 1000.0))
 }

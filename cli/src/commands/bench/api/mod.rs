@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde_json::{Map, Value};
 
 pub(crate) use arguments::ApiArguments;
 pub(super) use watchers::Watchers;
 
+use super::figures;
 use super::peers::etcd::Kv;
 use crate::exit::Failure;
 use crate::options::ClientOptions;
-use crate::output::{Format, Output, number, text};
+use crate::output::Output;
 use arguments::ApiLoad;
 use loads::Bench;
 
@@ -74,16 +74,7 @@ async fn measure(system: &str, mut bench: Bench<'_, impl Store>, output: &mut Ou
         ApiLoad::IdleWatches => bench.idle_watches().await?,
         ApiLoad::Leases => bench.leases().await?,
     };
-    let figures = figures.into_iter().map(|(name, figure)| (name, (figure * 1000.0).round() / 1000.0));
-    if output.format == Format::Json {
-        let mut object = Map::from_iter([("system".to_owned(), Value::from(system))]);
-        object.extend(figures.map(|(name, figure)| (name.to_owned(), figure.into())));
-        output.json(&object)?;
-    } else {
-        let rows: Vec<_> = figures.map(|(name, figure)| vec![name.to_owned(), figure.to_string()]).collect();
-        output.rows(&[text("FIGURE"), number("VALUE")], &rows)?;
-    }
-    output.show_now()?;
+    figures::show(Some(system), figures, output)?;
     if load == ApiLoad::IdleWatches {
         // The caller measures the memory of the servers meanwhile.
         bench.hold().await?;

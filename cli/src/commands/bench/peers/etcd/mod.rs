@@ -53,6 +53,10 @@ impl Kv {
         Ok(Self { endpoint: endpoint.clone(), client })
     }
 
+    pub(in crate::commands::bench) const fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Sends a request, and waits for the response.
     async fn request<R: Rpc>(&self, request: R) -> Result<R::Response, Failure> {
         self.client.call(request).await.map_err(|status| failure(&self.endpoint, &status))
