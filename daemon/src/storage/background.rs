@@ -14,6 +14,9 @@ use crate::state::{Pruner, Reclaimer, State};
 /// The pause between two rounds. Most rounds find nothing to do, and cost next to nothing.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// The same for work that waits for seconds anyway. Waking up is most of an idle node's processor time.
+const LONG_PAUSE: Duration = Duration::from_millis(250);
+
 /// Stops its threads on drop. The order matters: a search for tombstone ranges may wait for a commit, and a
 /// commit for disk space.
 #[derive(Debug)]
@@ -29,21 +32,21 @@ pub(crate) struct BackgroundThreads {
 impl BackgroundThreads {
     pub(crate) fn start(state: State) -> io::Result<Self> {
         let space_thread = state.clone();
-        let space = PeriodicThread::start("room", move |_| space_thread.maintain_disk_space())?;
+        let space = PeriodicThread::start("room", PAUSE, move |_| space_thread.maintain_disk_space())?;
         let mut reclaimer = Reclaimer::new(&state);
-        let reclaim = PeriodicThread::start("reclaim", move |stop| {
+        let reclaim = PeriodicThread::start("reclaim", LONG_PAUSE, move |stop| {
             if let Err(error) = reclaimer.run(stop) {
                 die(&error.to_string());
             }
         })?;
         let mut pruner = Pruner::new(&state);
-        let prune = PeriodicThread::start("prune", move |stop| {
+        let prune = PeriodicThread::start("prune", LONG_PAUSE, move |stop| {
             // The scrub reports damage, and the next move of entries a failed write.
             if let Err(error) = pruner.run(stop) {
                 tracing::debug!("cannot remove compacted history: {error}");
             }
         })?;
-        let gaps = PeriodicThread::start("gaps", move |stop| {
+        let gaps = PeriodicThread::start("gaps", PAUSE, move |stop| {
             // The next request for the unreadable data will report the error.
             if let Err(error) = state.find_tombstone_ranges(stop) {
                 tracing::debug!("cannot search the state for tombstone ranges: {error}");
@@ -62,13 +65,17 @@ struct PeriodicThread {
 
 impl PeriodicThread {
     /// `task` gets a flag that requests an early stop.
-    fn start(name: &str, mut task: impl FnMut(&AtomicBool) + Send + 'static) -> io::Result<Self> {
+    fn start(
+        name: &str,
+        pause: Duration,
+        mut task: impl FnMut(&AtomicBool) + Send + 'static,
+    ) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 task(&stopped);
-                std::thread::park_timeout(PAUSE);
+                std::thread::park_timeout(pause);
             }
         })?;
         Ok(Self { stop, thread: Some(thread) })

@@ -25,6 +25,9 @@ const IDLE_BEFORE_MOVE: Duration = Duration::from_millis(500);
 /// While entries trickle in, they are moved to the database this often, so that deletes free space.
 const MAX_TIME_BEFORE_MOVE: Duration = Duration::from_secs(10);
 
+/// The same with history. Every change then reaches the database anyway, so waiting would only take memory.
+const MAX_TIME_WITH_HISTORY: Duration = Duration::from_secs(1);
+
 /// The pause between two steps that free the space of replaced values, while there are no tasks.
 const VALUE_GC_PAUSE: Duration = Duration::from_millis(20);
 
@@ -116,7 +119,10 @@ impl Worker {
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
                     let is_idle = self.state.applied() == before;
-                    if (is_idle && !self.is_collecting) || self.moved_at.elapsed() > MAX_TIME_BEFORE_MOVE {
+                    let has_history = self.state.settings().history.is_some();
+                    let max_time =
+                        if has_history && !is_idle { MAX_TIME_WITH_HISTORY } else { MAX_TIME_BEFORE_MOVE };
+                    if (is_idle && !self.is_collecting) || self.moved_at.elapsed() > max_time {
                         self.is_collecting = self.move_upto(before.version);
                     } else if self.is_collecting {
                         self.is_collecting = self.maintain(State::clean);

@@ -23,7 +23,7 @@ use quorumkv_protocol::hello::{Hello, Limits, Role};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
-use tokio::time::{interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 pub(crate) use forward::{Forward, MIN_REDIRECT_TIME, mark_uncertain};
 
@@ -198,6 +198,8 @@ impl Pending {
         mut link: Link<'_>,
     ) -> Result<(), ConnectionError> {
         let mut expiry = interval(EXPIRY_SCAN);
+        // It is not polled while no request waits.
+        expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
         self.on_sign_of_life();
         let unanswered: Vec<u64> = self.forwards.keys().copied().collect();
@@ -219,7 +221,7 @@ impl Pending {
                 // Cancel safe: the reader keeps the received part of a frame. A keepalive is no sign of life,
                 // because a leader also sends them while it reads no requests.
                 response = frames::receive_skipping_keepalives(&mut reader) => self.answer(response?, link.leader)?,
-                _ = expiry.tick() => {
+                _ = expiry.tick(), if !self.forwards.is_empty() => {
                     self.expire();
                     if self.should_probe()? {
                         self.probed = true;

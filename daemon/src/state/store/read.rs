@@ -20,6 +20,9 @@ use crate::state::{Record, Values};
 /// The write buffer keeps its keys sorted for this long after the last range.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A value up to this size is cached even if its reader did not ask for it.
+const SMALL_VALUE_BYTES: usize = 512;
+
 /// The database between two batches.
 #[derive(Clone)]
 pub(in crate::state) struct Checkpoint {
@@ -66,7 +69,13 @@ impl Store {
     fn get_stored(&self, key: &[u8], values: Values) -> Result<Option<(Record, Values)>, ReadError> {
         // The row is copied, because fjall's may be a part of a whole block.
         let decode = |stored: fjall::Slice| DataRow::decode(Bytes::copy_from_slice(&stored));
-        let Some(row) = self.data.get(key)?.map(decode).transpose()? else { return Ok(None) };
+        let Some(stored) = self.data.get(key)? else { return Ok(None) };
+        // With history on, the leader looks up every key that is written.
+        if values == Values::Omit && stored.len() > SMALL_VALUE_BYTES {
+            let DataRow { id, meta, .. } = DataRow::read(stored)?;
+            return Ok(Some((Record::new(id, Bytes::new()).with_meta(meta), values)));
+        }
+        let row = decode(stored)?;
         let values = if row.pointer().is_some() { values } else { Values::Read };
         if row.pointer().is_none() || values == Values::Omit {
             return Ok(Some((Files::default().record(row, values)?, values)));
