@@ -411,6 +411,14 @@ impl State {
         self.store().directory().number()
     }
 
+    /// Runs `test` while no move can begin, as if the disk were slow.
+    #[cfg(test)]
+    pub(crate) fn without_moves(&self, test: impl FnOnce()) {
+        let store = self.store();
+        let _no_move = store.moving();
+        test();
+    }
+
     fn store(&self) -> Arc<Store> {
         self.shared.store()
     }

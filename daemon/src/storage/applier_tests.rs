@@ -27,6 +27,11 @@ fn rest(applier: &Applier) {
     }
 }
 
+fn digest_at(version: u64) -> Job {
+    let compare = Compare { round: 1, version: Version::new(version), begin: Bytes::new(), bytes: 1 };
+    Job::Digest(DigestTask { epoch: Epoch::ZERO, compare })
+}
+
 #[test]
 fn entries_are_applied_at_once_while_the_thread_has_nothing_to_do_and_after_its_jobs_otherwise() {
     let dir = TempDir::new().expect("a directory");
@@ -36,12 +41,12 @@ fn entries_are_applied_at_once_while_the_thread_has_nothing_to_do_and_after_its_
     assert_eq!(applier.state.applied().version, Version::new(3));
 
     // The digest is of the state after entry 5, so no later entry may be applied before.
-    let compare = Compare { round: 1, version: Version::new(5), begin: Bytes::new(), bytes: 1 };
-    applier.submit(Job::Digest(DigestTask { epoch: Epoch::ZERO, compare }));
+    applier.submit(digest_at(5));
     assert_eq!(applier.apply(entries(4..=4)), None);
     assert_eq!(applier.apply(entries(5..=7)), None);
     rest(&applier);
     assert_eq!(applier.apply(entries(8..=8)), Some(Version::new(8)));
+    applier.flusher.wait();
     let mut seen = None;
     while let Ok(done) = done.try_recv() {
         match done {
@@ -53,6 +58,28 @@ fn entries_are_applied_at_once_while_the_thread_has_nothing_to_do_and_after_its_
         }
     }
     assert_eq!(seen, Some(Version::new(5)));
+    applier.close();
+}
+
+#[test]
+fn entries_are_applied_while_a_flush_and_a_digest_wait_for_the_disk() {
+    let dir = TempDir::new().expect("a directory");
+    let (applier, mut done) = start(&dir);
+    applier.state.without_moves(|| {
+        applier.apply(entries(1..=3));
+        applier.submit(Job::Persist);
+        applier.submit(digest_at(5));
+        applier.apply(entries(4..=7));
+        rest(&applier);
+        assert_eq!(applier.apply(entries(8..=9)), Some(Version::new(9)));
+    });
+    applier.flusher.wait();
+    let results = std::iter::from_fn(|| done.try_recv().ok()).filter_map(|done| match done {
+        Done::StatePersisted(upto) => Some(("persisted", upto?.version.get())),
+        Done::StateAt { view, .. } => Some(("view", view.version().get())),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(results), [("persisted", 3), ("view", 5)]);
     applier.close();
 }
 
