@@ -32,7 +32,7 @@ impl Node {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) => Err(failure_of(
                 ErrorCode::NotReady,
-                format!("this node has not applied version {version} in time: ask another"),
+                format!("this node has not applied version {version} in time: try another node"),
             )),
             None => Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN)),
         }

@@ -24,7 +24,7 @@ pub(crate) const CLIENT_MEMORY: usize = 128 << 20;
 const CONNECTION_MEMORY: usize = CLIENT_MEMORY / 2;
 
 /// The message of a node that is shutting down.
-pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down: ask another";
+pub(crate) const SHUTTING_DOWN: &str = "this node is shutting down: try another node";
 
 /// Sends the response to one request, exactly once.
 #[derive(Debug)]

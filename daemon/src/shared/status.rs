@@ -62,7 +62,7 @@ impl Node {
             return "this node is stopping".to_owned();
         }
         if self.is_drained() {
-            return "this node is drained: it serves no clients and does not lead (kvctl drain --undo ends that)".to_owned();
+            return "this node is drained: it serves no clients and declines leadership (kvctl drain --undo ends that)".to_owned();
         }
         if let Some(found) = published.damage.filter(|found| found.repaired.is_none()) {
             let remedy = match found.part {

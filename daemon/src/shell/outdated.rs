@@ -191,7 +191,7 @@ impl StartCounter {
             }
             if self.all_are_copies(&members).await {
                 tracing::warn!(
-                    "all nodes have come back with older copies of their directories: the cluster goes on with the latest of them, \
+                    "all nodes have come back with older copies of their directories: the cluster continues with the latest of them, \
                      and what was written after it is lost"
                 );
                 self.count_start(Starts { count: known.saturating_add(1), with_copy: true }).await;

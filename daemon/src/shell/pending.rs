@@ -147,31 +147,31 @@ impl Pending {
     /// Says in one line what happened and what to do.
     fn message(&self, code: ErrorCode, differing: Option<(NodeId, NodeId)>) -> String {
         match code {
-            ErrorCode::Overloaded => "this node is overloaded, and did nothing: try again".to_owned(),
+            ErrorCode::Overloaded => "this node is overloaded; the request was not applied: try again".to_owned(),
             ErrorCode::NoQuorum => "no leader with a quorum was found in time; nothing was written".to_owned(),
             ErrorCode::OutcomeUnknown => {
                 "no quorum has confirmed the write in time: it may still be applied (read the key, or retry with the same request id)"
                     .to_owned()
             }
-            ErrorCode::Superseded => "a new leader came before the write was committed; it was not applied".to_owned(),
+            ErrorCode::Superseded => "the leader changed before the write was committed; it was not applied".to_owned(),
             ErrorCode::RequestExpired => {
                 "the request is too old: this node no longer knows whether it was applied".to_owned()
             }
             ErrorCode::Conflict => {
-                "the members did not come to agree in time: a write is stuck, or there is no leader".to_owned()
+                "the members did not converge in time: a write is stuck, or there is no leader".to_owned()
             }
             ErrorCode::NotReady => {
                 "this node is too far behind to know the members of its cluster, or its state is damaged and about to be replaced: \
-                 ask another"
+                 try another node"
                     .to_owned()
             }
             ErrorCode::NotMember => {
-                "this node does not belong to the cluster: it was removed, or has not been added yet; ask another".to_owned()
+                "this node is not a member of the cluster: it was removed, or has not been added yet; try another node".to_owned()
             }
             ErrorCode::ReadTimedOut => "too few members answered in time: is a majority of the nodes up?".to_owned(),
             ErrorCode::DiskFull => {
                 "the disk of a node is nearly full (kvctl status tells which): free some space there, or delete keys \
-                 (deletes and reads go on); nothing was written"
+                 (deletes and reads still work); nothing was written"
                     .to_owned()
             }
             ErrorCode::Corruption => {

@@ -73,7 +73,7 @@ impl ClientConnection {
         } else if node.stopping.is_cancelled() {
             (ErrorCode::ShuttingDown, SHUTTING_DOWN.to_owned())
         } else if node.is_drained() && !self.forwarded {
-            (ErrorCode::ShuttingDown, "this node is drained: ask another".to_owned())
+            (ErrorCode::ShuttingDown, "this node is drained: try another node".to_owned())
         } else if node.is_outsider() && !is_local {
             (ErrorCode::NotMember, node.remarks())
         } else if node.is_quarantined() && is_local {
@@ -103,7 +103,7 @@ impl ClientConnection {
             }
             leadership if self.forwarded => {
                 let leader = leadership.address().map(ToOwned::to_owned);
-                let message = "this node does not lead".to_owned();
+                let message = "this node is not the leader".to_owned();
                 reply.send(Response::Failed(Failure {
                     code: ErrorCode::NotLeader,
                     message,

@@ -41,7 +41,7 @@ pub(crate) struct Clients {
 
 /// The message of a node that reaches too few others.
 pub(crate) const CUT_OFF: &str =
-    "this node does not reach a majority of the members, and did nothing: ask another";
+    "this node cannot reach a majority of the members; the request was not applied: try another node";
 
 /// One connection of a client.
 struct ClientConnection {
@@ -155,7 +155,7 @@ impl ClientConnection {
             if std::mem::take(&mut is_first) && self.opens_watch_stream(&envelope.body) {
                 self.clients.node.metrics.request(&envelope.body);
                 match self.clients.hub.refusal() {
-                    Some(reason) => reply.fail(ErrorCode::NotReady, format!("{reason}: ask another")),
+                    Some(reason) => reply.fail(ErrorCode::NotReady, format!("{reason}: try another node")),
                     None => {
                         reply.send(ExtensionResponse::WatchStreamOpened);
                         return Ok(WatchStreamOpened);

@@ -131,10 +131,13 @@ impl Forward {
         let (code, message) = if may_be_done {
             (
                 ErrorCode::OutcomeUnknown,
-                "this node has lost the leader: the request may have been carried out, or may still be; ask another node",
+                "this node lost its connection to the leader: the request may have been applied, or may still be; try another node",
             )
         } else {
-            (ErrorCode::NotLeader, "this node cannot reach the leader, and did nothing: ask another")
+            (
+                ErrorCode::NotLeader,
+                "this node cannot reach the leader; the request was not applied: try another node",
+            )
         };
         let failure = Failure { code, message: message.to_owned(), leader, evidence: None };
         self.reply.send(Response::Failed(failure));
@@ -149,7 +152,7 @@ impl Forward {
     pub(super) fn time_out(self) {
         if self.sent > 0 {
             let message =
-                "the leader did not answer in time: the request may have been carried out, or may still be";
+                "the leader did not answer in time: the request may have been applied, or may still be";
             self.reply.fail(ErrorCode::OutcomeUnknown, message);
         } else {
             self.reply.fail(ErrorCode::NoQuorum, "no leader was found in time; nothing was done");

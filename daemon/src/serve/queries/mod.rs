@@ -169,9 +169,10 @@ pub(crate) async fn blocking_slot(node: &Node, deadline: Instant) -> Result<Owne
     let slot = timeout_at(deadline.into(), Arc::clone(&node.blocking_reads).acquire_owned());
     match node.stopping.run_until_cancelled(slot).await {
         Some(Ok(slot)) => Ok(slot.expect("the semaphore is never closed")),
-        Some(Err(_)) => {
-            Err(failure_of(ErrorCode::Overloaded, "too many ranges are being read at this node: ask another"))
-        }
+        Some(Err(_)) => Err(failure_of(
+            ErrorCode::Overloaded,
+            "too many concurrent range reads on this node: try another node",
+        )),
         None => Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN)),
     }
 }

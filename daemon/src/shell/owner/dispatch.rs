@@ -96,7 +96,7 @@ impl Owner {
                     Some(members) => reply.send(Response::Members(Box::new(members))),
                     None => reply.send(Response::Failed(Failure {
                         code: ErrorCode::NotLeader,
-                        message: "this node does not lead".to_owned(),
+                        message: "this node is not the leader".to_owned(),
                         leader: self.replica.status().leader.and_then(|leader| self.node.address_of(leader)),
                         evidence: None,
                     })),
