@@ -144,10 +144,10 @@ impl Cluster {
 
     /// Waits for a condition. The error has the logs of all brokers.
     pub fn wait_until(&self, what: &str, is: impl Fn(&Self) -> Result<bool>) -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         while !is(self)? {
             let logs = || (0..self.brokers.len()).map(|at| self.log(at)).collect::<Vec<_>>().join("\n---\n");
-            ensure!(begun.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}\n{}", logs());
+            ensure!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}\n{}", logs());
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(())

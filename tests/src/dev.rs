@@ -198,14 +198,14 @@ impl Dev {
     }
 
     /// Its stderr, after it has exited.
-    pub fn complaint(&mut self) -> Result<String> {
+    pub fn stderr(&mut self) -> Result<String> {
         let mut text = String::new();
         self.stderr.read_to_string(&mut text)?;
         Ok(text)
     }
 
     /// Runs the `n`th command that it has printed for restarting a node by hand.
-    pub async fn start_by_hand(&self, n: usize) -> Result<Child> {
+    pub async fn start_manually(&self, n: usize) -> Result<Child> {
         let line = self.until_nth(n, "start it again with: ").await?;
         let line = line.split("start it again with: ").nth(1).context("a command")?.to_owned();
         // With `exec`, signals and the exit status are those of the command.

@@ -44,7 +44,7 @@ impl Keeperd {
     /// It does not compile, or it does not serve; then the end of its log is shown.
     pub fn start(arguments: &[&str]) -> Result<Self, ClusterError> {
         let mut keeperd = Self::new(arguments, ReservedPort::reserve()?, None)?;
-        keeperd.start_again()?;
+        keeperd.restart()?;
         Ok(keeperd)
     }
 
@@ -55,7 +55,7 @@ impl Keeperd {
     pub fn start_ensemble(count: usize, arguments: &[&str]) -> Result<Vec<Self>, ClusterError> {
         let mut ensemble = Self::plan_ensemble(count, arguments)?;
         ensemble.iter_mut().try_for_each(Self::spawn)?;
-        ensemble.iter_mut().try_for_each(Self::wait_until_led)?;
+        ensemble.iter_mut().try_for_each(Self::wait_for_leader)?;
         Ok(ensemble)
     }
 
@@ -133,7 +133,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It runs already, cannot be started or does not serve.
-    pub fn start_again(&mut self) -> Result<(), ClusterError> {
+    pub fn restart(&mut self) -> Result<(), ClusterError> {
         self.spawn()?;
         self.wait_until("ruok", "imok")
     }
@@ -198,7 +198,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It has exited or panicked.
-    pub fn check_runs(&mut self) -> Result<(), ClusterError> {
+    pub fn check_running(&mut self) -> Result<(), ClusterError> {
         self.process.check_no_panic()?;
         self.process.check_running()
     }
@@ -236,7 +236,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// That takes too long.
-    pub fn wait_until_led(&mut self) -> Result<(), ClusterError> {
+    pub fn wait_for_leader(&mut self) -> Result<(), ClusterError> {
         self.wait_until("srvr", "\nMode: ")
     }
 
@@ -247,7 +247,7 @@ impl Keeperd {
     pub fn wait_until(&mut self, word: &str, wanted: &str) -> Result<(), ClusterError> {
         let started = Instant::now();
         loop {
-            self.check_runs()?;
+            self.check_running()?;
             match self.ask(word) {
                 Ok(answer) if answer.contains(wanted) => return Ok(()),
                 other if started.elapsed() > WAIT_TIMEOUT => {

@@ -107,7 +107,7 @@ impl Postgres {
                 &data,
             ],
         )?;
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -161,7 +161,7 @@ impl Postgres {
     ///
     /// # Errors
     /// [`PostgresError`].
-    pub fn start_again(&mut self) -> Result<(), PostgresError> {
+    pub fn restart(&mut self) -> Result<(), PostgresError> {
         let log_path = self.directory.path().join("log");
         let log =
             fs::File::options().create(true).append(true).open(&log_path).map_err(io("open the log"))?;

@@ -111,7 +111,7 @@ impl Servers {
             _slot: slot,
         };
         (0..count).try_for_each(|at| servers.spawn(at))?;
-        (0..count).try_for_each(|at| servers.wait_until_it_serves(at))?;
+        (0..count).try_for_each(|at| servers.wait_until_serving(at))?;
         Ok(servers)
     }
 
@@ -144,9 +144,9 @@ impl Servers {
     }
 
     /// Starts a server that was killed, and waits until it serves.
-    pub fn start_again(&mut self, at: usize) -> Result<()> {
+    pub fn restart(&mut self, at: usize) -> Result<()> {
         self.spawn(at)?;
-        self.wait_until_it_serves(at)
+        self.wait_until_serving(at)
     }
 
     /// Starts a server without waiting for it.
@@ -162,10 +162,10 @@ impl Servers {
     }
 
     /// Waits until a server accepts clients.
-    pub fn wait_until_it_serves(&mut self, at: usize) -> Result<()> {
+    pub fn wait_until_serving(&mut self, at: usize) -> Result<()> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.log(at).contains(SERVES) {
-            self.expect_to_run(at)?;
+            self.check_running(at)?;
             if Instant::now() > deadline {
                 bail!("server {at} does not serve:\n{}", self.log(at));
             }
@@ -175,7 +175,7 @@ impl Servers {
     }
 
     /// Fails unless a server is running.
-    pub fn expect_to_run(&mut self, at: usize) -> Result<()> {
+    pub fn check_running(&mut self, at: usize) -> Result<()> {
         Ok(self.servers[at].process.check_running()?)
     }
 

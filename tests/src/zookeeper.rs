@@ -140,7 +140,7 @@ impl ZooKeeper {
 
     /// Starts server `i` again, and waits until it serves if enough servers run for a quorum.
     pub fn start_server(&self, i: usize) -> Result<(), ZooKeeperError> {
-        self.servers("start a server")?.start_again(&[i])
+        self.servers("start a server")?.restart(&[i])
     }
 
     /// Kills server `i` with SIGKILL; its data stays.
@@ -175,7 +175,7 @@ impl ZooKeeper {
         let servers = self.servers("start all servers")?;
         let running = servers.running()?;
         let stopped: Vec<usize> = (0..servers.len()).filter(|i| !running.contains(i)).collect();
-        servers.start_again(&stopped)
+        servers.restart(&stopped)
     }
 
     /// The servers, for operations that need the test to own them.

@@ -254,7 +254,7 @@ fn the_leader_is_named_even_if_only_a_follower_is_asked() {
 }
 
 #[test]
-fn kill_leader_stops_the_leader_and_says_which() {
+fn kill_leader_stops_the_leader_and_names_it() {
     let nodes = cluster();
     let ran = run(&nodes, &["kill-leader", "-o", "table", "-e", &nodes[1].address]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);

@@ -43,7 +43,7 @@ fn help_is_as_in_the_snapshot() {
 }
 
 #[test]
-fn a_wrong_command_line_exits_with_2_and_says_why() {
+fn an_invalid_command_line_exits_with_2_and_a_reason() {
     for (arguments, reason) in [
         (&["frobnicate"][..], "unrecognized subcommand"),
         (&["put", "k"], "required"),

@@ -219,7 +219,7 @@ fn a_benchmark_shows_people_how_latencies_are_spread_and_programs_one_row() {
 }
 
 #[test]
-fn a_benchmark_without_a_single_success_says_why() {
+fn a_benchmark_without_a_single_success_reports_the_cause() {
     let node = FakeNode::scripted(1, |request| match request {
         Request::Write(write) if matches!(write.write, Write::Put { .. }) => {
             Some(failed(ErrorCode::DiskFull, "the disk is full"))

@@ -55,7 +55,7 @@ fn a_file_with_an_unknown_key_is_refused() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_a_remedy() {
+fn invalid_input_is_refused_with_a_remedy() {
     assert!(error(&[]).contains("--data-dir"));
     assert!(error(&["--data-dir", "d", "--host", "0.0.0.0"]).contains("--insecure"));
     assert!(error(&["--data-dir", "d", "--host", "0.0.0.0", "--insecure"]).contains("--advertise"));

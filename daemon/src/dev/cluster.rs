@@ -153,7 +153,7 @@ impl<'a> Cluster<'a> {
             match self.next(&mut signals).await {
                 Event::ProbeResult(observation) => self.seen(&observation),
                 Event::Ended(node, cause) => self.ended(node, &cause)?,
-                Event::RestartDue(node) => self.start_again(node),
+                Event::RestartDue(node) => self.restart(node),
                 Event::KeeperFailed(reason) => self.keeper_failed(reason).await?,
                 Event::KeeperDue => self.restart_keeper().await,
                 Event::Reminder => self.printer.print_all(&self.reminder.turn(self.reporter.waits())),
@@ -258,7 +258,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn start_again(&mut self, node: usize) {
+    fn restart(&mut self, node: usize) {
         // The node was already started manually. It can be restarted here when that process exits.
         if self.cluster_dir.is_in_use(node) {
             self.due.insert(node, Instant::now() + MIN_PAUSE);
@@ -327,7 +327,7 @@ impl<'a> Cluster<'a> {
 
     async fn restart_keeper(&mut self) {
         self.keeper_due = None;
-        match self.coordination.start_again(self.cluster_dir).await {
+        match self.coordination.restart(self.cluster_dir).await {
             Ok(()) => {
                 self.keeper_restarts.started(Instant::now());
                 self.printer.print("the keeper was restarted");

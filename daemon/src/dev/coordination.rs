@@ -107,7 +107,7 @@ impl Coordination {
     }
 
     /// Restarts cleared keepers from their logs.
-    pub(super) async fn start_again(&mut self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
+    pub(super) async fn restart(&mut self, cluster_dir: &ClusterDir) -> Result<(), DevError> {
         if let Self::Keepers { keepers, servers } = self {
             *servers = start_keepers(*keepers, cluster_dir).await?;
         }

@@ -65,7 +65,7 @@ fn by_hand() -> RestartPlan {
 }
 
 #[test]
-fn nothing_is_told_before_all_serve_but_what_they_wait_for() {
+fn only_waits_are_reported_before_all_nodes_serve() {
     let mut reporter = reporter();
     assert_eq!(reporter.seen(&gone(0)), Vec::<String>::new());
     assert_eq!(reporter.seen(&status(1, NodeRole::Forming, 0, 0)), Vec::<String>::new());
@@ -77,7 +77,7 @@ fn nothing_is_told_before_all_serve_but_what_they_wait_for() {
 }
 
 #[test]
-fn what_it_waits_for_is_told_at_once_when_it_changes_and_else_ever_more_seldom() {
+fn a_wait_is_reported_when_it_changes_and_otherwise_with_backoff() {
     let mut reminder = Reminder::new();
     let view = |reminder: &mut Reminder, why: &str| !reminder.turn(vec![why.to_owned()]).is_empty();
     let turns: Vec<usize> = (1..=60).filter(|_| view(&mut reminder, "no ZooKeeper")).collect();
@@ -87,7 +87,7 @@ fn what_it_waits_for_is_told_at_once_when_it_changes_and_else_ever_more_seldom()
 }
 
 #[test]
-fn a_leader_that_is_killed_is_told_and_so_is_its_successor_and_its_return() {
+fn a_killed_leader_its_successor_and_its_return_are_reported() {
     let mut reporter = started();
     let restart = RestartPlan::Restart(Duration::from_secs(1));
     assert_eq!(
@@ -130,7 +130,7 @@ fn a_node_is_started_by_hand_before_its_end_was_seen() {
 }
 
 #[test]
-fn a_node_that_was_started_by_hand_is_started_again_before_its_end_was_seen() {
+fn a_manually_started_node_restarts_before_its_exit_was_seen() {
     let mut reporter = started();
     reporter.ended(1, *END, &ExitCause::Killed(9), &RestartPlan::Restart(Duration::from_secs(1)));
     reporter.seen(&status(1, NodeRole::Follower, 1, 0));
@@ -147,7 +147,7 @@ fn a_node_that_was_started_by_hand_is_started_again_before_its_end_was_seen() {
 }
 
 #[test]
-fn it_is_told_when_too_few_are_left() {
+fn a_lost_quorum_is_reported() {
     let mut reporter = started();
     assert_eq!(
         reporter
@@ -172,7 +172,7 @@ fn it_is_told_when_too_few_are_left() {
 }
 
 #[test]
-fn a_leader_that_is_frozen_is_told_and_an_old_one_that_wakes_up_does_not_lead() {
+fn a_frozen_leader_is_reported_and_a_resumed_one_does_not_lead() {
     let mut reporter = started();
     let silent = seen(0, ProbeResult::Silent);
     assert_eq!(reporter.seen(&silent), ["node 0 (127.0.0.1:5000) is running but unresponsive"]);

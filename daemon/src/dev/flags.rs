@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_a_remedy() {
+    fn invalid_input_is_refused_with_a_remedy() {
         let shape = |nodes, base_port| DevFlags {
             nodes: Some(nodes),
             base_port: Some(base_port),

@@ -95,7 +95,7 @@ async fn a_znode_deleted_by_someone_else_unseats_and_its_node_enrols_at_the_tail
 }
 
 #[tokio::test]
-async fn a_follower_that_goes_elects_nobody_and_the_one_behind_it_watches_on() {
+async fn a_departing_follower_causes_no_election_and_its_successor_keeps_watching() {
     let zookeeper = shared_zookeeper();
     let observer = Observer::connect(&zookeeper.connect_string(), "middle").await;
     let [a, b, mut c] = three(&observer).await;

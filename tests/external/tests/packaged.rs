@@ -39,8 +39,8 @@ impl Server {
         let address = format!("127.0.0.1:{}", numbers[0]);
         let server = Self { process, address, directory, _ports: ports };
         let answers = async || {
-            let said = ask(&server.address, question).await.unwrap_or_default();
-            if said.contains(answer) { Ok(()) } else { bail!("{said:?}; it logs:\n{}", server.log()) }
+            let text = ask(&server.address, question).await.unwrap_or_default();
+            if text.contains(answer) { Ok(()) } else { bail!("{text:?}; it logs:\n{}", server.log()) }
         };
         wait_until(WAIT_TIMEOUT, &format!("{program} answers"), answers).await?;
         Ok(server)

@@ -72,8 +72,8 @@ fn kill_leaders(
         servers[victim].kill()?;
         killed += u32::from(victim == leader);
         count.store(killed, Ordering::Relaxed);
-        servers[victim].start_again()?;
-        servers[victim].wait_until_led()?;
+        servers[victim].restart()?;
+        servers[victim].wait_for_leader()?;
     }
     Ok((killed, servers))
 }

@@ -184,7 +184,7 @@ impl Servers for Containers {
         self.command("unpause", &[server])
     }
 
-    fn start_again(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn restart(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
         self.command("start", servers)?;
         self.wait_until_serving()
     }

@@ -94,9 +94,9 @@ impl Servers for Embedded {
         self.with(&[server], |keeperd| keeperd.process.signal(Signal::CONT))
     }
 
-    fn start_again(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
-        self.with(servers, Keeperd::start_again)?;
+    fn restart(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+        self.with(servers, Keeperd::restart)?;
         let running = self.running()?;
-        if running.len() * 2 > self.len() { self.with(&running, Keeperd::wait_until_led) } else { Ok(()) }
+        if running.len() * 2 > self.len() { self.with(&running, Keeperd::wait_for_leader) } else { Ok(()) }
     }
 }

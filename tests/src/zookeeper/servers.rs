@@ -26,5 +26,5 @@ pub(super) trait Servers {
     fn unpause(&self, server: usize) -> Result<(), ZooKeeperError>;
 
     /// Starts servers that were stopped or killed. Waits until all that run serve, if they are a majority.
-    fn start_again(&self, servers: &[usize]) -> Result<(), ZooKeeperError>;
+    fn restart(&self, servers: &[usize]) -> Result<(), ZooKeeperError>;
 }

@@ -52,9 +52,9 @@ async fn silent_connections_do_not_block_handshakes() -> Result<()> {
     let mut silent = (0..SILENT).map(|_| Raw::connect(address)).collect::<Result<Vec<_>>>()?;
     cluster.resume(0)?;
     // This must finish before the handshake timeout closes any of them, or the test proves nothing.
-    let begun = Instant::now();
+    let started = Instant::now();
     Raw::client(address)?.ask(1, put("speaks", "is served"))?;
-    ensure!(begun.elapsed() < HELLO_TIMEOUT, "served only after the first were closed for their silence");
+    ensure!(started.elapsed() < HELLO_TIMEOUT, "served only after the first were closed for their silence");
     silent[0].expect_closed().context("the oldest")?;
     cluster.client().get("speaks").await?.value.context("the write is there")?;
     Ok(cluster.end().await?)

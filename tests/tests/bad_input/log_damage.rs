@@ -81,10 +81,10 @@ async fn a_log_corrupted_in_the_middle_is_refused_and_preserved() -> Result<()> 
         let before = cluster.log(0)?.len();
         cluster.start_node(0)?;
         let ended = cluster.wait_ended(0).await?;
-        ensure!(ended.code() == Some(1), "a bit of {name} is wrong, and kvd ended with {ended}");
-        let said = cluster.log(0)?.split_off(before);
-        let reasons: Vec<_> = said.lines().filter(|line| line.starts_with("kvd: ")).collect();
-        ensure!(reasons.len() == 1 && reasons[0].contains("the log cannot be opened"), "{name}: {said}");
+        ensure!(ended.code() == Some(1), "a bit of {name} is wrong, and kvd exited with {ended}");
+        let text = cluster.log(0)?.split_off(before);
+        let reasons: Vec<_> = text.lines().filter(|line| line.starts_with("kvd: ")).collect();
+        ensure!(reasons.len() == 1 && reasons[0].contains("the log cannot be opened"), "{name}: {text}");
         ensure!(fs::read(&log.path)? == damaged, "the log was changed ({name})");
     }
     log.write(&log.bytes)?;

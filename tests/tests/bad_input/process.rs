@@ -27,7 +27,7 @@ pub(crate) fn run_kvd(arguments: &[String]) -> Result<Output> {
 /// Checks that `kvd` exited with `code`, and that its last line on stderr contains all these words.
 pub(crate) fn expect_failure(output: &Output, code: i32, words: &[&str]) -> Result<()> {
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(code), "ended with {}, not {code}: {stderr}", output.status);
+    ensure!(output.status.code() == Some(code), "exited with {}, not {code}: {stderr}", output.status);
     ensure!(output.stdout.is_empty(), "errors belong on stderr: {}", String::from_utf8_lossy(&output.stdout));
     let reasons: Vec<&str> = stderr.lines().filter(|line| line.starts_with("kvd: ")).collect();
     ensure!(reasons.len() == 1, "expected one line with the reason: {stderr}");

@@ -35,7 +35,7 @@ async fn printed_commands_work_and_their_effects_are_reported() -> Result<()> {
     ensure!(first.split_whitespace().nth(1) != second.split_whitespace().nth(1), "{first} {second}");
     ensure!(paste(&get)?.stdout.starts_with(b"hello"));
 
-    let mut by_hand = dev.start_by_hand(1).await?;
+    let mut by_hand = dev.start_manually(1).await?;
     dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::TERM)?;
     ensure!(by_hand.wait()?.code() == Some(0));

@@ -22,7 +22,7 @@ async fn shutdown_waits_for_a_node_that_is_not_ready() -> Result<()> {
     }
     dev.until("0 of 3 nodes run").await?;
     // Alone it is no majority, so it is never ready.
-    let mut by_hand = dev.start_by_hand(1).await?;
+    let mut by_hand = dev.start_manually(1).await?;
     let id = by_hand.id();
     wait_until(WAIT_TIMEOUT, "the node has its directory", async || uses(id, &directory)).await?;
     dev.signal(Signal::INT)?;
@@ -41,13 +41,13 @@ async fn a_node_that_does_not_stop_is_named_and_keeps_its_data() -> Result<()> {
     dev.until_begun().await?;
     let directory = dev.directory()?;
     paste(&dev.pasteable()?[2])?;
-    let mut by_hand = dev.start_by_hand(1).await?;
+    let mut by_hand = dev.start_manually(1).await?;
     dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::STOP)?;
     dev.signal(Signal::INT)?;
     ensure!(dev.end().await?.code() == Some(1), "{}", dev.printed());
-    let complaint = dev.complaint()?;
-    ensure!(complaint.starts_with("kvd: some manually started nodes are still running"), "{complaint}");
+    let stderr = dev.stderr()?;
+    ensure!(stderr.starts_with("kvd: some manually started nodes are still running"), "{stderr}");
     ensure!(!dev.printed().contains("nothing is left running"), "{}", dev.printed());
     dev.until(&format!("the data stays in {}", directory.display())).await?;
     ensure!(directory.join("dev.json").exists());

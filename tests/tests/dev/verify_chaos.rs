@@ -31,7 +31,7 @@ async fn answers_are_linearizable_while_nodes_are_paused_and_killed() -> Result<
     // A node that is killed now has to be started again by hand, as before.
     let node = process_of(&dev.directory()?, 0)?.context("it runs")?;
     send(node, Signal::KILL)?;
-    let mut by_hand = dev.start_by_hand(1).await?;
+    let mut by_hand = dev.start_manually(1).await?;
     dev.until("serves again, started manually").await?;
     send(by_hand.id(), Signal::TERM)?;
     by_hand.wait()?;

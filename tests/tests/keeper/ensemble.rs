@@ -23,7 +23,7 @@ async fn connect(server: &Keeperd) -> Result<Client> {
 
 fn leader(servers: &[Keeperd]) -> Result<usize> {
     let leads = |server: &Keeperd| server.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
-    servers.iter().position(leads).context("somebody leads")
+    servers.iter().position(leads).context("no server is the leader")
 }
 
 /// The epoch: the upper half of the last zxid.
@@ -61,7 +61,7 @@ async fn survive(count: usize) -> Result<()> {
     let follower = (first + 1) % count;
     servers[follower].kill()?;
     written.extend(write(&clients[first], "without-a-follower").await?);
-    servers[follower].start_again()?;
+    servers[follower].restart()?;
     ensure!(elections(&servers[first])? == before, "the death of a follower caused an election");
 
     servers[first].kill()?;
@@ -72,14 +72,14 @@ async fn survive(count: usize) -> Result<()> {
     }
     let second = leader(&servers)?;
     ensure!(elections(&servers[second])? > before);
-    servers[first].start_again()?;
+    servers[first].restart()?;
 
     for (i, server) in servers.iter_mut().enumerate() {
         let client = connect(server).await?;
         client.sync("/").await?;
         let found = BTreeSet::from_iter(client.list_children("/").await?);
         ensure!(found == written, "server {i} of {count} has {found:?}, and {written:?} were acknowledged");
-        server.check_runs()?;
+        server.check_running()?;
     }
     Ok(())
 }
@@ -101,7 +101,7 @@ async fn servers_that_lose_their_disks_in_turn_rejoin_as_voters() -> Result<()> 
     for server in &mut servers {
         server.kill()?;
         server.lose_disk()?;
-        server.start_again()?;
+        server.restart()?;
         // Until it votes again, no other server may be lost.
         server.wait_until("srvr", "Mode: follower")?;
         let client = connect(server).await?;
@@ -124,7 +124,7 @@ async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> 
     let mut servers = Keeperd::plan_ensemble(3, &["--tick-time=500ms", "--snapshot-txns=40"])?;
     let list = servers[0].list();
     servers[0].set_list(1, &[]);
-    servers[0].start_again()?;
+    servers[0].restart()?;
     let client = connect(&servers[0]).await?;
     let written = write(&client, "alone").await?;
     // Its log is trimmed, so the others need a snapshot.
@@ -146,7 +146,7 @@ async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> 
         let found = names(server).await?;
         ensure!(written.iter().chain(&more).all(|znode| found.contains(znode)), "only {found:?}");
     }
-    servers[0].start_again()?;
+    servers[0].restart()?;
     servers[0].wait_until("srvr", "Mode: follower")?;
     Ok(())
 }
@@ -162,7 +162,7 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
     let list = servers[0].list();
     for server in &mut servers {
         server.set_list(1, &[]);
-        server.start_again()?;
+        server.restart()?;
         write(&connect(server).await?, "own").await?;
         server.kill()?;
     }
@@ -234,8 +234,8 @@ async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
     let full = leader(&servers)?;
     servers[full].kill()?;
     servers[full].add_argument("--min-free-mib=1000000000");
-    servers[full].start_again()?;
-    servers[full].wait_until_led()?;
+    servers[full].restart()?;
+    servers[full].wait_for_leader()?;
     let client = connect(&servers[(full + 1) % 3]).await?;
     let mode = CreateMode::Persistent.with_acls(Acls::anyone_all());
     wait_for_log(&servers[full], "is nearly full").await?;
@@ -245,8 +245,8 @@ async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
     let second = (full + 2) % 3;
     servers[second].kill()?;
     servers[second].add_argument("--min-free-mib=1000000000");
-    servers[second].start_again()?;
-    servers[second].wait_until_led()?;
+    servers[second].restart()?;
+    servers[second].wait_for_leader()?;
     let started = Instant::now();
     while client.create("/more", b"", &mode).await.is_ok() {
         client.delete("/more", None).await?;
@@ -255,7 +255,7 @@ async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
     ensure!(client.get_data("/before-0").await?.0 == b"x");
     client.delete(&format!("/{}", written[1]), None).await?;
     for server in &mut servers {
-        server.check_runs()?;
+        server.check_running()?;
     }
     Ok(())
 }
@@ -272,7 +272,7 @@ async fn the_super_user_adds_and_removes_servers() -> Result<()> {
         server.set_list(i + 1, &list[..3]);
         server.spawn()?;
     }
-    servers.iter_mut().take(3).try_for_each(Keeperd::wait_until_led)?;
+    servers.iter_mut().take(3).try_for_each(Keeperd::wait_for_leader)?;
     let client = connect(&servers[(leader(&servers)? + 1) % 3]).await?;
     let written = write(&client, "three").await?;
     let fourth = &list[3];
@@ -332,7 +332,7 @@ async fn one_server_can_force_a_new_ensemble_after_quorum_loss() -> Result<()> {
     // The flag has no further effect.
     let more = write(&connect(&servers[1]).await?, "after").await?;
     servers[0].kill()?;
-    servers[0].start_again()?;
+    servers[0].restart()?;
     servers[0].wait_until("mntr", "zk_quorum_size\t3")?;
     let found = names(&servers[0]).await?;
     ensure!(more.iter().all(|znode| found.contains(znode)), "only {found:?}");
@@ -353,7 +353,7 @@ async fn a_read_only_client_may_read_while_there_is_no_leader() -> Result<()> {
     let found = reader.list_children("/").await?;
     ensure!(written.iter().all(|znode| found.contains(znode)), "only {found:?}");
     ensure!(reader.set_data("/before-0", b"x", None).await == Err(Error::NotReadOnly));
-    servers[1].start_again()?;
+    servers[1].restart()?;
     servers[0].wait_until("isro", "rw")?;
     connect(&servers[0]).await?.set_data("/before-0", b"x", None).await?;
     Ok(())

@@ -64,7 +64,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
         killed.map(drop)
     })?;
     ephemerals_are_gone(world)?;
-    keeperd.check_runs()?;
+    keeperd.check_running()?;
     ensure!(keeperd.stop()?.success(), "keeperd does not stop cleanly");
     Ok(())
 }
@@ -100,7 +100,7 @@ fn kills(world: &World, keeperd: &mut Keeperd) -> Result<u64> {
         }
         thread::sleep(Duration::from_millis(fastrand::u64(20..SERVING_MS)));
         keeperd.kill()?;
-        keeperd.start_again().with_context(|| format!("after kill {kill}"))?;
+        keeperd.restart().with_context(|| format!("after kill {kill}"))?;
     }
     Ok(0)
 }

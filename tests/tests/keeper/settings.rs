@@ -25,7 +25,7 @@ fn empty_containers_and_ttl_znodes_expire_even_after_a_kill() -> Result<()> {
     session.ok(op::CREATE_TTL, &ttl("/r/lasting", 3_600_000))?;
     session.create("/r/used/below", b"", 0)?;
     keeperd.kill()?;
-    keeperd.start_again()?;
+    keeperd.restart()?;
     session.reattach(&keeperd.address())?;
     session.ok(op::CREATE_TTL, &ttl("/r/old", 1))?;
     session.ok(op::DELETE, &body::numbered("/r/used/below", -1))?;
@@ -44,7 +44,7 @@ fn empty_containers_and_ttl_znodes_expire_even_after_a_kill() -> Result<()> {
         thread::sleep(Duration::from_millis(10));
     }
     session.close()?;
-    Ok(keeperd.check_runs()?)
+    Ok(keeperd.check_running()?)
 }
 
 #[test]

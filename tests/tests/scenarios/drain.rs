@@ -63,7 +63,7 @@ async fn a_rolling_restart_fails_no_request_whether_drained_first_or_only_stoppe
             }
             load.progress(50).await?;
             let ended = cluster.terminate(i).await?;
-            ensure!(ended.success(), "node {i} ended with {ended}");
+            ensure!(ended.success(), "node {i} exited with {ended}");
             load.progress(50).await?;
             cluster.start_node(i)?;
             cluster.wait_ready().await?;
@@ -100,7 +100,7 @@ async fn a_drained_node_still_votes_and_can_be_undrained() -> Result<()> {
 
 async fn drain(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<()> {
     let output = cluster.kvctl(&[&["drain", cluster.endpoint(node)], arguments].concat()).await?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "kvctl drain exited with {}: {said}", output.status);
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.success(), "kvctl drain exited with {}: {text}", output.status);
     Ok(())
 }

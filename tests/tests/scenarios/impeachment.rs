@@ -68,7 +68,7 @@ async fn one_partitioned_follower_cannot_depose_the_leader() -> Result<()> {
         cluster.cut(leader, alone).await?;
         cluster.cut(alone, leader).await?;
         tokio::time::sleep(CUT).await;
-        ensure!(impeachments(&cluster, &[0, 1, 2]).await? == 0.0, "node {alone} impeached the leader alone");
+        ensure!(impeachments(&cluster, &[0, 1, 2]).await? == 0.0, "node {alone} deposed the leader alone");
         cluster.heal_all();
         let follows = async || -> Result<()> {
             let status = cluster.status(alone).await?;

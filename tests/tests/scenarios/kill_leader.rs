@@ -47,10 +47,10 @@ impl KillMethod {
             Self::Sigkill => cluster.kill(leader)?,
             Self::Kvctl => {
                 let output = cluster.kvctl(&["kill-leader"]).await?;
-                let said = String::from_utf8_lossy(&output.stderr);
-                ensure!(output.status.success(), "kvctl kill-leader exited with {}: {said}", output.status);
+                let text = String::from_utf8_lossy(&output.stderr);
+                ensure!(output.status.success(), "kvctl kill-leader exited with {}: {text}", output.status);
                 let status = cluster.wait_ended(leader).await?;
-                ensure!(status.success(), "the leader ended with {status}");
+                ensure!(status.success(), "the leader exited with {status}");
             }
         }
         Ok(())

@@ -64,10 +64,10 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> R
         let leader = cluster.leader().await?;
         member(&cluster, &["remove", cluster.endpoint(leader)]).await?;
         let ended = cluster.wait_ended(leader).await?;
-        ensure!(ended.code() == Some(REMOVED), "a removed node ended with {ended}");
+        ensure!(ended.code() == Some(REMOVED), "a removed node exited with {ended}");
         cluster.start_node(leader)?;
         let ended = cluster.wait_ended(leader).await?;
-        ensure!(ended.code() == Some(REMOVED), "started again, it ended with {ended}");
+        ensure!(ended.code() == Some(REMOVED), "after a restart, it exited with {ended}");
         wait_voters(&cluster, &cluster.running()).await?;
         load.progress(100).await?;
     }
@@ -118,7 +118,7 @@ async fn a_node_whose_directory_is_deleted_exits_and_is_restored() -> Result<()>
     fs::remove_dir_all(cluster.data_dir(lost))?;
     cluster.resume(lost)?;
     let ended = cluster.wait_ended(lost).await?;
-    ensure!(ended.code() == Some(1), "it ended with {ended}");
+    ensure!(ended.code() == Some(1), "it exited with {ended}");
     ensure!(cluster.log(lost)?.contains("is gone"), "it does not say why");
     cluster.client().put("key", "later").await?;
     cluster.start_node(lost)?;
@@ -188,7 +188,7 @@ async fn a_dead_member_is_replaced_by_a_node_elsewhere() -> Result<()> {
     // The dead node restarts and learns of its removal.
     cluster.start_node(dead)?;
     let ended = cluster.wait_ended(dead).await?;
-    ensure!(ended.code() == Some(REMOVED), "it ended with {ended}");
+    ensure!(ended.code() == Some(REMOVED), "it exited with {ended}");
     Ok(cluster.end().await?)
 }
 
@@ -227,7 +227,7 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     ensure!(client.members().await?.cluster != first.cluster, "the cluster id is unchanged");
     ensure!(client.get("key").await?.value.is_none(), "the data is still there");
     let logs = (0..3).map(|i| cluster.log(i)).collect::<Result<Vec<_>, _>>()?;
-    ensure!(logs.iter().any(|log| log.contains("forming a new cluster")), "nobody says so");
+    ensure!(logs.iter().any(|log| log.contains("forming a new cluster")), "no node logged the new cluster");
     client.put("key", "another").await?;
     // A graceful stop removes their in-memory data.
     for i in 0..3 {
@@ -243,21 +243,21 @@ async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
     cluster.client().put("key", "value").await?;
     let (original, copy) = (cluster.data_dir(0), cluster.data_dir(3));
     let copied = std::process::Command::new("cp").arg("-a").args([original, copy]).status()?;
-    ensure!(copied.success(), "cp ended with {copied}");
+    ensure!(copied.success(), "cp exited with {copied}");
     cluster.start_node(3)?;
     let ended = cluster.wait_ended(3).await?;
-    ensure!(ended.code() == Some(DUPLICATE), "it ended with {ended}");
+    ensure!(ended.code() == Some(DUPLICATE), "it exited with {ended}");
     ensure!(cluster.log(3)?.contains("runs already at"), "it does not say why");
     // With the original stopped, the copy counts as a move, and the original is then refused.
     cluster.terminate(0).await?;
     fs::remove_dir_all(copy)?;
     let copied = std::process::Command::new("cp").arg("-a").args([original, copy]).status()?;
-    ensure!(copied.success(), "cp ended with {copied}");
+    ensure!(copied.success(), "cp exited with {copied}");
     cluster.start_node(3)?;
     wait_voters(&cluster, &[1, 2, 3]).await?;
     cluster.start_node(0)?;
     let ended = cluster.wait_ended(0).await?;
-    ensure!(ended.code() == Some(DUPLICATE), "it ended with {ended}");
+    ensure!(ended.code() == Some(DUPLICATE), "it exited with {ended}");
     cluster.wait_ready().await?;
     wait_voters(&cluster, &[1, 2, 3]).await?;
     Ok(cluster.end().await?)
@@ -281,10 +281,10 @@ async fn invalid_changes_are_refused_without_effect() -> Result<()> {
         (vec!["promote", &member], 4, "already"),
     ] {
         let output = cluster.kvctl(&[&["member"], &arguments[..]].concat()).await?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(
-            output.status.code() == Some(code) && said.contains(words) && said.lines().count() == 1,
-            "kvctl member {arguments:?} exited with {}: {said}",
+            output.status.code() == Some(code) && text.contains(words) && text.lines().count() == 1,
+            "kvctl member {arguments:?} exited with {}: {text}",
             output.status
         );
     }
@@ -303,8 +303,8 @@ async fn invalid_changes_are_refused_without_effect() -> Result<()> {
         [vec!["remove", cluster.endpoint(alive)], vec!["remove", "--dry-run", cluster.endpoint(alive)]]
     {
         let output = cluster.kvctl(&[&["member"], &arguments[..]].concat()).await?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(output.status.code() == Some(4) && said.contains("--force"), "{arguments:?}: {said}");
+        let text = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(output.status.code() == Some(4) && text.contains("--force"), "{arguments:?}: {text}");
     }
     cluster.start_node(dead)?;
     cluster.wait_ready().await?;

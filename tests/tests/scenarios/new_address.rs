@@ -38,7 +38,7 @@ async fn nodes_change_their_addresses_in_turn_under_load() -> Result<()> {
         at[node] += 3;
         let members = wait_voters(&cluster, &at).await?;
         let stayed = id_at(&members, cluster.endpoint(at[node]))? == id_at(&before, cluster.endpoint(node))?;
-        ensure!(stayed, "it is somebody else now");
+        ensure!(stayed, "its identity has changed");
         cluster.wait_ready().await?;
         load.progress(100).await?;
     }

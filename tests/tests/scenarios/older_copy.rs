@@ -43,8 +43,8 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     let nowhere = cluster.data_dir(copied).with_extension("new").display().to_string();
     let to = ["--to", &nowhere, "--address", cluster.endpoint(copied), "--dry-run"];
     let report = cluster.kvctl(&[&["recover", &left[0], &left[1]], &to[..]].concat()).await?;
-    let said = String::from_utf8_lossy(&report.stdout).into_owned();
-    ensure!(said.contains("older copy") && said.contains("may be lost: every version"), "{report:?}");
+    let text = String::from_utf8_lossy(&report.stdout).into_owned();
+    ensure!(text.contains("older copy") && text.contains("may be lost: every version"), "{report:?}");
     for i in [copied, behind] {
         cluster.start_node(i)?;
     }

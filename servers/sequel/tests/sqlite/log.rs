@@ -77,7 +77,7 @@ fn foreign_znodes_are_skipped_and_deleted_requests_stop_a_server_that_lacks_them
     }
     let copied = sequeld(&copy)?;
     ensure!(copied.status.success(), "{}", text(&copied));
-    servers.start_again(1)?;
+    servers.restart(1)?;
     log.execute(&servers, 1, "INSERT INTO t VALUES (8)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (9, 9));
 
@@ -114,7 +114,7 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
     servers.kill(0)?;
     let of_another_log = start(&servers.database(0), "/other")?;
     ensure!(text(&of_another_log).contains("belongs to the log"), "{}", text(&of_another_log));
-    servers.start_again(0)?;
+    servers.restart(0)?;
 
     // Without ZooKeeper, reads continue, and a write fails as not executed or as unknown.
     let client = log.client(&servers, 0)?;
@@ -133,7 +133,7 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
 
     // A ZooKeeper that has lost its data has a different log, or none.
     servers.keeper.lose_disk()?;
-    servers.keeper.start_again()?;
+    servers.keeper.restart()?;
     until(
         "the servers stop",
         || Ok((0..2).all(|at| servers.log(at).contains("ZooKeeper has lost the log"))),
@@ -145,7 +145,7 @@ fn a_database_serves_one_server_of_its_own_log() -> Result<()> {
     let begun = sequeld(&["new-log", "--database", &servers.database(0), "--zookeeper", &keeper])?;
     ensure!(begun.status.success(), "{}", text(&begun));
     servers.kill(0)?;
-    servers.start_again(0)?;
+    servers.restart(0)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
     assert_eq!(log.rows(&servers, 0)?, 2);
@@ -161,7 +161,7 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
         log.runtime.block_on(log.session.children(folder)).map(|names| names.map_or(0, |names| names.len()))
     };
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    log.refusal(&servers, 0, "INSERT INTO missing VALUES (1)")?;
+    log.error(&servers, 0, "INSERT INTO missing VALUES (1)")?;
     until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;
     servers.kill(1)?;
     let client = log.client(&servers, 0)?;
@@ -183,7 +183,7 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
     let file = servers.database(1);
     let folder = Path::new(&file).parent().context("a folder")?;
     for reason in ["offline for too long", "this database is empty"] {
-        let refused = servers.start_again(1).err().context("it serves")?.to_string();
+        let refused = servers.restart(1).err().context("it serves")?.to_string();
         ensure!(refused.contains(reason) && refused.contains("sequeld copy"), "{refused}");
         fs::remove_dir_all(folder)?;
         fs::create_dir(folder)?;
@@ -201,7 +201,7 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
         "server1",
     ])?;
     ensure!(copied.status.success(), "{}", text(&copied));
-    servers.start_again(1)?;
+    servers.restart(1)?;
     assert_eq!(log.rows(&servers, 1)?, 1_200);
     Ok(())
 }
@@ -221,17 +221,17 @@ fn a_zookeeper_that_comes_back_older_stops_the_servers() -> Result<()> {
         Ok(())
     };
     restore()?;
-    servers.keeper.start_again()?;
+    servers.keeper.restart()?;
     until("the server is connected again", || Ok(log.rows(&servers, 0).is_ok()))?;
     log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
     until("both have the row", || Ok(log.rows(&servers, 1).is_ok_and(|rows| rows == 1)))?;
     servers.keeper.kill()?;
     servers.keeper.lose_disk()?;
     restore()?;
-    servers.keeper.start_again()?;
+    servers.keeper.restart()?;
     until("the servers stop", || Ok((0..2).all(|at| servers.log(at).contains("an older state"))))?;
     servers.kill(0)?;
-    let refused = servers.start_again(0).err().context("it serves")?.to_string();
+    let refused = servers.restart(0).err().context("it serves")?.to_string();
     ensure!(refused.contains("restored from an older state"), "{refused}");
     Ok(())
 }

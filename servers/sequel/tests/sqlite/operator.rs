@@ -76,7 +76,7 @@ impl Log {
     }
 
     /// The error with which a server answers a statement.
-    pub(crate) fn refusal(&self, servers: &Servers, at: usize, sql: &str) -> Result<DbError> {
+    pub(crate) fn error(&self, servers: &Servers, at: usize, sql: &str) -> Result<DbError> {
         let error = self.execute(servers, at, sql).err().with_context(|| format!("{sql} was executed"))?;
         let error: tokio_postgres::Error = error.downcast()?;
         error.as_db_error().cloned().with_context(|| format!("{error:?} is no answer"))

@@ -58,7 +58,7 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
     let mut servers = Servers::start_with(3, Kind::Sqlite, &["--compare-every", "0s"])?;
     let log = Log::open(&servers)?;
     let position = diverge(&mut servers, &log)?;
-    assert_eq!(log.refusal(&servers, 1, "SELECT 1")?.code().code(), "57P03");
+    assert_eq!(log.error(&servers, 1, "SELECT 1")?.code().code(), "57P03");
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(!compared.status.success(), "{}", text(&compared));
     log.execute(&servers, 0, "INSERT INTO t VALUES (100)")?;
@@ -74,7 +74,7 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
     assert_eq!((sum(&servers, 1)?, sum(&servers, 2)?), (1, 1), "nothing of the write is committed");
 
     until("the repair gets the lock", || Ok(directly(&servers, 1, "INSERT INTO t VALUES (2)").is_ok()))?;
-    servers.wait_until_it_serves(1)?;
+    servers.wait_until_serving(1)?;
     assert_eq!(sum(&servers, 1)?, 123);
 
     servers.kill(2)?;
@@ -96,7 +96,7 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
         "server2",
     ];
     until("it has a copy", || Ok(sequeld(&copy)?.status.success()))?;
-    servers.start_again(2)?;
+    servers.restart(2)?;
     assert_eq!(sum(&servers, 2)?, 123);
     Ok(())
 }

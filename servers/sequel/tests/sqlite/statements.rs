@@ -19,9 +19,9 @@ fn comments_and_quoted_names_keep_the_where_and_counters_do_not_answer_0() -> Re
     log.execute(&servers, 0, "DELETE FROM t WHERE [a--b] IS NULL AND `it's` = 'a:' || ':b'")?;
     assert_eq!(log.rows(&servers, 0)?, 2);
     for sql in ["SELECT last_insert_rowid()", "SELECT changes()", "UPDATE t SET id = last_insert_rowid()"] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "55000", "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "55000", "{sql}");
     }
-    assert_eq!(log.refusal(&servers, 0, "ALTER TABLE t RENAME TO [_Sequel_x]")?.code().code(), "42501");
+    assert_eq!(log.error(&servers, 0, "ALTER TABLE t RENAME TO [_Sequel_x]")?.code().code(), "42501");
     Ok(())
 }
 
@@ -39,7 +39,7 @@ fn virtual_tables_take_rows_before_and_after_a_restart() -> Result<()> {
             &format!("INSERT INTO t VALUES ('word{n}'); INSERT INTO box VALUES ({n}, 1, 2)"),
         )?;
     }
-    servers.start_again(1)?;
+    servers.restart(1)?;
     assert_eq!(log.rows(&servers, 1)?, 20);
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));
@@ -48,7 +48,7 @@ fn virtual_tables_take_rows_before_and_after_a_restart() -> Result<()> {
         "INSERT INTO t SELECT * FROM pragma_data_version",
         "INSERT INTO t SELECT * FROM pragma_page_size()",
     ] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
     }
     Ok(())
 }

@@ -24,9 +24,9 @@ fn survives(cluster: &mut Cluster, mut fault: impl FnMut(&mut Cluster, usize) ->
     let producing = tempfile::NamedTempFile::new()?;
     let marker = producing.path().to_owned();
     let load = thread::spawn(move || run(Command::new(python).args([SCRIPT, &addresses]).arg(marker)));
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut faults = 0;
-    while (faults < MIN_FAULTS || begun.elapsed() < Duration::from_secs(SECONDS)) && !load.is_finished() {
+    while (faults < MIN_FAULTS || started.elapsed() < Duration::from_secs(SECONDS)) && !load.is_finished() {
         thread::sleep(Duration::from_secs(1));
         let leader = cluster.leader().unwrap_or(0);
         // Mostly the leader.
@@ -85,7 +85,7 @@ fn the_cluster_serves_during_keeper_failovers() -> Result<()> {
         cluster.kill(broker)?;
         cluster.spawn(broker)?;
         cluster.wait_until("another leader", |cluster| Ok(cluster.leader().is_some()))?;
-        cluster.keepers[leader].start_again()?;
-        cluster.keepers.iter_mut().try_for_each(|keeper| Ok(keeper.wait_until_led()?))
+        cluster.keepers[leader].restart()?;
+        cluster.keepers.iter_mut().try_for_each(|keeper| Ok(keeper.wait_for_leader()?))
     })
 }

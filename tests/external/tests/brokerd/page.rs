@@ -63,7 +63,7 @@ impl Browser {
 
     /// Waits until it shows a page with this title, and returns its address.
     fn wait_for(&self, title: &str) -> Result<String> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             let shown = self.shown();
             if let Ok((address, found)) = &shown
@@ -71,7 +71,7 @@ impl Browser {
             {
                 return Ok(address.clone());
             }
-            ensure!(begun.elapsed() < WAIT_TIMEOUT, "never seen: {title}, but {shown:?}");
+            ensure!(started.elapsed() < WAIT_TIMEOUT, "never seen: {title}, but {shown:?}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -12,8 +12,8 @@ fn ask(clock: &Clock) -> (i64, f64) {
     python.args(["-c", script]);
     clock.give_to(&mut python);
     let output = python.output().expect("python3 is installed");
-    let said = String::from_utf8(output.stdout).expect("numbers");
-    let (time, took) = said.trim().split_once(' ').expect("two numbers");
+    let text = String::from_utf8(output.stdout).expect("numbers");
+    let (time, took) = text.trim().split_once(' ').expect("two numbers");
     (time.parse().expect("seconds"), took.parse().expect("seconds"))
 }
 

@@ -26,20 +26,20 @@ fn a_slow_sync_is_slow_and_everything_else_is_not() -> Result<()> {
     let (file, other) = (File::create(disk.path().join("file"))?, File::create(disk.path().join("other"))?);
     file.write_all_at(b"x", 0)?;
     let time = |work: &dyn Fn() -> std::io::Result<()>| {
-        let begun = Instant::now();
-        work().map(|()| begun.elapsed())
+        let started = Instant::now();
+        work().map(|()| started.elapsed())
     };
     let quick = time(&|| file.sync_data())?;
     disk.slow_syncs(Duration::from_millis(700));
     let slow = time(&|| file.sync_data())?;
     ensure!(slow >= Duration::from_millis(700) && quick < slow, "syncs took {quick:?} and {slow:?}");
     std::thread::scope(|scope| -> Result<()> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let syncing = scope.spawn(|| file.sync_data());
         std::thread::sleep(Duration::from_millis(50));
         // The kernel lets nobody write to a file that is being synced.
         let write = time(&|| other.write_all_at(b"y", 1))?;
-        ensure!(begun.elapsed() < Duration::from_millis(600), "a write took {write:?}");
+        ensure!(started.elapsed() < Duration::from_millis(600), "a write took {write:?}");
         // A healed disk completes its pending requests.
         disk.heal();
         syncing.join().expect("no panic")?;

@@ -16,8 +16,8 @@ const LOST: Duration = Duration::from_millis(300);
 /// Whether a packet arrives. One that should arrive is resent, in case of an unrelated loss.
 fn arrives(from: &UdpSocket, to: &UdpSocket, within: Duration) -> Result<bool> {
     to.set_read_timeout(Some(Duration::from_millis(100)))?;
-    let begun = Instant::now();
-    while begun.elapsed() < within {
+    let started = Instant::now();
+    while started.elapsed() < within {
         from.send_to(b"x", to.local_addr()?)?;
         match to.recv(&mut [0; 9]) {
             Ok(_) => return Ok(true),

@@ -69,15 +69,15 @@ async fn lose_the_route() -> Result<()> {
     let record = load.stop().await?;
     for i in 0..3 {
         let busy = processor_time(cluster.pid(i)?)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         tokio::time::sleep(Duration::from_secs(2)).await;
         let busy = processor_time(cluster.pid(i)?)? - busy;
-        ensure!(busy < begun.elapsed() / 2, "node {i} has nothing to do, and was busy for {busy:?}");
+        ensure!(busy < started.elapsed() / 2, "node {i} has nothing to do, and was busy for {busy:?}");
     }
     // It must stop within a service manager's timeout, well before the harness's deadline.
-    let begun = Instant::now();
+    let started = Instant::now();
     ensure!(cluster.terminate(others[1]).await?.success());
-    ensure!(begun.elapsed() < Duration::from_secs(8), "it took {:?} to end", begun.elapsed());
+    ensure!(started.elapsed() < Duration::from_secs(8), "it took {:?} to end", started.elapsed());
     cluster.start_node(others[1])?;
 
     ip(&["address", "add", &address, "dev", "lo"])?;

@@ -118,12 +118,12 @@ fn fault(servers: &mut Servers, zookeeper: Option<&ZooKeeper>, rng: &mut Rng) ->
         (0, None, _) => {
             servers.keeper.kill()?;
             thread::sleep(pause);
-            Ok(servers.keeper.start_again()?)
+            Ok(servers.keeper.restart()?)
         }
         (1 | 2, _, Some(postgres)) => {
             postgres.kill();
             thread::sleep(pause);
-            Ok(postgres.start_again()?)
+            Ok(postgres.restart()?)
         }
         _ => {
             servers.kill(at)?;
@@ -164,7 +164,7 @@ fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
     while begun.elapsed() < duration() {
         thread::sleep(Duration::from_millis(rng.u64(100..1_500)));
         for at in 0..3 {
-            servers.expect_to_run(at)?;
+            servers.check_running(at)?;
             // The table has no key, which `sequeld check` reports with the word "different".
             let reports_difference = |line: &str| line.contains(" differ") && !line.contains("sequeld check");
             ensure!(!servers.log(at).lines().any(reports_difference), "server {at} has found a difference");
@@ -173,7 +173,7 @@ fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
         faults += 1;
     }
     for at in 0..3 {
-        servers.wait_until_it_serves(at)?;
+        servers.wait_until_serving(at)?;
     }
     thread::sleep(Duration::from_secs(1));
     ended.store(true, Ordering::Relaxed);

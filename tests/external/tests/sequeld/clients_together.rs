@@ -52,7 +52,7 @@ async fn notifications_and_writes_reach_clients_of_another_server() -> Result<()
     futures::future::try_join_all(many.iter().map(|(client, _)| client.batch_execute("NOTIFY a, '3'")))
         .await?;
     for expected in ["1", "2"].into_iter().chain(["3"; 8]) {
-        let message = timeout(WAIT_TIMEOUT, heard.next()).await?.context("the connection has ended")?;
+        let message = timeout(WAIT_TIMEOUT, heard.next()).await?.context("the connection was closed")?;
         ensure!(
             matches!(&message, AsyncMessage::Notification(one) if one.payload() == expected),
             "{message:?}"
@@ -66,7 +66,7 @@ async fn notifications_and_writes_reach_clients_of_another_server() -> Result<()
     other.batch_execute("SET sequel.request = 'order 7'").await?;
     ensure!(other.query_one(insert, &[]).await?.get::<_, i32>(0) == first);
     ensure!(count(&other).await? == 21);
-    servers.start_again(0)?;
+    servers.restart(0)?;
     let (one, _) = connect(&servers.url(0)).await?;
     ensure!(count(&one).await? == 21);
     // A name counts for one write, and a retry without one is another write.
@@ -107,7 +107,7 @@ async fn unsupported_features_return_errors() -> Result<()> {
         cancel.cancel_query(NoTls).await
     });
     ensure!(ended.is_err_and(|error| code(&error) == "57014"));
-    ensure!(count(&one).await? == 2, "the session goes on");
+    ensure!(count(&one).await? == 2, "the session continues");
     Ok(())
 }
 

@@ -49,7 +49,7 @@ fn a_database_that_a_write_crashes_alone_takes_a_copy_and_nothing_is_skipped() -
     let copy = ["copy", "--from", &from, "--database", &database, "--zookeeper", &servers.zookeeper];
     let copied = sequeld(&[&copy[..], &["--name", "server1"]].concat())?;
     ensure!(copied.status.success(), "{}", text(&copied));
-    servers.start_again(1)?;
+    servers.restart(1)?;
     log.execute(&servers, 1, INSERT)?;
     log.execute(&servers, 1, "DELETE FROM team")?;
     expect_equal(&servers, &log, 2)
@@ -75,7 +75,7 @@ fn a_backup_whose_sequences_are_ahead_is_a_valid_start() -> Result<()> {
     restore.args(["-X", "-v", "ON_ERROR_STOP=1", "-d", &servers.database(1), "-f"]).arg(file.path());
     let restored = restore.output()?;
     ensure!(restored.status.success(), "{}", text(&restored));
-    servers.start_again(1)?;
+    servers.restart(1)?;
     log.execute(&servers, 1, INSERT)?;
     expect_equal(&servers, &log, 3)
 }

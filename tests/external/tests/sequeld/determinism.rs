@@ -26,9 +26,9 @@ fn a_request_does_not_notice_those_that_share_its_transaction() -> Result<()> {
     ] {
         log.execute(&servers, 0, sql)?;
     }
-    let refused = log.refusal(&servers, 0, "BEGIN; INSERT INTO t VALUES ('calm'); ROLLBACK TO a; COMMIT")?;
+    let refused = log.error(&servers, 0, "BEGIN; INSERT INTO t VALUES ('calm'); ROLLBACK TO a; COMMIT")?;
     assert_eq!(refused.code().code(), "3B001");
-    servers.start_again(1)?;
+    servers.restart(1)?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (3, 3));
     Ok(())
 }
@@ -55,11 +55,11 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     }
 
     let misspelt = "INSERT INTO t VALUES (2); GRANT SELECT ON t TO clark";
-    assert_eq!(log.refusal(&servers, 1, misspelt)?.code().code(), "42704");
+    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
     servers.kill(2)?;
-    assert_eq!(log.refusal(&servers, 1, misspelt)?.code().code(), "42704");
+    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
     log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
-    servers.start_again(2)?;
+    servers.restart(2)?;
     assert_eq!((log.rows(&servers, 1)?, log.rows(&servers, 2)?), (2, 2));
     Ok(())
 }
@@ -86,7 +86,7 @@ fn order_dependent_writes_cause_a_warning_or_an_error_if_strict() -> Result<()> 
         ("DO $$BEGIN INSERT INTO audit (n) SELECT n FROM t; END$$", "INSERT … SELECT"),
         ("CREATE FUNCTION who() RETURNS int LANGUAGE sql AS $$SELECT pg_backend_pid()$$", "pg_backend_pid"),
     ] {
-        let refused = log.refusal(&servers, 0, sql)?;
+        let refused = log.error(&servers, 0, sql)?;
         ensure!(refused.code().code() == "0A000" && refused.message().contains(name), "{refused}");
         let said = psql(&servers, &["SET sequel.strict = off", sql])?;
         ensure!(said.contains(&format!("WARNING:  {name}")) && !said.contains("ERROR"), "{said}");
@@ -135,7 +135,7 @@ fn unusual_statements_get_a_clear_answer_and_leave_equal_databases() -> Result<(
         ("CREATE TEMP TABLE u (n int)", "0A000"),
         ("CREATE UNLOGGED TABLE u (n int)", "0A000"),
     ] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), code, "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
     ensure!(psql(&servers, &["TABLE t"])?.contains("3 | 7\n(1 row)"));
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;

@@ -36,7 +36,7 @@ fn minority_rejects_clients_until_it_is_repaired(kind: Kind) -> Result<()> {
     ensure!(text(&copied).contains("if you give up"), "{}", text(&copied));
     servers.spawn(2)?;
     until("it is back", || Ok(servers.log(2).contains("caught up; serving clients")))?;
-    let refused = log.refusal(&servers, 2, "SELECT 1")?;
+    let refused = log.error(&servers, 2, "SELECT 1")?;
     assert!(refused.code().code() == "57P03" && refused.message().contains("sequeld copy"), "{refused}");
     ensure!(!servers.log(2).contains("listening on"), "it has served after its restart");
     log.execute(&servers, 0, "INSERT INTO t VALUES (2, 1)")?;
@@ -84,7 +84,7 @@ fn no_server_waits_for_the_checksums_of_a_dead_process() -> Result<()> {
     let (path, left) =
         ("/sequel/sums/server0", r#"{"position":0,"took":{"secs":0,"nanos":0},"summed":"Working"}"#);
     log.runtime.block_on(log.session.write(path, left.as_bytes()))?;
-    servers.start_again(0)?;
+    servers.restart(0)?;
     until("the server withdraws them", || {
         let found = log.runtime.block_on(log.session.read(path))?;
         Ok(found.is_some_and(|(data, _)| data == left.replace("Working", "Abandoned").as_bytes()))
@@ -110,7 +110,7 @@ fn servers_on_which_an_acknowledged_write_fails_stop_until_it_succeeds() -> Resu
     (1..3).try_for_each(|at| servers.spawn(at))?;
     let named = "WHERE kind = …) has the outcome \"ERROR 22P02\" here, and \"DELETE 1\" is recorded";
     until("both name the write", || Ok(status(&servers)?.matches(named).count() == 2))?;
-    assert_eq!(log.refusal(&servers, 2, "SELECT 1")?.code().code(), "57P03");
+    assert_eq!(log.error(&servers, 2, "SELECT 1")?.code().code(), "57P03");
     for at in 1..3 {
         directly(&servers, at, "ANALYZE")?;
         until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 5_000)))?;

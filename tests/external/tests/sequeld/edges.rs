@@ -43,13 +43,13 @@ fn a_full_disk_stops_one_server_until_there_is_space() -> Result<()> {
     servers.kill(1)?;
     let file = servers.database(1);
     let disk = SmallDisk::mount(Path::new(&file).parent().context("a directory")?)?;
-    servers.start_again(1)?;
+    servers.restart(1)?;
     log.execute(&servers, 0, "CREATE TABLE t (n INTEGER PRIMARY KEY, filler BLOB)")?;
     for _ in 0..40 {
         log.execute(&servers, 0, "INSERT INTO t (filler) VALUES (zeroblob(100000))")?;
     }
     until("the server says why it does not get on", || Ok(servers.log(1).contains("stuck at position")))?;
-    assert_eq!(log.rows(&servers, 0)?, 40, "the other one goes on");
+    assert_eq!(log.rows(&servers, 0)?, 40, "the other one continues");
     disk.enlarge()?;
     assert_eq!(log.rows(&servers, 1)?, 40, "nothing was skipped");
     drop(servers);

@@ -50,7 +50,7 @@ fn a_function_that_catches_all_errors_still_writes() -> Result<()> {
         assert_eq!(value(&log, &client, &[sql])?, "1", "{sql}");
     }
     for sql in ["BEGIN; SELECT earlier()", "BEGIN; SELECT later()"] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
     }
     assert_eq!(value(&log, &client, &["PREPARE p AS SELECT earlier()", "EXECUTE p"])?, "1");
     assert_eq!(log.rows(&servers, 0)?, 4);
@@ -128,7 +128,7 @@ fn settings_pass_between_a_session_and_its_writes() -> Result<()> {
         assert_eq!(value(&log, &log.client(&servers, 0)?, messages)?, expected, "{messages:?}");
     }
     for sql in ["INSERT INTO t VALUES (choose('who', 'ann'))", "SET LOCAL app.who = 'a'; CALL act('b')"] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ fn writes_beyond_the_tables_of_the_application_are_refused_and_stop_no_server() 
         ("DELETE FROM applied", "42P01"),
         ("DO $$BEGIN WHILE clock_timestamp() < now() + '1s' LOOP END LOOP; END$$", "0A000"),
     ] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), code, "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
     // Each of these is the only way to a foreign table in its turn.
     log.execute(&servers, 0, "DROP VIEW v; DROP PROCEDURE pay")?;
@@ -186,7 +186,7 @@ fn writes_beyond_the_tables_of_the_application_are_refused_and_stop_no_server() 
         ),
     ] {
         log.execute(&servers, 0, definition)?;
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "0A000", "{definition}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{definition}");
         log.execute(&servers, 0, removal)?;
     }
     log.execute(&servers, 0, "CREATE TABLE senders (n int); INSERT INTO senders VALUES (1)")?;
@@ -214,8 +214,8 @@ fn a_server_that_replays_has_the_outcomes_of_the_others() -> Result<()> {
     servers.kill(1)?;
     (1..30).try_for_each(|n| log.execute(&servers, 0, &write(n)))?;
     let early = "INSERT INTO u (other) VALUES (99); INSERT INTO parent VALUES (99)";
-    assert_eq!(log.refusal(&servers, 0, early)?.code().code(), "23503");
-    servers.start_again(1)?;
+    assert_eq!(log.error(&servers, 0, early)?.code().code(), "23503");
+    servers.restart(1)?;
     assert_eq!(log.rows(&servers, 1)?, 30);
     expect_equal(&servers)
 }

@@ -101,7 +101,7 @@ fn roles_are_not_changed_while_two_servers_share_a_postgresql() -> Result<()> {
     let mut other = about.context("a description")?;
     other.instance.as_mut().context("a system identifier")?.database = "second".to_owned();
     log.runtime.block_on(log.session.write("/sequel/servers/other", &serde_json::to_vec(&other)?))?;
-    let refused = log.refusal(&servers, 0, "INSERT INTO t VALUES (1); CREATE ROLE second")?;
+    let refused = log.error(&servers, 0, "INSERT INTO t VALUES (1); CREATE ROLE second")?;
     assert!(refused.code().code() == "0A000" && refused.message().contains("other and server0"), "{refused}");
     log.execute(&servers, 0, "GRANT SELECT ON t TO first")?;
     assert_eq!(log.rows(&servers, 0)?, 0);
@@ -121,7 +121,7 @@ fn a_log_outlives_the_counter_of_apache_zookeeper() -> Result<()> {
         .spawn()?;
     let mut lines = BufReader::new(zookeeper.stdout.take().context("a pipe")?).lines().map_while(Result::ok);
     let mut said = |word| {
-        lines.find_map(|line| Some(line.strip_prefix(word)?.to_owned())).context("ZooKeeper has ended")
+        lines.find_map(|line| Some(line.strip_prefix(word)?.to_owned())).context("ZooKeeper has exited")
     };
     let mut servers = Servers::start_at(2, Kind::Sqlite, &[], format!("127.0.0.1:{}", said("port ")?))?;
     let log = Log::open(&servers)?;
@@ -134,7 +134,7 @@ fn a_log_outlives_the_counter_of_apache_zookeeper() -> Result<()> {
     }
     writeln!(zookeeper.stdin.as_mut().context("a pipe")?, "{near}")?;
     said("moved ")?;
-    (0..2).try_for_each(|at| servers.start_again(at))?;
+    (0..2).try_for_each(|at| servers.restart(at))?;
 
     // Both servers compete for positions, until the last znode that ZooKeeper has numbered is trimmed.
     let clients = [log.client(&servers, 0)?, log.client(&servers, 1)?];
@@ -148,7 +148,7 @@ fn a_log_outlives_the_counter_of_apache_zookeeper() -> Result<()> {
     let last = format!("/sequel/requests/r-{}", i32::MAX);
     until("it is trimmed", || Ok(log.runtime.block_on(log.session.created(&last))?.is_none()))?;
     servers.kill(1)?;
-    servers.start_again(1)?;
+    servers.restart(1)?;
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_201, 1_201));
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;

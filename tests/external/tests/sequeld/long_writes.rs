@@ -20,7 +20,7 @@ fn endless_write_is_removed(kind: Kind, endless: &'static str) -> Result<()> {
     servers.spawn(1)?;
     let reader = log.client(&servers, 0)?;
     let rows: i64 = log.runtime.block_on(reader.query_one("SELECT count(*) FROM t", &[]))?.get(0);
-    assert_eq!(rows, 20, "reads go on");
+    assert_eq!(rows, 20, "reads continue");
     let told = log.runtime.block_on(writing)?.err().context("it has ended")?;
     assert_eq!(told.code().map(|code| code.code()), Some("08007"), "{told:?}");
 
@@ -31,7 +31,7 @@ fn endless_write_is_removed(kind: Kind, endless: &'static str) -> Result<()> {
         sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.context("a position")?])?;
     ensure!(skipped.status.success() && text(&skipped).contains(endless), "{}", text(&skipped));
     for at in 0..2 {
-        until("it goes on", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 20)))?;
+        until("apply resumes", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 20)))?;
     }
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (21, 21));
@@ -60,11 +60,11 @@ fn a_write_is_done_whatever_its_time_limit_and_the_size_of_its_result() -> Resul
 
     let gigabyte =
         "INSERT INTO t (n) SELECT generate_series(1, 1000) RETURNING repeat(repeat('x', 1000), 1000)";
-    let refused = log.refusal(&servers, 0, gigabyte)?;
+    let refused = log.error(&servers, 0, gigabyte)?;
     assert_eq!(refused.code().code(), "54000");
     assert!(refused.message().contains("was executed"), "{refused}");
     let wide = "INSERT INTO t (n) VALUES (0) RETURNING repeat(repeat('x', 1000), 70000)";
-    assert_eq!(log.refusal(&servers, 0, wide)?.code().code(), "54000");
+    assert_eq!(log.error(&servers, 0, wide)?.code().code(), "54000");
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_002, 1_002));
     Ok(())
 }
@@ -80,7 +80,7 @@ fn a_write_that_costs_too_much_is_refused_before_it_is_ordered() -> Result<()> {
     let refused =
         log.runtime.block_on(client.execute(insert, &[&2_000_000_000])).err().context("it was executed")?;
     assert_eq!(refused.code().map(|code| code.code()), Some("54001"), "{refused:?}");
-    assert_eq!(log.refusal(&servers, 0, "INSERT INTO missing VALUES (1)")?.code().code(), "42P01");
+    assert_eq!(log.error(&servers, 0, "INSERT INTO missing VALUES (1)")?.code().code(), "42P01");
     assert_eq!(log.rows(&servers, 0)?, 10);
     Ok(())
 }

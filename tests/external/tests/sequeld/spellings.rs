@@ -33,7 +33,7 @@ fn escapes_and_nested_definitions_hide_nothing() -> Result<()> {
         log.execute(&servers, 0, sql)?;
     }
     assert_eq!(log.rows(&servers, 1)?, 7);
-    let refused = log.refusal(&servers, 0, r#"INSERT INTO t VALUES (U&"pg_backend_pi\0064"())"#)?;
+    let refused = log.error(&servers, 0, r#"INSERT INTO t VALUES (U&"pg_backend_pi\0064"())"#)?;
     assert_eq!(refused.code().code(), "0A000");
     let view = "CREATE VIEW v AS SELECT DISTINCT ON (1) current_time, (current_date), CAST(current_timestamp(0) AS text), \
         CASE WHEN false THEN NULL ELSE localtime END, localtimestamp::timestamp with time zone";
@@ -94,7 +94,7 @@ fn indirect_writes_beyond_the_application_are_refused() -> Result<()> {
         ("ALTER FUNCTION is_late SET transaction_timeout = 1", "0A000"),
         ("DO $$BEGIN PREPARE p AS SELECT 1; END$$", "0A000"),
     ] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), code, "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
     let messages = ["INSERT INTO t VALUES (1)", "DELETE FROM other.senders", "SELECT count(*) FROM remote"];
     assert_eq!(value(&log, &log.client(&servers, 0)?, &messages)?, "0");
@@ -151,14 +151,10 @@ fn an_ordinary_role_with_options_cannot_lock_its_server_out() -> Result<()> {
     let address = format!("{}?{options}", postgres.url("shop").replace("postgres@", "app@"));
     servers.servers[0].address = Some(address);
     servers.zookeeper += "/second";
-    servers.start_again(0)?;
+    servers.restart(0)?;
     log.execute(&servers, 0, "CREATE TABLE t (id serial, v text); ALTER ROLE app SET role = migrator; GRANT ALL ON t, t_id_seq TO migrator")?;
     for sql in ["REVOKE ALL ON SEQUENCE t_id_seq FROM app", "REVOKE ALL ON applied FROM app"] {
-        assert_eq!(
-            log.refusal(&servers, 0, &format!("SET ROLE NONE; {sql}"))?.code().code(),
-            "42501",
-            "{sql}"
-        );
+        assert_eq!(log.error(&servers, 0, &format!("SET ROLE NONE; {sql}"))?.code().code(), "42501", "{sql}");
     }
     let insert = "INSERT INTO t (v) VALUES (concat_ws(' ', current_user, current_setting('app.site'), current_setting('app.who', true))) RETURNING v";
     assert_eq!(value(&log, &log.client(&servers, 0)?, &[insert])?, "migrator north");
@@ -183,7 +179,7 @@ fn writes_that_affect_the_executing_session_or_its_schema_stop_no_server() -> Re
         for command in ["DEALLOCATE ALL", "SET idle_in_transaction_session_timeout = 1"] {
             log.execute(&servers, 0, &format!("CALL run('{command}')"))?;
         }
-        assert_eq!(log.refusal(&servers, 0, "CALL run('EXECUTE missing')")?.code().code(), "26000");
+        assert_eq!(log.error(&servers, 0, "CALL run('EXECUTE missing')")?.code().code(), "26000");
     }
     assert_eq!(log.rows(&servers, 0)?, 4);
     ensure!(!servers.log(0).contains("stuck"), "{}", servers.log(0));
@@ -199,7 +195,7 @@ fn writes_that_affect_the_executing_session_or_its_schema_stop_no_server() -> Re
 
     log.execute(&servers, 0, "DROP SCHEMA public CASCADE")?;
     for sql in ["CREATE TABLE lost (n int)", "CREATE FUNCTION lost() RETURNS int RETURN 1"] {
-        assert_eq!(log.refusal(&servers, 0, sql)?.code().code(), "3F000", "{sql}");
+        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "3F000", "{sql}");
     }
     log.execute(&servers, 0, "CREATE SCHEMA other CREATE TABLE t (n int)")
 }

@@ -61,9 +61,9 @@ fn the_transactions_of_one_message_commit_one_by_one_in_sqlite() -> Result<()> {
     let printed =
         MESSAGES.chunks(1).map(|message| psql(&servers.url(0), message)).collect::<Result<Vec<_>>>()?;
     assert_eq!(printed.last().context("rows")?.0, "1\n3\n5\n6\n", "a write has no savepoints here");
-    let refused = Log::open(&servers)?.refusal(&servers, 0, "DELETE FROM t; ROLLBACK")?;
+    let refused = Log::open(&servers)?.error(&servers, 0, "DELETE FROM t; ROLLBACK")?;
     ensure!(refused.message().contains("ROLLBACK"), "{refused}");
-    let refused = Log::open(&servers)?.refusal(&servers, 0, "INSERT INTO t VALUES (?)")?;
+    let refused = Log::open(&servers)?.error(&servers, 0, "INSERT INTO t VALUES (?)")?;
     assert_eq!(refused.code().code(), "08P01");
     Ok(())
 }
@@ -108,7 +108,7 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
         ("BEGIN; INSERT INTO t VALUES (0); RELEASE sequel; COMMIT", "42939", "savepoint"),
         ("SELECT protect(); INSERT INTO t VALUES (0)", "25006", "read-only"),
     ] {
-        let refused = log.refusal(&servers, 0, sql)?;
+        let refused = log.error(&servers, 0, sql)?;
         ensure!(refused.code().code() == code && refused.message().contains(words), "{sql}: {refused:?}");
     }
 
@@ -156,7 +156,7 @@ fn no_write_reaches_one_database_only() -> Result<()> {
     log.execute(&servers, 0, noted)?;
     assert_eq!(log.rows(&servers, 1)?, 3);
     servers.kill(1)?;
-    servers.start_again(1)?;
+    servers.restart(1)?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (3, 3));
     Ok(())
 }
@@ -170,7 +170,7 @@ fn an_internal_error_is_not_a_result_while_most_servers_are_offline() -> Result<
     let client = log.client(&servers, 0)?;
     let writing = log.runtime.spawn(async move { client.batch_execute("SELECT nextval(0)").await });
     until("the server waits for the other", || Ok(servers.log(0).contains("too few other servers")))?;
-    servers.start_again(1)?;
+    servers.restart(1)?;
     let refused = log.runtime.block_on(writing)?.err().context("it was executed")?;
     assert_eq!(refused.code().map(|code| code.code()), Some("XX000"), "{refused:?}");
     Ok(())

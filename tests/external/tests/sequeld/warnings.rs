@@ -130,7 +130,7 @@ fn warnings_follow_keys_defaults_triggers_and_functions() -> Result<()> {
     log.runtime.block_on(lenient.batch_execute("SET sequel.strict = off"))?;
     log.runtime.block_on(lenient.batch_execute(SHOP))?;
     for (sql, name) in UNSAFE {
-        let refused = log.refusal(&servers, 0, sql)?;
+        let refused = log.error(&servers, 0, sql)?;
         ensure!(refused.code().code() == "0A000" && refused.message().contains(name), "{sql}: {refused}");
     }
     for sql in SAFE {
@@ -167,7 +167,7 @@ fn rows_in_another_order_make_databases_differ_only_after_a_warning() -> Result<
     ensure!(are_equal()?);
 
     let unordered = "INSERT INTO u (code) SELECT code FROM t";
-    assert_eq!(log.refusal(&servers, 0, unordered)?.code().code(), "0A000");
+    assert_eq!(log.error(&servers, 0, unordered)?.code().code(), "0A000");
     let lenient = log.client(&servers, 0)?;
     log.runtime.block_on(lenient.batch_execute("SET sequel.strict = off"))?;
     log.runtime.block_on(lenient.batch_execute(unordered))?;
@@ -185,7 +185,7 @@ fn another_installation_is_named_and_another_kind_of_database_refused() -> Resul
     let other = "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv'";
     postgres
         .run("psql", &["-d", &postgres.url("postgres"), "-c", "DROP DATABASE shop (FORCE)", "-c", other])?;
-    servers.start_again(1)?;
+    servers.restart(1)?;
     until("the server logs the difference", || {
         Ok(servers.log(1).contains("the servers differ in collation"))
     })?;

@@ -14,7 +14,7 @@ const MAX_MIB: u64 = 256;
 
 /// Checks that keeperd lives, and that its memory is bounded.
 fn check(keeperd: &mut Keeperd) -> Result<()> {
-    keeperd.check_runs()?;
+    keeperd.check_running()?;
     let mib = keeperd.resident_bytes()? >> 20;
     ensure!(mib <= MAX_MIB, "keeperd has {mib} MiB in use");
     Ok(())

@@ -32,8 +32,8 @@ fn silent_connections_are_closed_and_slow_ones_are_served() -> Result<()> {
     ensure!(slow.packet()?.is_some_and(|packet| packet.xid == 1 && packet.error == 0));
 
     for mut connection in silent {
-        let said = connection.rest()?;
-        ensure!(said.is_empty(), "a silent client is answered {said:?}");
+        let text = connection.rest()?;
+        ensure!(text.is_empty(), "a silent client is answered {text:?}");
     }
     bystander.end()?;
     check(&mut keeperd)

@@ -192,7 +192,7 @@ fn a_query_waits_for_the_messages_before_it() {
 }
 
 #[test]
-fn a_client_that_asks_for_the_last_number_is_told_where_it_is() {
+fn lastval_fails_with_a_hint_to_use_returning() {
     let mut conversation = Conversation::new();
     conversation.query("SELECT lastval()");
     let mut error = BytesMut::new();

@@ -89,7 +89,7 @@ impl<'a> Run<'a> {
                 self.send(at, &message).with_context(|| format!("at server {at}: {message:?}"))?;
             }
             if is_away {
-                self.start_again(1)?;
+                self.restart(1)?;
             }
             self.compare_contents().with_context(|| format!("after round {round}"))?;
         }
@@ -140,9 +140,9 @@ impl<'a> Run<'a> {
         self.servers.stop(at)
     }
 
-    fn start_again(&mut self, at: usize) -> Result<()> {
+    fn restart(&mut self, at: usize) -> Result<()> {
         println!("server {at} starts");
-        self.servers.start_again(at)?;
+        self.servers.restart(at)?;
         self.connect(at)
     }
 
@@ -160,10 +160,10 @@ impl<'a> Run<'a> {
             1 => self.replace_by_copy(at)?,
             _ => {
                 self.postgres(at)?.kill();
-                self.postgres(at)?.start_again()?;
+                self.postgres(at)?.restart()?;
             }
         }
-        self.start_again(at)
+        self.restart(at)
     }
 
     fn replace_by_copy(&mut self, at: usize) -> Result<()> {
