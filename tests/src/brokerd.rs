@@ -3,16 +3,15 @@
 pub mod goals;
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
 use crate::cluster::brokerd_binary;
 use crate::keeperd::Keeperd;
+use crate::probe;
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, Slot};
 
@@ -105,12 +104,12 @@ impl Cluster {
         {
             command.arg(flag).arg(port.port().to_string());
         }
-        Ok(broker.process.spawn(command.arg("--data-dir").arg(data))?)
+        broker.process.spawn(command.arg("--data-dir").arg(data))
     }
 
     /// Kills a broker.
     pub fn kill(&mut self, at: usize) -> Result<()> {
-        Ok(self.brokers[at].process.kill()?)
+        self.brokers[at].process.kill()
     }
 
     /// Stops a broker with SIGTERM and expects a clean exit.
@@ -160,9 +159,7 @@ impl Cluster {
 
     /// The resident memory of a broker, in bytes.
     pub fn memory(&self, at: usize) -> Result<usize> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.brokers[at].process.pid()?))?;
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-        Ok(kib.context("its memory")?.parse::<usize>()? * 1024)
+        Ok(probe::resident_bytes(self.brokers[at].process.pid()?)?.try_into()?)
     }
 
     /// The data directory of a broker.
@@ -177,10 +174,6 @@ impl Cluster {
 
     /// Like [`Self::page`], with this `Host` header.
     pub fn page_as(&self, host: &str, at: usize, path: &str) -> Result<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.brokers[at].page.port()))?;
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        probe::http_get(self.brokers[at].page.address(), host, path)
     }
 }

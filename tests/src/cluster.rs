@@ -28,28 +28,30 @@
 pub(crate) mod admin;
 mod builder;
 pub mod compare_states;
-mod node;
 mod proxy;
 mod slow_disk;
 pub mod writers;
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output};
 use std::time::Duration;
 
+use anyhow::{Context, Result, bail, ensure};
 use quorumkv_client::{Client, NodeRole, NodeStatus};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use node::Node;
+use crate::probe;
+use crate::process::Process;
+use crate::zookeeper::ReservedPort;
 use proxy::Links;
 
-pub use crate::process::ClusterError;
 pub use crate::process::binaries::{
     KEEPERD_VARIABLE, KVCTL_VARIABLE, KVD_VARIABLE, brokerd_binary, example_directory, keeperd_binary,
     kvctl_binary, kvd_binary, mutant_binary, sequeld_binary,
 };
-pub use crate::process::wait::{WAIT_TIMEOUT, wait_until};
+pub use crate::process::wait::{TimedOut, WAIT_TIMEOUT, wait_until};
 pub use admin::HttpAnswer;
 pub use builder::ClusterBuilder;
 pub use slow_disk::SlowDisk;
@@ -68,6 +70,19 @@ pub struct Cluster {
     /// The client for status requests.
     observer: Client,
     directory: Option<TempDir>,
+}
+
+/// A node of a cluster, running or not.
+#[derive(Debug)]
+struct Node {
+    process: Process,
+    endpoint: String,
+    data_dir: PathBuf,
+    admin_port: ReservedPort,
+    etcd_port: Option<ReservedPort>,
+    binary: PathBuf,
+    arguments: Vec<String>,
+    _port: ReservedPort,
 }
 
 impl Cluster {
@@ -107,13 +122,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn etcd_http(
-        &self,
-        i: usize,
-        method: &str,
-        path: &str,
-        body: &str,
-    ) -> Result<HttpAnswer, ClusterError> {
+    pub async fn etcd_http(&self, i: usize, method: &str, path: &str, body: &str) -> Result<HttpAnswer> {
         admin::request(self.etcd_port(i), method, path, "*/*", body).await
     }
 
@@ -131,8 +140,8 @@ impl Cluster {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn log(&self, i: usize) -> Result<String, ClusterError> {
-        self.nodes[i].process.read_log()
+    pub fn log(&self, i: usize) -> Result<String> {
+        Ok(self.nodes[i].process.read_log()?)
     }
 
     /// A new client of all nodes, with a deadline of 30 seconds.
@@ -157,7 +166,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The process cannot be started.
-    pub fn start_node(&self, i: usize) -> Result<(), ClusterError> {
+    pub fn start_node(&self, i: usize) -> Result<()> {
         self.start_node_with(i, |_| {})
     }
 
@@ -165,31 +174,26 @@ impl Cluster {
     ///
     /// # Errors
     /// As for [`start_node`](Self::start_node).
-    pub fn start_node_with(
-        &self,
-        i: usize,
-        change: impl FnOnce(&mut Vec<String>),
-    ) -> Result<(), ClusterError> {
-        self.nodes[i].start_with(change)
+    pub fn start_node_with(&self, i: usize, change: impl FnOnce(&mut Vec<String>)) -> Result<()> {
+        let Node { process, binary, arguments, .. } = &self.nodes[i];
+        let mut arguments = arguments.clone();
+        change(&mut arguments);
+        process.spawn(process.command(binary)?.args(arguments))
     }
 
     /// The most memory that node `i` has had resident, in MiB.
     ///
     /// # Errors
     /// It does not run.
-    pub fn peak_mib(&self, i: usize) -> Result<usize, ClusterError> {
-        let failed = |source| ClusterError::Io { action: format!("read the memory of node {i}"), source };
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid(i)?)).map_err(failed)?;
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-        let kib = kib.and_then(|kib| kib.parse::<usize>().ok());
-        kib.map(|kib| kib >> 10).ok_or_else(|| failed(std::io::ErrorKind::InvalidData.into()))
+    pub fn peak_mib(&self, i: usize) -> Result<usize> {
+        Ok((probe::peak_resident_bytes(self.pid(i)?)? >> 20).try_into()?)
     }
 
     /// Kills node `i` with SIGKILL.
     ///
     /// # Errors
     /// It does not run.
-    pub fn kill(&self, i: usize) -> Result<(), ClusterError> {
+    pub fn kill(&self, i: usize) -> Result<()> {
         self.nodes[i].process.kill()
     }
 
@@ -197,7 +201,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It is not running, or does not exit.
-    pub async fn terminate(&self, i: usize) -> Result<ExitStatus, ClusterError> {
+    pub async fn terminate(&self, i: usize) -> Result<ExitStatus> {
         self.nodes[i].process.signal(Signal::TERM)?;
         self.wait_ended(i).await
     }
@@ -206,7 +210,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It keeps running.
-    pub async fn wait_ended(&self, i: usize) -> Result<ExitStatus, ClusterError> {
+    pub async fn wait_ended(&self, i: usize) -> Result<ExitStatus> {
         self.nodes[i].process.wait_exit().await
     }
 
@@ -214,7 +218,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not run.
-    pub fn pid(&self, i: usize) -> Result<u32, ClusterError> {
+    pub fn pid(&self, i: usize) -> Result<u32> {
         self.nodes[i].process.pid()
     }
 
@@ -222,7 +226,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not run.
-    pub fn pause(&self, i: usize) -> Result<(), ClusterError> {
+    pub fn pause(&self, i: usize) -> Result<()> {
         self.nodes[i].process.signal(Signal::STOP)
     }
 
@@ -230,7 +234,7 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not run.
-    pub fn resume(&self, i: usize) -> Result<(), ClusterError> {
+    pub fn resume(&self, i: usize) -> Result<()> {
         self.nodes[i].process.signal(Signal::CONT)
     }
 
@@ -238,16 +242,16 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn status(&self, i: usize) -> Result<NodeStatus, ClusterError> {
+    pub async fn status(&self, i: usize) -> Result<NodeStatus> {
         let status = self.observer.with_timeout(STATUS_TIMEOUT).status(self.endpoint(i)).await;
-        status.map_err(|source| ClusterError::Status { node: i, source })
+        status.with_context(|| format!("node {i}"))
     }
 
     /// Waits until every running node serves.
     ///
     /// # Errors
     /// One does not, or has exited.
-    pub async fn wait_ready(&self) -> Result<(), ClusterError> {
+    pub async fn wait_ready(&self) -> Result<()> {
         for i in self.running() {
             self.wait_node_ready(i).await?;
         }
@@ -258,24 +262,21 @@ impl Cluster {
     ///
     /// # Errors
     /// It does not, or has exited.
-    pub async fn wait_node_ready(&self, i: usize) -> Result<NodeStatus, ClusterError> {
+    pub async fn wait_node_ready(&self, i: usize) -> Result<NodeStatus> {
         let ready = async || {
             self.nodes[i].process.check_running()?;
             let status = self.status(i).await?;
-            if status.ready {
-                Ok(status)
-            } else {
-                Err(ClusterError::NotReady { node: i, remarks: status.remarks })
-            }
+            ensure!(status.ready, "node {i} is not ready: {}", status.remarks);
+            Ok(status)
         };
-        wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await
+        Ok(wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await?)
     }
 
     /// Waits until a running node leads the highest epoch that any running node knows.
     ///
     /// # Errors
     /// None does.
-    pub async fn leader(&self) -> Result<usize, ClusterError> {
+    pub async fn leader(&self) -> Result<usize> {
         self.leader_among(&self.running()).await
     }
 
@@ -283,7 +284,7 @@ impl Cluster {
     ///
     /// # Errors
     /// None of them leads.
-    pub async fn leader_among(&self, nodes: &[usize]) -> Result<usize, ClusterError> {
+    pub async fn leader_among(&self, nodes: &[usize]) -> Result<usize> {
         let leads = async || {
             let mut best = None;
             for &i in nodes {
@@ -298,37 +299,37 @@ impl Cluster {
             }
             match best {
                 Some((_, i, true)) => Ok(i),
-                _ => Err(ClusterError::NoLeader),
+                _ => bail!("no node is leader"),
             }
         };
-        wait_until(WAIT_TIMEOUT, &format!("one of the nodes {nodes:?} leads"), leads).await
+        Ok(wait_until(WAIT_TIMEOUT, &format!("one of the nodes {nodes:?} leads"), leads).await?)
     }
 
     /// Runs `kvctl` against this cluster and waits for its exit.
     ///
     /// # Errors
     /// It cannot be built or spawned. Its exit status is in the output.
-    pub async fn kvctl(&self, arguments: &[&str]) -> Result<Output, ClusterError> {
+    pub async fn kvctl(&self, arguments: &[&str]) -> Result<Output> {
         let binary = kvctl_binary()?;
         let mut command = tokio::process::Command::new(&binary);
         command.env("KVCTL_ENDPOINTS", self.endpoints().join(",")).args(arguments).kill_on_drop(true);
         let output = command.stdin(std::process::Stdio::null()).output().await;
-        output.map_err(|source| ClusterError::Io { action: format!("run {}", binary.display()), source })
+        output.with_context(|| format!("cannot run {binary:?}"))
     }
 
     /// Asks the admin port of node `i` for a path such as `/health/ready`.
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn http(&self, i: usize, path: &str) -> Result<HttpAnswer, ClusterError> {
-        admin::get(self.nodes[i].admin_port.port(), path).await
+    pub async fn http(&self, i: usize, path: &str) -> Result<HttpAnswer> {
+        admin::get(self.nodes[i].admin_port.port(), path, "*/*").await
     }
 
     /// A metric of node `i` by its full name, summed over its labels; 0 if nothing was counted yet.
     ///
     /// # Errors
     /// The node does not answer.
-    pub async fn metric(&self, i: usize, name: &str) -> Result<f64, ClusterError> {
+    pub async fn metric(&self, i: usize, name: &str) -> Result<f64> {
         Ok(admin::metric(&self.http(i, "/metrics").await?.body, name))
     }
 
@@ -342,7 +343,7 @@ impl Cluster {
     ///
     /// # Panics
     /// If the cluster was not built with proxies.
-    pub async fn cut(&self, from: usize, to: usize) -> Result<(), ClusterError> {
+    pub async fn cut(&self, from: usize, to: usize) -> Result<()> {
         let id = match self.links().id(from) {
             Some(id) => id,
             None => self.status(from).await?.node,
@@ -371,7 +372,7 @@ impl Cluster {
     ///
     /// # Errors
     /// A node has exited unexpectedly or panicked.
-    pub async fn end(mut self) -> Result<(), ClusterError> {
+    pub async fn end(mut self) -> io::Result<()> {
         for node in &self.nodes {
             node.process.check_not_exited()?;
         }
@@ -380,11 +381,7 @@ impl Cluster {
             node.process.kill_if_running();
             node.process.check_no_panic()?;
         }
-        if let Some(directory) = self.directory.take() {
-            let action = format!("delete {}", directory.path().display());
-            directory.close().map_err(|source| ClusterError::Io { action, source })?;
-        }
-        Ok(())
+        self.directory.take().map_or(Ok(()), TempDir::close)
     }
 
     fn links(&self) -> &Links {

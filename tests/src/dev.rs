@@ -189,12 +189,12 @@ impl Dev {
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(self.process.signal(signal)?)
+        self.process.signal(signal)
     }
 
     /// Its process id.
     pub fn id(&self) -> Result<u32> {
-        Ok(self.process.pid()?)
+        self.process.pid()
     }
 
     /// Its stderr, after it has exited.
@@ -216,7 +216,7 @@ impl Dev {
 
     /// Waits for its exit.
     pub async fn end(&mut self) -> Result<ExitStatus> {
-        Ok(self.process.wait_exit().await?)
+        self.process.wait_exit().await
     }
 
     /// Sends SIGINT twice, and checks for a clean exit that leaves no process behind.

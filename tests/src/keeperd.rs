@@ -6,19 +6,19 @@ pub mod leaders;
 pub mod raw;
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
+use crate::probe;
+use crate::process::Process;
 use crate::process::binaries::keeperd_binary;
 use crate::process::reserve::ReservedPort;
 use crate::process::wait::WAIT_TIMEOUT;
-use crate::process::{ClusterError, Process};
 
 /// The polling interval.
 const POLL: Duration = Duration::from_millis(5);
@@ -42,7 +42,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It does not compile, or it does not serve; then the end of its log is shown.
-    pub fn start(arguments: &[&str]) -> Result<Self, ClusterError> {
+    pub fn start(arguments: &[&str]) -> Result<Self> {
         let mut keeperd = Self::new(arguments, ReservedPort::reserve()?, None)?;
         keeperd.restart()?;
         Ok(keeperd)
@@ -52,7 +52,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn start_ensemble(count: usize, arguments: &[&str]) -> Result<Vec<Self>, ClusterError> {
+    pub fn start_ensemble(count: usize, arguments: &[&str]) -> Result<Vec<Self>> {
         let mut ensemble = Self::plan_ensemble(count, arguments)?;
         ensemble.iter_mut().try_for_each(Self::spawn)?;
         ensemble.iter_mut().try_for_each(Self::wait_for_leader)?;
@@ -63,9 +63,9 @@ impl Keeperd {
     ///
     /// # Errors
     /// There are no ports, or it does not compile.
-    pub fn plan_ensemble(count: usize, arguments: &[&str]) -> Result<Vec<Self>, ClusterError> {
+    pub fn plan_ensemble(count: usize, arguments: &[&str]) -> Result<Vec<Self>> {
         let reserve = |_| Ok((ReservedPort::reserve()?, ReservedPort::reserve()?));
-        let ports = (0..count).map(reserve).collect::<Result<Vec<_>, ClusterError>>()?;
+        let ports = (0..count).map(reserve).collect::<Result<Vec<_>>>()?;
         // ZooKeeper's own port for elections is in the list, and never used.
         let server = |(i, (clients, peers)): (usize, &(ReservedPort, ReservedPort))| {
             format!("server.{}=127.0.0.1:{}:1;{}", i + 1, peers.port(), clients.port())
@@ -80,12 +80,8 @@ impl Keeperd {
         Ok(ensemble)
     }
 
-    fn new(
-        arguments: &[&str],
-        port: ReservedPort,
-        peers: Option<ReservedPort>,
-    ) -> Result<Self, ClusterError> {
-        let directory = tempfile::tempdir().map_err(io("create a temporary directory"))?;
+    fn new(arguments: &[&str], port: ReservedPort, peers: Option<ReservedPort>) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         Ok(Self {
             process: Process::new("keeperd", Some(directory.path().join("log"))),
             binary: keeperd_binary()?,
@@ -133,7 +129,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It runs already, cannot be started or does not serve.
-    pub fn restart(&mut self) -> Result<(), ClusterError> {
+    pub fn restart(&mut self) -> Result<()> {
         self.spawn()?;
         self.wait_until("ruok", "imok")
     }
@@ -142,7 +138,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It runs already, or cannot be started.
-    pub fn spawn(&mut self) -> Result<(), ClusterError> {
+    pub fn spawn(&mut self) -> Result<()> {
         let mut command = self.process.command(&self.binary)?;
         command.arg("--port").arg(self.port.port().to_string());
         command.arg("--data-dir").arg(self.directory.path().join("data"));
@@ -153,19 +149,19 @@ impl Keeperd {
     ///
     /// # Errors
     /// It runs, or the data cannot be deleted.
-    pub fn lose_disk(&mut self) -> Result<(), ClusterError> {
+    pub fn lose_disk(&mut self) -> Result<()> {
         self.process.check_stopped()?;
-        fs::remove_dir_all(self.directory.path().join("data")).map_err(io("delete the data"))
+        fs::remove_dir_all(self.directory.path().join("data")).context("cannot delete the data")
     }
 
     /// Moves its data away, and returns where to. It must not run.
     ///
     /// # Errors
     /// It runs, or the data cannot be moved.
-    pub fn set_data_aside(&mut self) -> Result<PathBuf, ClusterError> {
+    pub fn set_data_aside(&mut self) -> Result<PathBuf> {
         self.process.check_stopped()?;
         let aside = self.directory.path().join("aside");
-        fs::rename(self.directory.path().join("data"), &aside).map_err(io("move the data"))?;
+        fs::rename(self.directory.path().join("data"), &aside).context("cannot move the data")?;
         Ok(aside)
     }
 
@@ -173,7 +169,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It does not run.
-    pub fn pid(&self) -> Result<u32, ClusterError> {
+    pub fn pid(&self) -> Result<u32> {
         self.process.pid()
     }
 
@@ -181,7 +177,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It has already exited, or has panicked.
-    pub fn kill(&mut self) -> Result<(), ClusterError> {
+    pub fn kill(&mut self) -> Result<()> {
         self.process.check_no_panic()?;
         self.process.kill()
     }
@@ -190,7 +186,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// It does not run.
-    pub fn stop(&mut self) -> Result<ExitStatus, ClusterError> {
+    pub fn stop(&mut self) -> Result<ExitStatus> {
         self.process.stop_blocking()
     }
 
@@ -198,32 +194,22 @@ impl Keeperd {
     ///
     /// # Errors
     /// It has exited or panicked.
-    pub fn check_running(&mut self) -> Result<(), ClusterError> {
+    pub fn check_running(&mut self) -> Result<()> {
         self.process.check_no_panic()?;
         self.process.check_running()
-    }
-
-    /// Its resident memory, in bytes.
-    ///
-    /// # Errors
-    /// It does not run.
-    pub fn resident_bytes(&self) -> Result<u64, ClusterError> {
-        let path = format!("/proc/{}/status", self.pid()?);
-        let status = fs::read_to_string(path).map_err(io("read how much memory keeperd has"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kibibytes: u64 = line
-            .and_then(|line| line.split_whitespace().next())
-            .and_then(|number| number.parse().ok())
-            .unwrap_or(0);
-        Ok(kibibytes * 1024)
     }
 
     /// The answer to a four-letter word.
     ///
     /// # Errors
     /// There is no answer.
-    pub fn ask(&self, word: &str) -> Result<String, ClusterError> {
-        ask(self.port.port(), word).map_err(io("ask keeperd"))
+    pub fn ask(&self, word: &str) -> Result<String> {
+        probe::exchange(self.port.address(), word, RESPONSE_TIMEOUT)
+    }
+
+    /// Whether it leads an ensemble.
+    pub fn is_leader(&self) -> bool {
+        self.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
     }
 
     /// Its log, across restarts.
@@ -236,7 +222,7 @@ impl Keeperd {
     ///
     /// # Errors
     /// That takes too long.
-    pub fn wait_for_leader(&mut self) -> Result<(), ClusterError> {
+    pub fn wait_for_leader(&mut self) -> Result<()> {
         self.wait_until("srvr", "\nMode: ")
     }
 
@@ -244,16 +230,17 @@ impl Keeperd {
     ///
     /// # Errors
     /// That takes too long.
-    pub fn wait_until(&mut self, word: &str, wanted: &str) -> Result<(), ClusterError> {
+    pub fn wait_until(&mut self, word: &str, wanted: &str) -> Result<()> {
         let started = Instant::now();
         loop {
             self.check_running()?;
             match self.ask(word) {
                 Ok(answer) if answer.contains(wanted) => return Ok(()),
                 other if started.elapsed() > WAIT_TIMEOUT => {
-                    let last = format!("{other:?}; its log ends with:\n{}", self.process.log_tail());
-                    let what = "keeperd serves".to_owned();
-                    return Err(ClusterError::TimedOut { what, waited: WAIT_TIMEOUT, last });
+                    bail!(
+                        "keeperd answers {word} with {other:?}; its log ends with:\n{}",
+                        self.process.log_tail()
+                    );
                 }
                 _ => thread::sleep(POLL),
             }
@@ -267,18 +254,4 @@ impl Drop for Keeperd {
             eprintln!("keeperd's log ends with:\n{}", self.process.log_tail());
         }
     }
-}
-
-fn ask(port: u16, word: &str) -> std::io::Result<String> {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT)?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(word.as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
-}
-
-fn io(action: &str) -> impl FnOnce(std::io::Error) -> ClusterError {
-    ClusterError::io(action.to_owned())
 }

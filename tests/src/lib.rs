@@ -6,6 +6,7 @@ pub mod command;
 pub mod dev;
 pub mod keeperd;
 pub mod postgres;
+pub mod probe;
 mod process;
 pub mod sequeld;
 pub mod server;

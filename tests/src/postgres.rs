@@ -10,52 +10,16 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use tempfile::TempDir;
-use thiserror::Error;
 
-use crate::process::ClusterError;
+use crate::command::run;
 use crate::process::reserve::ReservedPort;
 
 /// How long a server may take to start, also after a crash.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
-
-/// Starting or using PostgreSQL failed.
-#[derive(Debug, Error)]
-pub enum PostgresError {
-    /// PostgreSQL is not installed.
-    #[error("there is no PostgreSQL: install Debian's package postgresql-15")]
-    Missing,
-    /// There is no PostgreSQL 18.
-    #[error(
-        "there is no PostgreSQL 18: run scripts/test, or name its programs' directory in KV_TEST_POSTGRES_18"
-    )]
-    Missing18,
-    /// An IO error.
-    #[error("cannot {what}: {source}")]
-    Io {
-        /// The action that failed.
-        what: &'static str,
-        /// The system's error.
-        source: std::io::Error,
-    },
-    /// There is no port.
-    #[error(transparent)]
-    Port(#[from] ClusterError),
-    /// A command has failed, or the server does not answer.
-    #[error("{what}:\n{log}")]
-    Failed {
-        /// The action that failed.
-        what: String,
-        /// Its log.
-        log: String,
-    },
-}
-
-fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> PostgresError {
-    move |source| PostgresError::Io { what, source }
-}
 
 /// A server with a data directory of its own. Dropping it kills it and deletes the directory.
 #[derive(Debug)]
@@ -70,19 +34,13 @@ pub struct Postgres {
 impl Postgres {
     /// Starts one with these settings, such as `fsync=off`, and waits until it serves. Everybody on this
     /// machine may log in as `postgres`.
-    ///
-    /// # Errors
-    /// [`PostgresError`].
-    pub fn start(settings: &[&str]) -> Result<Self, PostgresError> {
+    pub fn start(settings: &[&str]) -> Result<Self> {
         Self::start_from(binaries()?, settings)
     }
 
     /// The same with the programs of this directory.
-    ///
-    /// # Errors
-    /// [`PostgresError`].
-    pub fn start_from(binaries: PathBuf, settings: &[&str]) -> Result<Self, PostgresError> {
-        let directory = tempfile::tempdir().map_err(io("make a temporary directory"))?;
+    pub fn start_from(binaries: PathBuf, settings: &[&str]) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         let mut server = Self {
             binaries,
             directory,
@@ -91,8 +49,7 @@ impl Postgres {
             process: None,
         };
         if geteuid().is_root() {
-            let owned = Command::new("chown").arg("postgres").arg(server.directory.path()).status();
-            owned.map_err(io("give the directory to postgres"))?;
+            run(Command::new("chown").arg("postgres").arg(server.directory.path()))?;
         }
         let data = server.data();
         server.run(
@@ -128,10 +85,7 @@ impl Postgres {
     }
 
     /// Makes a database.
-    ///
-    /// # Errors
-    /// [`PostgresError`].
-    pub fn create_database(&self, name: &str) -> Result<(), PostgresError> {
+    pub fn create_database(&self, name: &str) -> Result<()> {
         self.run(
             "createdb",
             &["-h", "127.0.0.1", "-p", &self.port.port().to_string(), "-U", "postgres", name],
@@ -140,32 +94,15 @@ impl Postgres {
     }
 
     /// Runs one of PostgreSQL's programs, and returns what it prints.
-    ///
-    /// # Errors
-    /// [`PostgresError`].
-    pub fn run(&self, program: &str, arguments: &[&str]) -> Result<String, PostgresError> {
-        let mut command = command(&self.binaries.join(program));
-        let output = command
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output()
-            .map_err(io("run a program of PostgreSQL"))?;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() {
-            return Ok(text(&output.stdout));
-        }
-        Err(PostgresError::Failed { what: format!("{program} has failed"), log: text(&output.stderr) })
+    pub fn run(&self, program: &str, arguments: &[&str]) -> Result<String> {
+        run(command(&self.binaries.join(program)).args(arguments))
     }
 
     /// Starts the server on its existing data and waits until it serves.
-    ///
-    /// # Errors
-    /// [`PostgresError`].
-    pub fn restart(&mut self) -> Result<(), PostgresError> {
+    pub fn restart(&mut self) -> Result<()> {
         let log_path = self.directory.path().join("log");
-        let log =
-            fs::File::options().create(true).append(true).open(&log_path).map_err(io("open the log"))?;
-        let errors = log.try_clone().map_err(io("share the log"))?;
+        let log = fs::File::options().create(true).append(true).open(&log_path)?;
+        let errors = log.try_clone()?;
         // A killed server leaves this file behind, and its pid may have been reused.
         let _ = fs::remove_file(Path::new(&self.data()).join("postmaster.pid"));
         let mut command = command(&self.binaries.join("postgres"));
@@ -175,17 +112,17 @@ impl Postgres {
             command.args(["-c", setting]);
         }
         command.stdin(Stdio::null()).stdout(log).stderr(errors).process_group(0);
-        self.process = Some(command.spawn().map_err(io("start PostgreSQL"))?);
+        self.process = Some(command.spawn().context("cannot start PostgreSQL")?);
         let deadline = Instant::now() + START_TIMEOUT;
         let port = self.port.port().to_string();
         while self.run("pg_isready", &["-q", "-h", "127.0.0.1", "-p", &port]).is_err() {
             // It exits immediately while a killed process still holds its shared memory.
             if self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(Some(_)))) {
-                self.process = Some(command.spawn().map_err(io("start PostgreSQL"))?);
+                self.process = Some(command.spawn().context("cannot start PostgreSQL")?);
             }
             if Instant::now() > deadline {
                 let log = fs::read_to_string(&log_path).unwrap_or_default();
-                return Err(PostgresError::Failed { what: "PostgreSQL does not serve".to_owned(), log });
+                bail!("PostgreSQL does not serve:\n{log}");
             }
             thread::sleep(POLL);
         }
@@ -222,25 +159,22 @@ fn children(parent: u32) -> impl Iterator<Item = Pid> {
 }
 
 /// The directory of PostgreSQL 18's programs, which `scripts/test` installs.
-///
-/// # Errors
-/// [`PostgresError::Missing18`].
-pub fn binaries_18() -> Result<PathBuf, PostgresError> {
-    env::var_os("KV_TEST_POSTGRES_18").map(PathBuf::from).ok_or(PostgresError::Missing18)
+pub fn binaries_18() -> Result<PathBuf> {
+    let missing =
+        "there is no PostgreSQL 18: run scripts/test, or name its programs' directory in KV_TEST_POSTGRES_18";
+    env::var_os("KV_TEST_POSTGRES_18").map(PathBuf::from).context(missing)
 }
 
 /// The directory of PostgreSQL's programs: `KV_TEST_POSTGRES`, Debian's, or one of the search path.
-///
-/// # Errors
-/// [`PostgresError::Missing`].
-pub fn binaries() -> Result<PathBuf, PostgresError> {
+pub fn binaries() -> Result<PathBuf> {
     if let Some(named) = env::var_os("KV_TEST_POSTGRES") {
         return Ok(named.into());
     }
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = versions.map(|version| version.path().join("bin")).collect();
     found.extend(env::var_os("PATH").iter().flat_map(env::split_paths));
-    found.into_iter().find(|path| path.join("initdb").exists()).ok_or(PostgresError::Missing)
+    let found = found.into_iter().find(|path| path.join("initdb").exists());
+    found.context("there is no PostgreSQL: install Debian's package postgresql-15")
 }
 
 fn command(program: &Path) -> Command {

@@ -1,21 +1,20 @@
 //! A child process under test, and its log.
 
 pub(crate) mod binaries;
-mod error;
 pub(crate) mod reserve;
 pub(crate) mod wait;
 
 use std::env;
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use anyhow::{Context, Error, Result, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 
 use wait::{WAIT_TIMEOUT, wait_until};
-
-pub use error::ClusterError;
 
 /// Number of log lines shown on a failure.
 const TAIL: usize = 40;
@@ -42,7 +41,7 @@ impl Process {
 
     /// A command that appends stdout and stderr to the log, and inherits no server settings from the test's
     /// environment.
-    pub(crate) fn command(&self, program: &Path) -> Result<Command, ClusterError> {
+    pub(crate) fn command(&self, program: &Path) -> Result<Command> {
         let mut command = Command::new(program);
         let is_setting = |name: &str| SETTINGS_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_setting)) {
@@ -50,23 +49,22 @@ impl Process {
         }
         command.stdin(Stdio::null());
         if let Some(log) = &self.log {
-            let open =
-                || File::options().create(true).append(true).open(log).map_err(self.io("open the log of"));
+            let open = || File::options().create(true).append(true).open(log);
             command.stdout(open()?).stderr(open()?);
         }
         Ok(command)
     }
 
-    pub(crate) fn spawn(&self, command: &mut Command) -> Result<(), ClusterError> {
+    pub(crate) fn spawn(&self, command: &mut Command) -> Result<()> {
         self.check_stopped()?;
-        *self.child() = Some(command.spawn().map_err(self.io("spawn"))?);
+        *self.child() = Some(command.spawn().with_context(|| format!("cannot spawn {}", self.name))?);
         Ok(())
     }
 
     /// Kills the child, if any, and empties the log.
-    pub(crate) fn reset(&self) -> Result<(), ClusterError> {
+    pub(crate) fn reset(&self) -> Result<()> {
         self.kill_if_running();
-        self.log.iter().try_for_each(|log| fs::write(log, "")).map_err(self.io("empty the log of"))
+        Ok(self.log.iter().try_for_each(|log| fs::write(log, ""))?)
     }
 
     /// Takes stdout and stderr, if the command has piped both.
@@ -78,29 +76,29 @@ impl Process {
         matches!(self.child().as_mut().map(Child::try_wait), Some(Ok(None)))
     }
 
-    pub(crate) fn pid(&self) -> Result<u32, ClusterError> {
+    pub(crate) fn pid(&self) -> Result<u32> {
         self.check_not_exited()?;
         self.child().as_ref().map(Child::id).ok_or_else(|| self.not_running())
     }
 
-    pub(crate) fn signal(&self, signal: Signal) -> Result<(), ClusterError> {
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         self.check_not_exited()?;
         if self.signal_if_running(signal)? { Ok(()) } else { Err(self.not_running()) }
     }
 
-    fn signal_if_running(&self, signal: Signal) -> Result<bool, ClusterError> {
+    fn signal_if_running(&self, signal: Signal) -> Result<bool> {
         let mut child = self.child();
         let Some(child) = child.as_mut() else { return Ok(false) };
         // The child is reaped only under this lock, so its id cannot be reused before the signal is sent.
         let is_running = matches!(child.try_wait(), Ok(None));
         if is_running {
-            kill_process(Pid::from_child(child), signal).map_err(|error| self.io("signal")(error.into()))?;
+            kill_process(Pid::from_child(child), signal)?;
         }
         Ok(is_running)
     }
 
     /// Sends SIGKILL and reaps the child. Fails if it was not running.
-    pub(crate) fn kill(&self) -> Result<(), ClusterError> {
+    pub(crate) fn kill(&self) -> Result<()> {
         self.check_running()?;
         self.kill_if_running();
         Ok(())
@@ -115,63 +113,61 @@ impl Process {
     }
 
     /// Sends SIGTERM and blocks until the child has exited.
-    pub(crate) fn stop_blocking(&self) -> Result<ExitStatus, ClusterError> {
+    pub(crate) fn stop_blocking(&self) -> Result<ExitStatus> {
         self.signal_if_running(Signal::TERM)?;
         let mut child = self.child().take().ok_or_else(|| self.not_running())?;
-        child.wait().map_err(self.io("wait for"))
+        Ok(child.wait()?)
     }
 
     /// Sends SIGTERM and waits until the child has exited.
-    pub(crate) async fn stop(&self) -> Result<ExitStatus, ClusterError> {
+    pub(crate) async fn stop(&self) -> Result<ExitStatus> {
         self.signal_if_running(Signal::TERM)?;
         self.wait_exit().await
     }
 
     /// Waits for an expected exit.
-    pub(crate) async fn wait_exit(&self) -> Result<ExitStatus, ClusterError> {
+    pub(crate) async fn wait_exit(&self) -> Result<ExitStatus> {
         let exited = async || self.take_exit_status();
-        wait_until(WAIT_TIMEOUT, &format!("{} has exited", self.name), exited).await
+        Ok(wait_until(WAIT_TIMEOUT, &format!("{} has exited", self.name), exited).await?)
     }
 
-    fn take_exit_status(&self) -> Result<ExitStatus, ClusterError> {
+    fn take_exit_status(&self) -> Result<ExitStatus> {
         let mut child = self.child();
-        let status = child.as_mut().ok_or_else(|| self.not_running())?.try_wait();
-        let status = status.map_err(self.io("wait for"))?.ok_or_else(|| self.still_running())?;
+        let status = child.as_mut().ok_or_else(|| self.not_running())?.try_wait()?;
+        let status = status.ok_or_else(|| self.still_running())?;
         *child = None;
         Ok(status)
     }
 
-    pub(crate) fn check_running(&self) -> Result<(), ClusterError> {
+    pub(crate) fn check_running(&self) -> Result<()> {
         self.pid().map(drop)
     }
 
-    pub(crate) fn check_stopped(&self) -> Result<(), ClusterError> {
+    pub(crate) fn check_stopped(&self) -> Result<()> {
         self.check_not_exited()?;
         if self.child().is_some() { Err(self.still_running()) } else { Ok(()) }
     }
 
     /// Fails if the child has exited unexpectedly.
-    pub(crate) fn check_not_exited(&self) -> Result<(), ClusterError> {
-        let status = self.child().as_mut().map(Child::try_wait).transpose().map_err(self.io("poll"))?;
-        match status.flatten() {
-            Some(status) => {
-                Err(ClusterError::Exited { name: self.name.clone(), status, log: self.log_tail() })
-            }
-            None => Ok(()),
-        }
+    pub(crate) fn check_not_exited(&self) -> io::Result<()> {
+        let Some(status) = self.child().as_mut().map(Child::try_wait).transpose()?.flatten() else {
+            return Ok(());
+        };
+        let (name, log) = (&self.name, self.log_tail());
+        Err(io::Error::other(format!("{name} exited unexpectedly ({status}); its log ends with:\n{log}")))
     }
 
-    pub(crate) fn check_no_panic(&self) -> Result<(), ClusterError> {
+    pub(crate) fn check_no_panic(&self) -> io::Result<()> {
         match self.read_log()?.lines().find(|line| line.contains("panicked at")) {
-            Some(line) => Err(ClusterError::Panicked { name: self.name.clone(), line: line.to_owned() }),
+            Some(line) => Err(io::Error::other(format!("{} panicked: {line}", self.name))),
             None => Ok(()),
         }
     }
 
     /// The output of all runs since the last [`Self::reset`]; empty before the first spawn.
-    pub(crate) fn read_log(&self) -> Result<String, ClusterError> {
-        let bytes = self.log.as_ref().filter(|log| log.exists()).map(fs::read).transpose();
-        let bytes = bytes.map_err(self.io("read the log of"))?.unwrap_or_default();
+    pub(crate) fn read_log(&self) -> io::Result<String> {
+        let bytes =
+            self.log.as_ref().filter(|log| log.exists()).map(fs::read).transpose()?.unwrap_or_default();
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -190,16 +186,12 @@ impl Process {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn not_running(&self) -> ClusterError {
-        ClusterError::NotRunning { name: self.name.clone() }
+    fn not_running(&self) -> Error {
+        anyhow!("{} is not running", self.name)
     }
 
-    fn still_running(&self) -> ClusterError {
-        ClusterError::StillRunning { name: self.name.clone() }
-    }
-
-    fn io(&self, verb: &str) -> impl FnOnce(std::io::Error) -> ClusterError + use<> {
-        ClusterError::io(format!("{verb} {}", self.name))
+    fn still_running(&self) -> Error {
+        anyhow!("{} is still running", self.name)
     }
 }
 

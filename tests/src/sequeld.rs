@@ -34,7 +34,7 @@ pub enum Kind {
 
 impl Kind {
     fn binaries(self) -> Result<Option<PathBuf>> {
-        Ok((self == Self::Postgres).then(binaries).transpose()?)
+        (self == Self::Postgres).then(binaries).transpose()
     }
 }
 
@@ -158,7 +158,7 @@ impl Servers {
         let database = self.servers[at].address.clone().unwrap_or_else(|| self.database(at));
         command.args(["--database", &database, "--zookeeper", &self.zookeeper]);
         command.args(["--port", &self.port(at).to_string(), "--name", &format!("server{at}")]);
-        Ok(process.spawn(command.args(&self.arguments))?)
+        process.spawn(command.args(&self.arguments))
     }
 
     /// Waits until a server accepts clients.
@@ -176,7 +176,7 @@ impl Servers {
 
     /// Fails unless a server is running.
     pub fn check_running(&mut self, at: usize) -> Result<()> {
-        Ok(self.servers[at].process.check_running()?)
+        self.servers[at].process.check_running()
     }
 
     /// A server's log since its last start.

@@ -1,16 +1,16 @@
 //! One process of any of the four servers, for tests of what they have in common.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
+use anyhow::Result;
 use quorumkv_client::Client;
 use tempfile::TempDir;
 
 use crate::cluster::{
-    ClusterError, HttpAnswer, WAIT_TIMEOUT, admin, brokerd_binary, client, keeperd_binary, kvd_binary,
-    sequeld_binary, wait_until,
+    HttpAnswer, WAIT_TIMEOUT, admin, brokerd_binary, client, keeperd_binary, kvd_binary, sequeld_binary,
+    wait_until,
 };
 use crate::keeperd::Keeperd;
 use crate::process::Process;
@@ -36,7 +36,7 @@ impl Server {
     ///
     /// # Errors
     /// The program does not compile, or the keeper does not start.
-    pub fn prepare(program: &str) -> Result<Self, ClusterError> {
+    pub fn prepare(program: &str) -> Result<Self> {
         let binary = match program {
             "kvd" => kvd_binary()?,
             "keeperd" => keeperd_binary()?,
@@ -55,11 +55,10 @@ impl Server {
             "brokerd" => format!("data-dir = 'data'\npage-port = {admin}"),
             _ => format!("database = 'data/test.db'\nadmin-port = {admin}\nzookeeper = '{zookeeper}'"),
         };
-        let directory = tempfile::tempdir().map_err(failed("make a directory"))?;
-        fs::write(directory.path().join("settings.toml"), format!("port = {}\n{settings}\n", port.port()))
-            .map_err(failed("write the settings"))?;
+        let directory = tempfile::tempdir()?;
+        fs::write(directory.path().join("settings.toml"), format!("port = {}\n{settings}\n", port.port()))?;
         if program == "sequeld" {
-            fs::create_dir(directory.path().join("data")).map_err(failed("make the database's directory"))?;
+            fs::create_dir(directory.path().join("data"))?;
         }
         let process = Process::new(program, Some(directory.path().join("stderr")));
         Ok(Self { binary, process, port, admin_port, _keeper: keeper, directory })
@@ -92,7 +91,7 @@ impl Server {
     ///
     /// # Errors
     /// The system's error.
-    pub fn spawn(&mut self, umask: u32, adjust: impl FnOnce(&mut Command)) -> Result<(), ClusterError> {
+    pub fn spawn(&mut self, umask: u32, adjust: impl FnOnce(&mut Command)) -> Result<()> {
         self.process.reset()?;
         let mut command = self.process.command(Path::new("sh"))?;
         command.arg("-c").arg(format!(r#"umask {umask:03o} && exec "$0" "$@""#)).arg(&self.binary);
@@ -108,7 +107,7 @@ impl Server {
     ///
     /// # Errors
     /// It is not ready in time.
-    pub async fn start(&mut self, adjust: impl FnOnce(&mut Command)) -> Result<(), ClusterError> {
+    pub async fn start(&mut self, adjust: impl FnOnce(&mut Command)) -> Result<()> {
         self.spawn(0o022, adjust)?;
         self.wait_ready().await
     }
@@ -117,19 +116,19 @@ impl Server {
     ///
     /// # Errors
     /// It does not in time.
-    pub async fn wait_ready(&self) -> Result<(), ClusterError> {
+    pub async fn wait_ready(&self) -> Result<()> {
         let is_ready = async || match self.http("/health/ready", "*/*").await {
             Ok(HttpAnswer { status: 200, .. }) => Ok(()),
             other => Err(format!("{other:?}; its log:\n{}", self.log())),
         };
-        wait_until(WAIT_TIMEOUT, &format!("{} is ready", self.binary.display()), is_ready).await
+        Ok(wait_until(WAIT_TIMEOUT, &format!("{} is ready", self.binary.display()), is_ready).await?)
     }
 
     /// Sends SIGTERM, and waits for the exit.
     ///
     /// # Errors
     /// The process does not exit in time.
-    pub async fn stop(&mut self) -> Result<ExitStatus, ClusterError> {
+    pub async fn stop(&mut self) -> Result<ExitStatus> {
         self.process.stop().await
     }
 
@@ -137,7 +136,7 @@ impl Server {
     ///
     /// # Errors
     /// It does not in time.
-    pub async fn wait_exit(&mut self) -> Result<ExitStatus, ClusterError> {
+    pub async fn wait_exit(&mut self) -> Result<ExitStatus> {
         self.process.wait_exit().await
     }
 
@@ -151,19 +150,15 @@ impl Server {
     ///
     /// # Errors
     /// There is no answer.
-    pub async fn http(&self, path: &str, accept: &str) -> Result<HttpAnswer, ClusterError> {
-        admin::get_accepting(self.admin_port.port(), path, accept).await
+    pub async fn http(&self, path: &str, accept: &str) -> Result<HttpAnswer> {
+        admin::get(self.admin_port.port(), path, accept).await
     }
 
     /// The sum of a metric over its labels.
     ///
     /// # Errors
     /// There is no answer.
-    pub async fn metric(&self, name: &str) -> Result<f64, ClusterError> {
+    pub async fn metric(&self, name: &str) -> Result<f64> {
         Ok(admin::metric(&self.http("/metrics", "*/*").await?.body, name))
     }
-}
-
-fn failed(action: &str) -> impl FnOnce(io::Error) -> ClusterError {
-    ClusterError::io(action.to_owned())
 }

@@ -7,7 +7,7 @@
 //! println!("connect to {}", zookeeper.connect_string());
 //! zookeeper.stop(0)?; // two of three go on serving
 //! zookeeper.start_server(0)?; // on the same port, with the data it had
-//! # Ok::<(), quorumkv_tests::zookeeper::ZooKeeperError>(())
+//! # Ok::<(), anyhow::Error>(())
 //! ```
 //!
 //! The environment decides what is used:
@@ -19,7 +19,7 @@
 //!   otherwise it is `zookeeper:3.9` where that has been pulled, and else the image which
 //!   `tests/zookeeper-image/build` makes.
 //! - `KV_TEST_ZOOKEEPER=host:port[,host:port…]`: a ZooKeeper that runs already. Every test works below a path
-//!   of its own, and a test that stops ZooKeeper fails with [`ZooKeeperError::NeedsOwnServers`].
+//!   of its own, and a test that stops ZooKeeper fails.
 //!
 //! All functions block: starting takes one or two seconds, stopping half a second. An asynchronous test that
 //! has background tasks should therefore use a multi-threaded runtime.
@@ -27,12 +27,13 @@
 mod containers;
 pub mod docker;
 mod embedded;
-mod error;
 mod existing;
 mod image;
 mod servers;
 
 use std::env;
+
+use anyhow::{Result, bail};
 
 use containers::Containers;
 use embedded::Embedded;
@@ -40,7 +41,6 @@ use existing::Existing;
 use servers::Servers;
 
 pub use crate::process::reserve::{Lock, ReservedPort, Slot, random};
-pub use error::ZooKeeperError;
 
 /// The variable that chooses between Docker, keeper and a ZooKeeper that runs already.
 pub const ZOOKEEPER_VARIABLE: &str = "KV_TEST_ZOOKEEPER";
@@ -52,7 +52,7 @@ pub const IMAGE_VARIABLE: &str = "KV_TEST_ZOOKEEPER_IMAGE";
 ///
 /// # Errors
 /// There is none, and none can be built.
-pub fn image() -> Result<String, ZooKeeperError> {
+pub fn image() -> Result<String> {
     image::resolve()
 }
 
@@ -87,7 +87,7 @@ impl ZooKeeper {
     /// # Panics
     ///
     /// When `servers` is not odd.
-    pub fn start(servers: usize) -> Result<Self, ZooKeeperError> {
+    pub fn start(servers: usize) -> Result<Self> {
         assert!(servers % 2 == 1, "an ensemble has an odd number of servers, not {servers}");
         let slot = Some(Slot::acquire()?);
         let choice = env::var_os(ZOOKEEPER_VARIABLE).unwrap_or_default().to_string_lossy().into_owned();
@@ -96,7 +96,9 @@ impl ZooKeeper {
             "" | "embedded" => Backend::Embedded(Embedded::start(servers)?),
             "ensemble" => Backend::Embedded(Embedded::start(servers.max(3))?),
             addresses if addresses.contains(':') => Backend::Existing(Existing::connect(addresses)?),
-            _ => return Err(ZooKeeperError::BadVariable { value: choice }),
+            _ => bail!(
+                "{ZOOKEEPER_VARIABLE} must be `docker`, `embedded`, `ensemble` or host:port[,host:port…], not {choice:?}"
+            ),
         };
         Ok(Self { backend, _slot: slot })
     }
@@ -106,7 +108,7 @@ impl ZooKeeper {
     /// # Errors
     ///
     /// As [`Self::start`].
-    pub fn in_docker(servers: usize) -> Result<Self, ZooKeeperError> {
+    pub fn in_docker(servers: usize) -> Result<Self> {
         let slot = Some(Slot::acquire()?);
         Ok(Self { backend: Backend::Docker(Containers::start(servers)?), _slot: slot })
     }
@@ -114,7 +116,7 @@ impl ZooKeeper {
     /// Uses a ZooKeeper that runs already, below a path made for this test.
     ///
     /// `addresses` is `host:port[,host:port…][/path]`.
-    pub fn at(addresses: &str) -> Result<Self, ZooKeeperError> {
+    pub fn at(addresses: &str) -> Result<Self> {
         Ok(Self { backend: Backend::Existing(Existing::connect(addresses)?), _slot: None })
     }
 
@@ -129,49 +131,49 @@ impl ZooKeeper {
     }
 
     /// The server that leads the ensemble now (0 for a single one), if one does.
-    pub fn leader(&self) -> Result<Option<usize>, ZooKeeperError> {
+    pub fn leader(&self) -> Result<Option<usize>> {
         self.servers("ask which server leads")?.leader()
     }
 
     /// Stops server `i` (counted from 0) with SIGTERM; its data stays.
-    pub fn stop(&self, i: usize) -> Result<(), ZooKeeperError> {
+    pub fn stop(&self, i: usize) -> Result<()> {
         self.servers("stop a server")?.stop(&[i])
     }
 
     /// Starts server `i` again, and waits until it serves if enough servers run for a quorum.
-    pub fn start_server(&self, i: usize) -> Result<(), ZooKeeperError> {
+    pub fn start_server(&self, i: usize) -> Result<()> {
         self.servers("start a server")?.restart(&[i])
     }
 
     /// Kills server `i` with SIGKILL; its data stays.
-    pub fn kill(&self, i: usize) -> Result<(), ZooKeeperError> {
+    pub fn kill(&self, i: usize) -> Result<()> {
         self.servers("kill a server")?.kill(&[i])
     }
 
     /// Freezes server `i`: its connections stay open and nothing answers.
-    pub fn pause(&self, i: usize) -> Result<(), ZooKeeperError> {
+    pub fn pause(&self, i: usize) -> Result<()> {
         self.servers("pause a server")?.pause(i)
     }
 
     /// Resumes the paused server `i`.
-    pub fn unpause(&self, i: usize) -> Result<(), ZooKeeperError> {
+    pub fn unpause(&self, i: usize) -> Result<()> {
         self.servers("unpause a server")?.unpause(i)
     }
 
     /// Stops all servers that run, with SIGTERM.
-    pub fn stop_all(&self) -> Result<(), ZooKeeperError> {
+    pub fn stop_all(&self) -> Result<()> {
         let servers = self.servers("stop all servers")?;
         servers.stop(&servers.running()?)
     }
 
     /// Kills all servers that run, with SIGKILL.
-    pub fn kill_all(&self) -> Result<(), ZooKeeperError> {
+    pub fn kill_all(&self) -> Result<()> {
         let servers = self.servers("kill all servers")?;
         servers.kill(&servers.running()?)
     }
 
     /// Starts all servers that do not run, and waits until all serve.
-    pub fn start_all(&self) -> Result<(), ZooKeeperError> {
+    pub fn start_all(&self) -> Result<()> {
         let servers = self.servers("start all servers")?;
         let running = servers.running()?;
         let stopped: Vec<usize> = (0..servers.len()).filter(|i| !running.contains(i)).collect();
@@ -179,11 +181,13 @@ impl ZooKeeper {
     }
 
     /// The servers, for operations that need the test to own them.
-    fn servers(&self, action: &'static str) -> Result<&dyn Servers, ZooKeeperError> {
+    fn servers(&self, action: &'static str) -> Result<&dyn Servers> {
         match &self.backend {
             Backend::Docker(containers) => Ok(containers),
             Backend::Embedded(embedded) => Ok(embedded),
-            Backend::Existing(_) => Err(ZooKeeperError::NeedsOwnServers { action }),
+            Backend::Existing(_) => bail!(
+                "this test needs its own servers to {action}: set {ZOOKEEPER_VARIABLE} to `docker` or `embedded`"
+            ),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper, ZooKeeperError};
+use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 use zookeeper_client::{Acls, Client, CreateMode, EventType};
 
 /// A client that sees all that was written before, at whichever server.
@@ -58,7 +58,7 @@ async fn an_existing_zookeeper_is_left_as_it_was_and_cannot_be_stopped() -> Resu
     client.create("/here", b"", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await?;
     client.create("/here/below", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?;
     let refused = existing.stop_all().err().context("stopping somebody's ZooKeeper must fail")?;
-    ensure!(matches!(refused, ZooKeeperError::NeedsOwnServers { .. }), "{refused}");
+    ensure!(refused.to_string().contains("needs its own servers"), "{refused}");
 
     drop(existing);
     ensure!(connect(&zookeeper).await?.list_children("/quorumkv-tests").await?.is_empty());

@@ -1,17 +1,18 @@
 //! ZooKeeper's own servers stop, lose everything, or elect another of them.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kvd::coordination::{Event, SessionState};
-use quorumkv_tests::zookeeper::{ZooKeeper, ZooKeeperError};
+use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::node::{LONG_SESSION, Node, Observer, WAIT_TIMEOUT};
 
 /// Runs one of the harness's functions, all of which block, beside the nodes.
-async fn control(
+async fn control<E: Debug + Send + 'static>(
     zookeeper: &Arc<ZooKeeper>,
-    action: impl FnOnce(&ZooKeeper) -> Result<(), ZooKeeperError> + Send + 'static,
+    action: impl FnOnce(&ZooKeeper) -> Result<(), E> + Send + 'static,
 ) {
     let zookeeper = zookeeper.clone();
     let done = tokio::task::spawn_blocking(move || action(&zookeeper)).await;

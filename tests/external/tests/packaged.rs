@@ -1,10 +1,11 @@
 //! Starts a server from a Debian package.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
+use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::ReservedPort;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,7 +13,7 @@ use tokio::net::TcpStream;
 
 /// A server of a test, with a directory of its own. Dropping it kills it.
 pub(crate) struct Server {
-    process: Child,
+    _process: KillOnDrop,
     pub(crate) address: String,
     directory: TempDir,
     _ports: Vec<ReservedPort>,
@@ -37,7 +38,7 @@ impl Server {
             format!("{program} cannot be started; install it: apt-get install -y etcd-server redis-server")
         })?;
         let address = format!("127.0.0.1:{}", numbers[0]);
-        let server = Self { process, address, directory, _ports: ports };
+        let server = Self { _process: KillOnDrop(process), address, directory, _ports: ports };
         let answers = async || {
             let text = ask(&server.address, question).await.unwrap_or_default();
             if text.contains(answer) { Ok(()) } else { bail!("{text:?}; it logs:\n{}", server.log()) }
@@ -48,14 +49,6 @@ impl Server {
 
     fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // An error means that it has already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -3,11 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use super::ClusterError;
 
 /// How long an answer may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,11 +20,7 @@ pub struct HttpAnswer {
     pub body: String,
 }
 
-pub(super) async fn get(port: u16, path: &str) -> Result<HttpAnswer, ClusterError> {
-    get_accepting(port, path, "*/*").await
-}
-
-pub(crate) async fn get_accepting(port: u16, path: &str, accept: &str) -> Result<HttpAnswer, ClusterError> {
+pub(crate) async fn get(port: u16, path: &str, accept: &str) -> Result<HttpAnswer> {
     request(port, "GET", path, accept, "").await
 }
 
@@ -35,7 +30,7 @@ pub(super) async fn request(
     path: &str,
     accept: &str,
     body: &str,
-) -> Result<HttpAnswer, ClusterError> {
+) -> Result<HttpAnswer> {
     let exchange = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!(
@@ -46,15 +41,11 @@ pub(super) async fn request(
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        io::Result::Ok(answer)
     };
     let answer = timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    let answer = answer
-        .map_err(|source| ClusterError::Io { action: format!("{method} {path} at port {port}"), source })?;
-    parse(&answer).ok_or_else(|| {
-        let line = answer.lines().next().unwrap_or_default().to_owned();
-        ClusterError::NotHttp { port, answer: line }
-    })
+    let answer = answer.with_context(|| format!("cannot {method} {path} at port {port}"))?;
+    parse(&answer).with_context(|| format!("port {port} answered {:?}", answer.lines().next()))
 }
 
 fn parse(answer: &str) -> Option<HttpAnswer> {

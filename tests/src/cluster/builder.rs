@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::node::Node;
+use anyhow::Result;
+
 use super::proxy::Links;
-use super::{Cluster, ClusterError, client, kvd_binary};
+use super::{Cluster, Node, client, kvd_binary};
+use crate::process::Process;
 use crate::zookeeper::{ReservedPort, ZooKeeper};
 
 /// Sessions that are short enough for a test and long enough for a machine that stalls.
@@ -94,7 +96,7 @@ impl ClusterBuilder {
     ///
     /// # Errors
     /// They do not.
-    pub async fn start(self, zookeeper: &ZooKeeper) -> Result<Cluster, ClusterError> {
+    pub async fn start(self, zookeeper: &ZooKeeper) -> Result<Cluster> {
         let cluster = self.spawn(zookeeper).await?;
         cluster.wait_ready().await?;
         Ok(cluster)
@@ -104,7 +106,7 @@ impl ClusterBuilder {
     ///
     /// # Errors
     /// A process cannot be started.
-    pub async fn spawn(self, zookeeper: &ZooKeeper) -> Result<Cluster, ClusterError> {
+    pub async fn spawn(self, zookeeper: &ZooKeeper) -> Result<Cluster> {
         let nodes = self.nodes;
         let cluster = self.prepare(&zookeeper.connect_string()).await?;
         for i in 0..nodes {
@@ -118,11 +120,9 @@ impl ClusterBuilder {
     ///
     /// # Errors
     /// `kvd` cannot be built, there are no ports, or no directory can be made.
-    pub async fn prepare(self, zookeeper: &str) -> Result<Cluster, ClusterError> {
+    pub async fn prepare(self, zookeeper: &str) -> Result<Cluster> {
         let binary = kvd_binary()?;
-        let directory = tempfile::Builder::new().prefix("quorumkv-cluster-").tempdir();
-        let directory = directory
-            .map_err(|source| ClusterError::Io { action: "make a temporary directory".to_owned(), source })?;
+        let directory = tempfile::Builder::new().prefix("quorumkv-cluster-").tempdir()?;
         let connect_string = format!("{zookeeper}{}", self.root);
         let mut nodes = Vec::new();
         let mut targets = Vec::new();
@@ -130,7 +130,8 @@ impl ClusterBuilder {
             let (port, admin_port) = (ReservedPort::reserve()?, ReservedPort::reserve()?);
             let proxy = if self.proxied { Some(ReservedPort::reserve()?) } else { None };
             let advertised = proxy.as_ref().unwrap_or(&port).port();
-            let own = self.own_arguments(&connect_string, directory.path(), i);
+            let data_dir = directory.path().join(format!("node-{i}"));
+            let own = self.own_arguments(&connect_string, &data_dir);
             let ports = [("port", port.port()), ("admin-port", admin_port.port())];
             let etcd_port = self.etcd.then(ReservedPort::reserve).transpose()?;
             let ports = ports.into_iter().chain(etcd_port.as_ref().map(|port| ("etcd-listen", port.port())));
@@ -141,23 +142,26 @@ impl ClusterBuilder {
             if let Some(proxy) = proxy {
                 targets.push((proxy, port.port()));
             }
-            nodes.push(Node::new(
-                i,
-                binary.clone(),
-                arguments,
-                directory.path(),
-                port,
+            nodes.push(Node {
+                process: Process::new(
+                    format!("node {i}"),
+                    Some(directory.path().join(format!("node-{i}.log"))),
+                ),
+                endpoint: port.address().to_string(),
+                data_dir,
                 admin_port,
                 etcd_port,
-            ));
+                binary: binary.clone(),
+                arguments,
+                _port: port,
+            });
         }
         let links = if self.proxied { Some(Links::start(targets).await?) } else { None };
         let observer = client(nodes.iter().map(|node| node.endpoint.as_str()));
         Ok(Cluster { nodes, links, observer, directory: Some(directory) })
     }
 
-    fn own_arguments(&self, connect_string: &str, directory: &Path, i: usize) -> Vec<String> {
-        let data_dir = Node::data_dir_in(directory, i);
+    fn own_arguments(&self, connect_string: &str, data_dir: &Path) -> Vec<String> {
         vec![
             format!("--zookeeper={connect_string}"),
             format!("--session-timeout={SESSION_TIMEOUT}"),

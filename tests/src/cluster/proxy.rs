@@ -14,7 +14,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::ClusterError;
+use anyhow::Context;
+
 use crate::zookeeper::ReservedPort;
 
 /// The size of a proxy's read buffer.
@@ -34,13 +35,12 @@ pub(super) struct Links {
 
 impl Links {
     /// Starts a proxy per node: `targets` are the proxies' ports and the nodes' own.
-    pub(super) async fn start(targets: Vec<(ReservedPort, u16)>) -> Result<Self, ClusterError> {
+    pub(super) async fn start(targets: Vec<(ReservedPort, u16)>) -> anyhow::Result<Self> {
         let (cuts, watched) = watch::channel(Cuts::new());
         let (mut proxies, mut ports) = (JoinSet::new(), Vec::new());
         for (node, (reserved, target)) in targets.into_iter().enumerate() {
             let listener = TcpListener::bind(("127.0.0.1", reserved.port())).await;
-            let listener = listener
-                .map_err(|source| ClusterError::Io { action: format!("listen for node {node}"), source })?;
+            let listener = listener.with_context(|| format!("cannot listen for node {node}"))?;
             proxies.spawn(serve(listener, node, target, watched.clone()));
             ports.push(reserved);
         }

@@ -1,12 +1,16 @@
 //! Injects sync latency.
 
 use std::io;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
+
+use crate::command::KillOnDrop;
 
 /// Delays every sync of a process until dropped.
 #[derive(Debug)]
-pub struct SlowDisk(Child);
+pub struct SlowDisk {
+    _strace: KillOnDrop,
+}
 
 impl SlowDisk {
     /// Has each sync of the process take this much longer.
@@ -19,14 +23,6 @@ impl SlowDisk {
         strace.args(["-f", "-q", "-e", "trace=fdatasync", "-e", &inject, "-o", "/dev/null"]);
         let started = strace.args(["-p", &process.to_string()]).stdin(Stdio::null()).spawn();
         let missing = |error| io::Error::other(format!("strace must be installed: {error}"));
-        started.map(Self).map_err(missing)
-    }
-}
-
-impl Drop for SlowDisk {
-    fn drop(&mut self) {
-        // If it has already exited, the test has already failed.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        started.map(|strace| Self { _strace: KillOnDrop(strace) }).map_err(missing)
     }
 }

@@ -65,8 +65,7 @@ fn kill_leaders(
     let mut killed = 0;
     while killed < most && !stop.load(Ordering::Relaxed) {
         thread::sleep(LEADER_LIFETIME);
-        let leads = |server: &Keeperd| server.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
-        let Some(leader) = servers.iter().position(leads) else { continue };
+        let Some(leader) = servers.iter().position(Keeperd::is_leader) else { continue };
         // If the spared server leads, a follower is killed instead, which causes no election.
         let victim = if Some(leader) == spared { (leader + 1) % servers.len() } else { leader };
         servers[victim].kill()?;

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use super::ClusterError;
+use anyhow::{Context, Result};
+
+use crate::command::run;
 
 /// The variable that names the `kvd` to test, instead of the one of this workspace.
 pub const KVD_VARIABLE: &str = "KVD_BIN";
@@ -27,42 +29,42 @@ const CLUSTER: [Program; 3] =
 ///
 /// # Errors
 /// It does not compile.
-pub fn kvd_binary() -> Result<PathBuf, ClusterError> {
+pub fn kvd_binary() -> Result<PathBuf> {
     find("kvd", &CLUSTER)
 }
 
 /// The `kvctl` to test.
-pub fn kvctl_binary() -> Result<PathBuf, ClusterError> {
+pub fn kvctl_binary() -> Result<PathBuf> {
     find("kvctl", &CLUSTER)
 }
 
 /// The `keeperd` to test.
-pub fn keeperd_binary() -> Result<PathBuf, ClusterError> {
+pub fn keeperd_binary() -> Result<PathBuf> {
     find("keeperd", &[("keeperd", KEEPERD_VARIABLE)])
 }
 
 /// The `brokerd` to test.
-pub fn brokerd_binary() -> Result<PathBuf, ClusterError> {
+pub fn brokerd_binary() -> Result<PathBuf> {
     find("brokerd", &[("brokerd", "BROKER_BIN")])
 }
 
 /// The `sequeld` to test.
-pub fn sequeld_binary() -> Result<PathBuf, ClusterError> {
+pub fn sequeld_binary() -> Result<PathBuf> {
     find("sequeld", &[("sequeld", "SEQUEL_BIN")])
 }
 
 /// A `kvd` in which a deliberate bug can be switched on by the variable `QUORUMKV_MUTANT`.
-pub fn mutant_binary() -> Result<PathBuf, ClusterError> {
+pub fn mutant_binary() -> Result<PathBuf> {
     find("kvd-mutant", &[("kvd-mutant", "MUTANT_BIN")])
 }
 
 /// The directory with these examples of the workspace, which are built first.
-pub fn example_directory(names: &[&str]) -> Result<PathBuf, ClusterError> {
+pub fn example_directory(names: &[&str]) -> Result<PathBuf> {
     Ok(build("--example", names)?.join("examples"))
 }
 
 /// Finds the program `name`, building its whole group if needed. Cargo's lock serialises concurrent builds.
-fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
+fn find(name: &str, group: &[Program]) -> Result<PathBuf> {
     static FOUND: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
     let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
     found.extend(group.iter().filter_map(|&(name, variable)| Some((name, env::var_os(variable)?.into()))));
@@ -77,11 +79,13 @@ fn find(name: &str, group: &[Program]) -> Result<PathBuf, ClusterError> {
 
 /// Builds targets of one kind with the profile and target directory of the running test. Returns the profile's
 /// directory.
-fn build(kind: &str, names: &[&str]) -> Result<PathBuf, ClusterError> {
-    let executable = env::current_exe()
-        .map_err(|source| ClusterError::Io { action: "find the test's own executable".to_owned(), source })?;
-    let layout =
-        Layout::of(&executable).ok_or_else(|| ClusterError::NoProfile(executable.display().to_string()))?;
+fn build(kind: &str, names: &[&str]) -> Result<PathBuf> {
+    let executable = env::current_exe()?;
+    let layout = Layout::of(&executable).with_context(|| {
+        format!(
+            "{executable:?} is in no directory of cargo's: set KVD_BIN and KVCTL_BIN to the binaries to test"
+        )
+    })?;
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     // With `--workspace`, dependencies keep the features of the test build and are not recompiled.
@@ -94,7 +98,7 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf, ClusterError> {
         command.args(["--features", "kvd/mutants"]);
     }
     command.args(names.iter().flat_map(|name| [kind, name]));
-    command.arg("--target-dir").arg(&layout.target).stdin(Stdio::null());
+    command.arg("--target-dir").arg(&layout.target);
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
     // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be
     // compiled again.
@@ -106,15 +110,7 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf, ClusterError> {
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_of_test)) {
         command.env_remove(name);
     }
-    let output =
-        command.output().map_err(|source| ClusterError::Io { action: format!("run {command:?}"), source })?;
-    if !output.status.success() {
-        return Err(ClusterError::Build {
-            command: format!("{command:?}"),
-            status: output.status,
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        });
-    }
+    run(&mut command)?;
     Ok(layout.folder)
 }
 

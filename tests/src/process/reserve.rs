@@ -7,12 +7,12 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, RandomState};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use super::ClusterError;
+use anyhow::{Context, Result, bail};
 
 /// Ports for tests. They are below the ephemeral range, so that no outgoing connection takes the port of a
 /// stopped server.
@@ -32,7 +32,7 @@ pub struct Slot {
 
 impl Slot {
     /// Waits, for as long as it takes, until one of the slots is free.
-    pub fn acquire() -> Result<Self, ClusterError> {
+    pub fn acquire() -> Result<Self> {
         loop {
             for slot in 0..SLOTS {
                 if let Some(lock) = Lock::try_acquire(&format!("slot-{slot}"))? {
@@ -53,12 +53,12 @@ pub struct ReservedPort {
 
 impl ReservedPort {
     /// Reserves a port on which nothing listens now.
-    pub fn reserve() -> Result<Self, ClusterError> {
+    pub fn reserve() -> Result<Self> {
         Ok(Self::reserve_together(&[0])?.remove(0))
     }
 
     /// Reserves ports at these offsets from a common base, for programs that derive one port from another.
-    pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>, ClusterError> {
+    pub fn reserve_together(distances: &[u16]) -> Result<Vec<Self>> {
         let span = distances.iter().max().copied().unwrap_or(0);
         let count = LAST_PORT - FIRST_PORT + 1 - span;
         // Start anywhere, so that processes which start together do not try the same ports.
@@ -74,10 +74,10 @@ impl ReservedPort {
                 return Ok(ports);
             }
         }
-        Err(ClusterError::NoPort { first: FIRST_PORT, last: LAST_PORT })
+        bail!("no port is free from {FIRST_PORT} to {LAST_PORT}")
     }
 
-    fn try_reserve(port: u16) -> Result<Option<Self>, ClusterError> {
+    fn try_reserve(port: u16) -> Result<Option<Self>> {
         let Some(lock) = Lock::try_acquire(&format!("port-{port}"))? else { return Ok(None) };
         let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
         Ok(is_free.then_some(Self { port, _lock: lock }))
@@ -86,6 +86,11 @@ impl ReservedPort {
     /// The port's number.
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// The port on 127.0.0.1.
+    pub fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port).into()
     }
 }
 
@@ -98,26 +103,26 @@ pub struct Lock {
 
 impl Lock {
     /// Takes the lock unless it is held.
-    pub fn try_acquire(name: &str) -> Result<Option<Self>, ClusterError> {
+    pub fn try_acquire(name: &str) -> Result<Option<Self>> {
         let path = lock_path(name)?;
         let file = open(&path)?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Self { path, _file: file })),
             Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(source)) => Err(lock_error(&path, source)),
+            Err(TryLockError::Error(source)) => bail!("cannot lock {path:?}: {source}"),
         }
     }
 
     /// Takes the lock, waiting for it.
-    pub fn acquire(name: &str) -> Result<Self, ClusterError> {
+    pub fn acquire(name: &str) -> Result<Self> {
         let path = lock_path(name)?;
         let file = open(&path)?;
-        file.lock().map_err(|source| lock_error(&path, source))?;
+        file.lock().with_context(|| format!("cannot lock {path:?}"))?;
         Ok(Self { path, _file: file })
     }
 
     /// Takes over the lock of a dead holder. `None` if the holder is alive or the lock never existed.
-    pub fn inherit(name: &str) -> Result<Option<Self>, ClusterError> {
+    pub fn inherit(name: &str) -> Result<Option<Self>> {
         if lock_path(name)?.exists() { Self::try_acquire(name) } else { Ok(None) }
     }
 
@@ -133,20 +138,16 @@ pub fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-fn lock_path(name: &str) -> Result<PathBuf, ClusterError> {
+fn lock_path(name: &str) -> Result<PathBuf> {
     // One directory per user: files of one user cannot be opened by another.
     let directory =
         std::env::temp_dir().join(format!("quorumkv-tests-{}", rustix::process::getuid().as_raw()));
-    fs::create_dir_all(&directory).map_err(|source| lock_error(&directory, source))?;
+    fs::create_dir_all(&directory).with_context(|| format!("cannot create {directory:?}"))?;
     Ok(directory.join(format!("{name}.lock")))
 }
 
-fn open(path: &Path) -> Result<File, ClusterError> {
+fn open(path: &Path) -> Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
-    options.open(path).map_err(|source| lock_error(path, source))
-}
-
-fn lock_error(path: &Path, source: std::io::Error) -> ClusterError {
-    ClusterError::Lock { path: path.display().to_string(), source }
+    options.open(path).with_context(|| format!("cannot open {path:?}"))
 }

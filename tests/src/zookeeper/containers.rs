@@ -1,21 +1,20 @@
 //! An ensemble of ZooKeeper servers in containers.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, bail};
+
 use super::docker::{self, OWNER_LABEL, docker};
+use super::image;
 use super::servers::Servers;
-use super::{ZooKeeperError, image};
+use crate::probe::zookeeper_mode;
 use crate::process::reserve::{Lock, ReservedPort, random};
 
 /// How long servers may take until they serve. Starting takes a second; a busy machine may need far longer.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a server that does not serve yet is asked again.
 const SERVING_POLL: Duration = Duration::from_millis(30);
-/// How long one question to a server may take.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of every server, besides the list of its peers.
 const SETTINGS: [&str; 8] = [
@@ -47,7 +46,7 @@ pub(super) struct Containers {
 
 impl Containers {
     /// Starts `servers` and waits until all serve.
-    pub(super) fn start(servers: usize) -> Result<Self, ZooKeeperError> {
+    pub(super) fn start(servers: usize) -> Result<Self> {
         docker::check()?;
         docker::remove_leftovers()?;
         let image = image::resolve()?;
@@ -74,7 +73,7 @@ impl Containers {
         addresses.join(",")
     }
 
-    fn command(&self, command: &str, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn command(&self, command: &str, servers: &[usize]) -> Result<()> {
         if servers.is_empty() {
             return Ok(());
         }
@@ -84,7 +83,7 @@ impl Containers {
         Ok(())
     }
 
-    fn run(&self, i: usize, image: &str) -> Result<(), ZooKeeperError> {
+    fn run(&self, i: usize, image: &str) -> Result<()> {
         let mut arguments = vec![
             "run".to_owned(),
             "--detach".to_owned(),
@@ -106,7 +105,7 @@ impl Containers {
     }
 
     /// Waits until every server that runs and is not paused serves, unless they are too few for a quorum.
-    fn wait_until_serving(&self) -> Result<(), ZooKeeperError> {
+    fn wait_until_serving(&self) -> Result<()> {
         let active = self.with_status(&["running"])?;
         if active.len() <= self.len() / 2 {
             return Ok(());
@@ -115,25 +114,22 @@ impl Containers {
         while !active.iter().all(|&i| self.mode(i).is_some()) {
             // Do not wait for a server that has exited.
             if started.elapsed() > SERVING_TIMEOUT || self.running()?.len() < active.len() {
-                return Err(ZooKeeperError::NotServing { waited: started.elapsed(), logs: self.logs() });
+                bail!(
+                    "ZooKeeper does not serve after {:?}; its logs end with:\n{}",
+                    started.elapsed(),
+                    self.logs()
+                );
             }
             thread::sleep(SERVING_POLL);
         }
         Ok(())
     }
 
-    /// The mode that a server reports: `leader`, `follower` or `standalone`; nothing while it does not serve.
     fn mode(&self, i: usize) -> Option<String> {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports[i].port()));
-        let mut stream = TcpStream::connect_timeout(&address, ASK_TIMEOUT).ok()?;
-        stream.set_read_timeout(Some(ASK_TIMEOUT)).ok()?;
-        stream.write_all(b"srvr").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
+        zookeeper_mode(self.ports[i].address())
     }
 
-    fn with_status(&self, statuses: &[&str]) -> Result<Vec<usize>, ZooKeeperError> {
+    fn with_status(&self, statuses: &[&str]) -> Result<Vec<usize>> {
         let mut arguments = vec!["ps".to_owned(), "--format={{.Names}}".to_owned()];
         arguments.push(format!("--filter=label={}", self.label()));
         arguments.extend(statuses.iter().map(|status| format!("--filter=status={status}")));
@@ -160,31 +156,31 @@ impl Servers for Containers {
         self.ports.len()
     }
 
-    fn running(&self) -> Result<Vec<usize>, ZooKeeperError> {
+    fn running(&self) -> Result<Vec<usize>> {
         self.with_status(&["running", "paused"])
     }
 
-    fn leader(&self) -> Result<Option<usize>, ZooKeeperError> {
+    fn leader(&self) -> Result<Option<usize>> {
         Ok((0..self.len()).find(|&i| matches!(self.mode(i).as_deref(), Some("leader" | "standalone"))))
     }
 
-    fn stop(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn stop(&self, servers: &[usize]) -> Result<()> {
         self.command("stop", servers)
     }
 
-    fn kill(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn kill(&self, servers: &[usize]) -> Result<()> {
         self.command("kill", servers)
     }
 
-    fn pause(&self, server: usize) -> Result<(), ZooKeeperError> {
+    fn pause(&self, server: usize) -> Result<()> {
         self.command("pause", &[server])
     }
 
-    fn unpause(&self, server: usize) -> Result<(), ZooKeeperError> {
+    fn unpause(&self, server: usize) -> Result<()> {
         self.command("unpause", &[server])
     }
 
-    fn restart(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn restart(&self, servers: &[usize]) -> Result<()> {
         self.command("start", servers)?;
         self.wait_until_serving()
     }

@@ -1,45 +1,34 @@
 //! The `docker` command line: simple, and the same for every version of the engine.
 
 use std::io;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use super::ZooKeeperError;
+use anyhow::Result;
+
+use crate::command::run;
 use crate::process::reserve::Lock;
 
 /// The label of every container and network that tests create. Its value names the [`Lock`] of their owner.
 pub const OWNER_LABEL: &str = "quorumkv.tests.owner";
 
+const MISSING: &str = "tests need Docker for ZooKeeper, and there is no `docker` command: install it (Debian: \
+    `apt-get install docker.io`; elsewhere: https://docs.docker.com/engine/install), or set \
+    KV_TEST_ZOOKEEPER=embedded to use this workspace's own keeper, or host:port for a ZooKeeper that runs already";
+const DAEMON_DOWN: &str = "Docker is installed but its daemon does not answer: start it with \
+    `systemctl start docker`, or as root with `dockerd &`, and make sure that this user may use it";
+
 /// Makes sure that Docker is there and answers.
-pub fn check() -> Result<(), ZooKeeperError> {
-    match docker(&["version", "--format", "{{.Server.Version}}"]) {
-        Ok(_) => Ok(()),
-        Err(ZooKeeperError::Command { stderr, .. }) => Err(ZooKeeperError::DaemonDown { stderr }),
-        Err(ZooKeeperError::Spawn { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-            Err(ZooKeeperError::DockerMissing)
-        }
-        Err(other) => Err(other),
-    }
+pub fn check() -> Result<()> {
+    docker(&["version", "--format", "{{.Server.Version}}"]).map(drop).map_err(|error| {
+        let is_missing =
+            error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound);
+        error.context(if is_missing { MISSING } else { DAEMON_DOWN })
+    })
 }
 
-/// Runs `docker` with arguments and returns what it printed.
-pub fn docker<S: AsRef<str>>(arguments: &[S]) -> Result<String, ZooKeeperError> {
-    let mut command = Command::new("docker");
-    command.args(arguments.iter().map(AsRef::as_ref));
-    run(&mut command)
-}
-
-/// Runs a command and returns its standard output without the last newline; what went wrong is in the error.
-pub fn run(command: &mut Command) -> Result<String, ZooKeeperError> {
-    let shown = format!("{command:?}").replace('"', "");
-    let output = match command.stdin(Stdio::null()).output() {
-        Ok(output) => output,
-        Err(source) => return Err(ZooKeeperError::Spawn { command: shown, source }),
-    };
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(ZooKeeperError::Command { command: shown, status: output.status, stderr });
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+/// Runs `docker` with arguments and returns its stdout without the last newline.
+pub fn docker<S: AsRef<str>>(arguments: &[S]) -> Result<String> {
+    Ok(run(Command::new("docker").args(arguments.iter().map(AsRef::<str>::as_ref)))?.trim_end().to_owned())
 }
 
 /// The last lines of a container's log, for an error message.
@@ -51,14 +40,14 @@ pub fn log_tail(container: &str) -> String {
 }
 
 /// Removes all containers of an owner with their data, and its networks.
-pub fn remove_owned(owner: &str) -> Result<(), ZooKeeperError> {
+pub fn remove_owned(owner: &str) -> Result<()> {
     let filter = format!("label={OWNER_LABEL}={owner}");
     remove(&["ps", "-aq", "--filter", &filter], &["rm", "-f", "-v"])?;
     remove(&["network", "ls", "-q", "--filter", &filter], &["network", "rm"])
 }
 
 /// Removes what test processes left behind that were killed before they could clean up.
-pub fn remove_leftovers() -> Result<(), ZooKeeperError> {
+pub fn remove_leftovers() -> Result<()> {
     let label = format!("label={OWNER_LABEL}");
     let format = format!("{{{{.Label \"{OWNER_LABEL}\"}}}}");
     let containers = docker(&["ps", "-a", "--filter", &label, "--format", &format])?;
@@ -75,7 +64,7 @@ pub fn remove_leftovers() -> Result<(), ZooKeeperError> {
     Ok(())
 }
 
-fn remove(list: &[&str], remove: &[&str]) -> Result<(), ZooKeeperError> {
+fn remove(list: &[&str], remove: &[&str]) -> Result<()> {
     let ids = docker(list)?;
     if ids.is_empty() {
         return Ok(());

@@ -2,12 +2,11 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
-use super::ZooKeeperError;
 use super::servers::Servers;
 use crate::keeperd::Keeperd;
-use crate::process::ClusterError;
 
 /// The servers' settings besides those of every test: the same as those in containers.
 const SETTINGS: [&str; 3] = ["--tick-time=200ms", "--min-session-timeout=200ms", "--max-session-timeout=60s"];
@@ -20,7 +19,7 @@ pub(super) struct Embedded {
 
 impl Embedded {
     /// Starts so many and waits until they serve.
-    pub(super) fn start(count: usize) -> Result<Self, ZooKeeperError> {
+    pub(super) fn start(count: usize) -> Result<Self> {
         let keepers = match count {
             1 => vec![Keeperd::start(&SETTINGS)?],
             count => Keeperd::start_ensemble(count, &SETTINGS)?,
@@ -38,15 +37,12 @@ impl Embedded {
     }
 
     /// Applies an action to each of these servers.
-    fn with(
-        &self,
-        servers: &[usize],
-        action: impl Fn(&mut Keeperd) -> Result<(), ClusterError>,
-    ) -> Result<(), ZooKeeperError> {
-        if servers.iter().any(|&server| server >= self.len()) {
-            return Err(ZooKeeperError::NeedsEnsemble { servers: servers.to_vec() });
-        }
-        Ok(servers.iter().try_for_each(|&server| action(&mut self.keeper(server)))?)
+    fn with(&self, servers: &[usize], action: impl Fn(&mut Keeperd) -> Result<()>) -> Result<()> {
+        ensure!(
+            servers.iter().all(|&server| server < self.len()),
+            "this test needs the servers {servers:?}: set KV_TEST_ZOOKEEPER to `ensemble`, or use ZooKeeper::in_docker"
+        );
+        servers.iter().try_for_each(|&server| action(&mut self.keeper(server)))
     }
 }
 
@@ -55,12 +51,12 @@ impl Servers for Embedded {
         self.keepers.len()
     }
 
-    fn running(&self) -> Result<Vec<usize>, ZooKeeperError> {
+    fn running(&self) -> Result<Vec<usize>> {
         // A server that has crashed is included, so that the next operation on it reports the crash.
         Ok((0..self.len()).filter(|&i| self.keeper(i).process.check_stopped().is_err()).collect())
     }
 
-    fn leader(&self) -> Result<Option<usize>, ZooKeeperError> {
+    fn leader(&self) -> Result<Option<usize>> {
         let leads = |i: &usize| {
             // One that does not run answers nothing, which is no error here.
             let answer = self.keeper(*i).ask("srvr").unwrap_or_default();
@@ -69,32 +65,29 @@ impl Servers for Embedded {
         Ok(self.running()?.into_iter().find(leads))
     }
 
-    fn stop(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn stop(&self, servers: &[usize]) -> Result<()> {
         self.with(servers, |keeperd| {
             // A stopped process cannot handle SIGTERM.
             keeperd.process.signal(Signal::CONT)?;
             let status = keeperd.stop()?;
-            if status.success() {
-                Ok(())
-            } else {
-                Err(ClusterError::Exited { name: "keeperd".to_owned(), status, log: keeperd.log() })
-            }
+            ensure!(status.success(), "keeperd exited with {status}:\n{}", keeperd.log());
+            Ok(())
         })
     }
 
-    fn kill(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn kill(&self, servers: &[usize]) -> Result<()> {
         self.with(servers, Keeperd::kill)
     }
 
-    fn pause(&self, server: usize) -> Result<(), ZooKeeperError> {
+    fn pause(&self, server: usize) -> Result<()> {
         self.with(&[server], |keeperd| keeperd.process.signal(Signal::STOP))
     }
 
-    fn unpause(&self, server: usize) -> Result<(), ZooKeeperError> {
+    fn unpause(&self, server: usize) -> Result<()> {
         self.with(&[server], |keeperd| keeperd.process.signal(Signal::CONT))
     }
 
-    fn restart(&self, servers: &[usize]) -> Result<(), ZooKeeperError> {
+    fn restart(&self, servers: &[usize]) -> Result<()> {
         self.with(servers, Keeperd::restart)?;
         let running = self.running()?;
         if running.len() * 2 > self.len() { self.with(&running, Keeperd::wait_for_leader) } else { Ok(()) }

@@ -4,9 +4,9 @@ use std::future::Future;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use super::ZooKeeperError;
 use crate::process::reserve::random;
 
 /// The timeout of an operation.
@@ -22,12 +22,11 @@ pub(super) struct Existing {
 
 impl Existing {
     /// Creates the path at the ZooKeeper with these addresses (`host:port[,host:port…][/path]`).
-    pub(super) fn connect(addresses: &str) -> Result<Self, ZooKeeperError> {
+    pub(super) fn connect(addresses: &str) -> Result<Self> {
         let addresses = addresses.trim_end_matches('/').to_owned();
         let path = format!("/quorumkv-tests/{:016x}", random());
-        block_on(create(&addresses, &path)).map_err(|source| {
-            let (address, source) = (addresses.clone(), Box::new(source));
-            ZooKeeperError::Existing { action: "create a path", address, source }
+        block_on(create(&addresses, &path)).with_context(|| {
+            format!("cannot create a path at the ZooKeeper {addresses} of KV_TEST_ZOOKEEPER")
         })?;
         Ok(Self { connect_string: format!("{addresses}{path}"), addresses, path })
     }

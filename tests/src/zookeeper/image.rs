@@ -4,8 +4,11 @@ use std::env;
 use std::process::Command;
 use std::sync::OnceLock;
 
-use super::docker::{docker, run};
-use super::{IMAGE_VARIABLE, ZooKeeperError};
+use anyhow::Result;
+
+use super::IMAGE_VARIABLE;
+use super::docker::docker;
+use crate::command::run;
 use crate::process::reserve::Lock;
 
 /// The official image, used when somebody has pulled it.
@@ -14,7 +17,7 @@ const OFFICIAL: &str = "zookeeper:3.9";
 const BUILD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/zookeeper-image/build");
 
 /// The image to run. It is there, unless `KV_TEST_ZOOKEEPER_IMAGE` names one that Docker will have to pull.
-pub(super) fn resolve() -> Result<String, ZooKeeperError> {
+pub(super) fn resolve() -> Result<String> {
     static RESOLVED: OnceLock<String> = OnceLock::new();
     if let Some(image) = RESOLVED.get() {
         return Ok(image.clone());
@@ -28,7 +31,7 @@ pub(super) fn resolve() -> Result<String, ZooKeeperError> {
 }
 
 /// Builds the image; tests that start at the same time wait for the first and then find it built.
-fn build() -> Result<String, ZooKeeperError> {
+fn build() -> Result<String> {
     let _building = Lock::acquire("image")?;
-    run(&mut Command::new(BUILD))
+    Ok(run(&mut Command::new(BUILD))?.trim_end().to_owned())
 }

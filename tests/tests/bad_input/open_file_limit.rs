@@ -3,7 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail, ensure};
 use quorumkv_client::Client;
@@ -11,23 +11,13 @@ use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Response;
 use quorumkv_protocol::hello::{Hello, HelloReply, Role};
 use quorumkv_tests::cluster::kvd_binary;
+use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 
 use crate::raw::{Raw, put};
 
 /// Files that the node may open.
 const FILES: usize = 256;
-
-/// A process that is killed when it is dropped.
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        // An error means that it has already exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {

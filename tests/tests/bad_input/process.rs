@@ -1,11 +1,10 @@
 //! A `kvd` that must not start, and the memory of a running one.
 
-use std::fs;
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::{Cluster, kvd_binary};
+use quorumkv_tests::probe::resident_bytes;
 
 /// The seconds after which `timeout` kills `kvd`, and its exit status in that case.
 const LIMIT: &str = "60";
@@ -37,17 +36,7 @@ pub(crate) fn expect_failure(output: &Output, code: i32, words: &[&str]) -> Resu
     Ok(())
 }
 
-/// The memory that node `i` takes, in MiB: the resident set of the process that has its data directory.
+/// The memory that node `i` takes, in MiB: its resident set.
 pub(crate) fn resident_mib(cluster: &Cluster, i: usize) -> Result<u64> {
-    let directory = format!("--data-dir={}", cluster.data_dir(i).display());
-    let is_node = |process: &Path| {
-        let command = fs::read(process.join("cmdline")).unwrap_or_default();
-        command.split(|&byte| byte == 0).any(|argument| argument == directory.as_bytes())
-    };
-    let processes = fs::read_dir("/proc")?.filter_map(|entry| Some(entry.ok()?.path()));
-    let process = processes.into_iter().find(|path| is_node(path)).context("the node's process is gone")?;
-    let status = fs::read_to_string(process.join("status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kib >> 10)
+    Ok(resident_bytes(cluster.pid(i)?)? >> 20)
 }

@@ -1,10 +1,11 @@
 //! Graceful shutdown.
 
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, kvd_binary, wait_until};
+use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -12,7 +13,7 @@ use crate::raw::{Raw, put};
 
 /// A `kvd` that waits for ZooKeeper or for other nodes. Dropping it kills it.
 struct WaitingNode {
-    child: Child,
+    child: KillOnDrop,
     address: String,
     _ports: [ReservedPort; 2],
     _directory: tempfile::TempDir,
@@ -30,7 +31,7 @@ impl WaitingNode {
             .stderr(Stdio::null())
             .spawn()?;
         Ok(Self {
-            child,
+            child: KillOnDrop(child),
             address: format!("127.0.0.1:{}", ports[0].port()),
             _ports: ports,
             _directory: directory,
@@ -49,22 +50,14 @@ impl WaitingNode {
     }
 
     fn send(&self, signal: Signal) -> Result<()> {
-        let pid = Pid::from_raw(self.child.id().try_into()?).context("a process has an id")?;
+        let pid = Pid::from_raw(self.child.0.id().try_into()?).context("a process has an id")?;
         Ok(kill_process(pid, signal)?)
     }
 
     async fn end(&mut self, signal: Signal) -> Result<ExitStatus> {
         self.send(signal)?;
-        let ended = async || self.child.try_wait()?.context("it still runs");
+        let ended = async || self.child.0.try_wait()?.context("it still runs");
         Ok(wait_until(WAIT_TIMEOUT, "kvd has exited", ended).await?)
-    }
-}
-
-impl Drop for WaitingNode {
-    fn drop(&mut self) {
-        // An error means that it has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

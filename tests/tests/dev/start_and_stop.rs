@@ -1,11 +1,9 @@
 //! A cluster from its first start to Ctrl-C.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::dev::{Dev, Ports, paste, process_of, processes_in, send};
+use quorumkv_tests::probe::http_get;
 use quorumkv_tests::zookeeper::ZooKeeper;
 use rustix::process::Signal;
 use zookeeper_client::Client;
@@ -104,11 +102,7 @@ async fn a_frozen_node_is_reported_and_does_not_block_shutdown() -> Result<()> {
 
 /// A node's report of its health.
 fn health(port: u16) -> Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    http_get(([127, 0, 0, 1], port).into(), "localhost", "/health/ready")
 }
 
 /// A script that retries `kill-leader` hits the leader before `kvd dev` has seen all nodes serve.

@@ -22,8 +22,7 @@ async fn connect(server: &Keeperd) -> Result<Client> {
 }
 
 fn leader(servers: &[Keeperd]) -> Result<usize> {
-    let leads = |server: &Keeperd| server.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
-    servers.iter().position(leads).context("no server is the leader")
+    servers.iter().position(Keeperd::is_leader).context("no server is the leader")
 }
 
 /// The epoch: the upper half of the last zxid.

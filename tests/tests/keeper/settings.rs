@@ -44,7 +44,7 @@ fn empty_containers_and_ttl_znodes_expire_even_after_a_kill() -> Result<()> {
         thread::sleep(Duration::from_millis(10));
     }
     session.close()?;
-    Ok(keeperd.check_running()?)
+    keeperd.check_running()
 }
 
 #[test]

@@ -38,7 +38,7 @@ async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> 
 /// Cuts all links between two nodes.
 async fn partition(cluster: &Cluster, one: usize, other: usize) -> Result<()> {
     cluster.cut(one, other).await?;
-    Ok(cluster.cut(other, one).await?)
+    cluster.cut(other, one).await
 }
 
 /// Writes and reads with new clients of all nodes.

@@ -15,7 +15,7 @@ use crate::members::{id_at, member, wait_voters};
 /// Moves the data of node `from` to node `to`, and starts that.
 fn move_data(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
     fs::rename(cluster.data_dir(from), cluster.data_dir(to)).context("the directory cannot be moved")?;
-    Ok(cluster.start_node(to)?)
+    cluster.start_node(to)
 }
 
 #[tokio::test(flavor = "multi_thread")]

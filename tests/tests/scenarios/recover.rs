@@ -109,7 +109,7 @@ async fn run(directories: &[String], new: &Cluster, more: &[&str]) -> Result<Out
     let mut arguments = vec!["recover", "-o", "json", "--to", &to, "--address", new.endpoint(0)];
     arguments.extend(directories.iter().map(String::as_str));
     arguments.extend(more);
-    Ok(new.kvctl(&arguments).await?)
+    new.kvctl(&arguments).await
 }
 
 /// Starts the new cluster, adds its other nodes, and returns what all of them hold.

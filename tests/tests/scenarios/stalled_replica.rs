@@ -1,11 +1,10 @@
 //! A stopped replica delays nobody. The others keep only a limited log for it, and restore it later.
 
-use std::fs;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
+use quorumkv_tests::probe::resident_bytes;
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// The size of the values that are written while the replica stands still: together far more than a leader
@@ -25,10 +24,10 @@ async fn a_stalled_replica_costs_the_leader_little_memory_and_is_restored() -> R
     load.progress(2_000).await?;
     let leader = cluster.leader().await?;
     let stalled = (leader + 1) % 3;
-    let before = resident(cluster.pid(leader)?)?;
+    let before = resident_bytes(cluster.pid(leader)?)?;
     cluster.pause(stalled)?;
     load.progress(WRITES).await?;
-    let after = resident(cluster.pid(leader)?)?;
+    let after = resident_bytes(cluster.pid(leader)?)?;
     ensure!(cluster.leader_among(&[leader, (leader + 2) % 3]).await? == leader, "another leads");
     let written = WRITES * VALUE_BYTES as u64;
     ensure!(
@@ -42,12 +41,4 @@ async fn a_stalled_replica_costs_the_leader_little_memory_and_is_restored() -> R
     let snapshots = cluster.metric(stalled, "kvd_snapshots_received_total").await?;
     ensure!(snapshots > 0.0, "the log held everything: the test is too small");
     Ok(cluster.end().await?)
-}
-
-/// Bytes of memory that a process occupies.
-fn resident(pid: u32) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("it has memory")?;
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kib << 10)
 }

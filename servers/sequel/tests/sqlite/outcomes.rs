@@ -1,11 +1,10 @@
 //! A server whose outcome of a write differs from the acknowledged one stops before that write.
 
 use std::fs;
-use std::io::{self, Write};
-use std::net::TcpStream;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::sequeld::{Kind, Servers, WAIT_TIMEOUT};
+use quorumkv_tests::probe::http_get;
+use quorumkv_tests::sequeld::{Kind, Servers};
 
 use crate::operator::{Log, directly, sequeld, status, text, until};
 
@@ -41,10 +40,8 @@ fn stuck_at(status: &str) -> Option<String> {
 fn metric(servers: &Servers, name: &str) -> Result<String> {
     let log = servers.log(0);
     let address = log.split("metrics at http://").nth(1).and_then(|rest| rest.split('/').next());
-    let mut stream = TcpStream::connect(address.context("an admin port")?)?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")?;
-    let (page, prefix) = (io::read_to_string(stream)?, format!("sequeld_{name} "));
+    let page = http_get(address.context("an admin port")?.parse()?, "127.0.0.1", "/metrics")?;
+    let prefix = format!("sequeld_{name} ");
     Ok(page.lines().find_map(|line| line.strip_prefix(&prefix)).context(prefix.clone())?.to_owned())
 }
 

@@ -1,12 +1,12 @@
 //! Three Apache ZooKeepers in containers, each in a network namespace that can be partitioned from others and
 //! outlives its server.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorumkv_tests::probe::zookeeper_mode;
 use quorumkv_tests::zookeeper::docker::{self, docker};
 use quorumkv_tests::zookeeper::image;
 
@@ -25,7 +25,6 @@ const PORT: u16 = 2181;
 
 const SERVING_TIMEOUT: Duration = Duration::from_secs(90);
 const SERVING_POLL: Duration = Duration::from_millis(50);
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The same as for the other ZooKeepers in tests: see `quorumkv_tests::zookeeper`. The servers' network may
 /// come up after them.
@@ -110,7 +109,7 @@ impl Ensemble {
     /// The leader, if there is one.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        (0..SERVERS).find(|&i| self.mode(i).as_deref() == Some("leader"))
+        (0..SERVERS).find(|&i| zookeeper_mode(self.addresses[i]).as_deref() == Some("leader"))
     }
 
     /// Runs a `docker` command, such as `kill` or `start`, on servers.
@@ -129,7 +128,7 @@ impl Ensemble {
     /// They do not; their logs are in the error.
     pub fn wait_serving(&self) -> Result<()> {
         let started = Instant::now();
-        while !(0..SERVERS).all(|i| self.mode(i).is_some()) {
+        while !(0..SERVERS).all(|i| zookeeper_mode(self.addresses[i]).is_some()) {
             if started.elapsed() > SERVING_TIMEOUT {
                 let logs: Vec<_> = self.containers.iter().map(|name| docker::log_tail(name)).collect();
                 bail!("ZooKeeper is not serving after {SERVING_TIMEOUT:?}:\n{}", logs.join("\n---\n"));
@@ -137,14 +136,5 @@ impl Ensemble {
             thread::sleep(SERVING_POLL);
         }
         Ok(())
-    }
-
-    fn mode(&self, i: usize) -> Option<String> {
-        let mut stream = TcpStream::connect_timeout(&self.addresses[i], ASK_TIMEOUT).ok()?;
-        stream.set_read_timeout(Some(ASK_TIMEOUT)).ok()?;
-        stream.write_all(b"srvr").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        answer.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
     }
 }

@@ -77,9 +77,8 @@ fn the_cluster_serves_without_its_keeper() -> Result<()> {
 #[test]
 fn the_cluster_serves_during_keeper_failovers() -> Result<()> {
     let mut cluster = Cluster::start_with_ensemble(3)?;
-    let leads = |keeper: &Keeperd| keeper.ask("srvr").is_ok_and(|answer| answer.contains("Mode: leader"));
     survives(&mut cluster, |cluster, broker| {
-        let leader = cluster.keepers.iter().position(leads).context("a keeper leads")?;
+        let leader = cluster.keepers.iter().position(Keeperd::is_leader).context("a keeper leads")?;
         cluster.keepers[leader].kill()?;
         // Brokers find each other meanwhile.
         cluster.kill(broker)?;

@@ -2,29 +2,22 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::brokerd::goals::{match_of, play};
 use quorumkv_tests::brokerd::{Cluster, WAIT_TIMEOUT};
+use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::ReservedPort;
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// Chromium with one open page, inspected through its debugging port.
 struct Browser {
-    process: Child,
+    _process: KillOnDrop,
     port: ReservedPort,
     _profile: TempDir,
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 impl Browser {
@@ -36,7 +29,7 @@ impl Browser {
         chromium.arg(format!("--user-data-dir={}", profile.path().display())).arg(address);
         let process = chromium.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let process = process.context("install Debian's package chromium")?;
-        Ok(Self { process, port, _profile: profile })
+        Ok(Self { _process: KillOnDrop(process), port, _profile: profile })
     }
 
     /// The address of the open page, and its title.

@@ -57,7 +57,7 @@ impl Volume {
             Cluster::builder().nodes(nodes).arg("--log-segment-kib=16384").arg("--log-retain-kib=16384");
         let builder = builder.arg(format!("--min-free-mib={min_free_mib}"));
         let data_dir = format!("--data-dir={}", self.path.join("data").display());
-        Ok(builder.arg_of(nodes - 1, data_dir).start(zookeeper).await?)
+        builder.arg_of(nodes - 1, data_dir).start(zookeeper).await
     }
 
     /// Takes all the space that is left, as another program might.

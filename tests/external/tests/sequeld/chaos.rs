@@ -113,17 +113,17 @@ fn fault(servers: &mut Servers, zookeeper: Option<&ZooKeeper>, rng: &mut Rng) ->
         (0, Some(zookeeper), _) => {
             zookeeper.kill_all()?;
             thread::sleep(pause);
-            Ok(zookeeper.start_all()?)
+            zookeeper.start_all()
         }
         (0, None, _) => {
             servers.keeper.kill()?;
             thread::sleep(pause);
-            Ok(servers.keeper.restart()?)
+            servers.keeper.restart()
         }
         (1 | 2, _, Some(postgres)) => {
             postgres.kill();
             thread::sleep(pause);
-            Ok(postgres.restart()?)
+            postgres.restart()
         }
         _ => {
             servers.kill(at)?;

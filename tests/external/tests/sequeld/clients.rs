@@ -2,9 +2,10 @@
 //! observe the same.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorumkv_tests::command::run;
 use quorumkv_tests::postgres::Postgres;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
@@ -25,14 +26,6 @@ const NODE_PACKAGES: &[&str] = &[
     "node-util-deprecate",
     "node-safe-buffer",
 ];
-
-/// Runs a command to its end, and returns what it printed.
-fn run(command: &mut Command) -> Result<String> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("{command:?}"))?;
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{command:?}: {}\n{stdout}\n{stderr}", output.status);
-    Ok(stdout.into_owned())
-}
 
 /// Populates a directory once, and caches it in cargo's temporary directory.
 fn made(name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
