@@ -9,6 +9,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use quorumkv_etcd::status::Code;
 
+use super::add;
+
 #[derive(Debug)]
 pub(crate) struct EtcdMetrics {
     calls: Family<Method, Histogram>,
@@ -26,24 +28,14 @@ struct Failure {
     code: String,
 }
 
-impl Default for EtcdMetrics {
-    fn default() -> Self {
+impl EtcdMetrics {
+    pub(super) fn new(r: &mut Registry) -> Self {
         // Buckets from 64 µs to about 17 s.
         let calls =
             Family::<_, _>::new_with_constructor(|| Histogram::new(exponential_buckets(64e-6, 4.0, 10)));
-        Self { calls, failures: Family::default() }
-    }
-}
-
-impl EtcdMetrics {
-    pub(super) fn register(&self, r: &mut Registry) {
         let help = "Duration of the calls of etcd's clients";
-        r.register_with_unit("etcd_call", help, Unit::Seconds, self.calls.clone());
-        r.register(
-            "etcd_failures",
-            "Calls of etcd's clients that failed, by gRPC code",
-            self.failures.clone(),
-        );
+        r.register_with_unit("etcd_call", help, Unit::Seconds, calls.clone());
+        Self { calls, failures: add(r, "etcd_failures", "Calls of etcd's clients that failed, by gRPC code") }
     }
 
     /// A call of the method with this gRPC path has ended.

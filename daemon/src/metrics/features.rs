@@ -6,13 +6,13 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::history::ClusterSettings;
 
-use super::Metrics;
+use super::{Metrics, add, add_bytes};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Features {
     rejections: Family<Reason, Counter>,
     reads_lost: Counter,
@@ -29,17 +29,24 @@ struct Reason {
 }
 
 impl Features {
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register("rejections", "Rejected requests, by reason", self.rejections.clone());
-        let help = "Committed transactions whose gets this node could not execute";
-        r.register("transaction_reads_lost", help, self.reads_lost.clone());
-        r.register("leases", "Leases in this node's state", self.leases.clone());
-        r.register("history_enabled", "1 while history is on", self.history_enabled.clone());
-        let help = "Approximate size of the history before compression";
-        r.register_with_unit("history", help, Unit::Bytes, self.history_bytes.clone());
-        r.register("compacted_version", "Oldest version that the history can show", self.compacted.clone());
-        let help = "Protocol version that a node needs to read the log; 0 for any";
-        r.register("required_protocol_version", help, self.protocol.clone());
+    pub(super) fn new(r: &mut Registry) -> Self {
+        Self {
+            rejections: add(r, "rejections", "Rejected requests, by reason"),
+            reads_lost: add(
+                r,
+                "transaction_reads_lost",
+                "Committed transactions whose gets this node could not execute",
+            ),
+            leases: add(r, "leases", "Leases in this node's state"),
+            history_enabled: add(r, "history_enabled", "1 while history is on"),
+            history_bytes: add_bytes(r, "history", "Approximate size of the history before compression"),
+            compacted: add(r, "compacted_version", "Oldest version that the history can show"),
+            protocol: add(
+                r,
+                "required_protocol_version",
+                "Protocol version that a node needs to read the log; 0 for any",
+            ),
+        }
     }
 
     pub(super) fn answered(&self, response: &ExtensionResponse) {

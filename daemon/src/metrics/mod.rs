@@ -17,7 +17,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::{Metric, Registry, Unit};
 use quorumkv_protocol::client::{DamagedPart, NodeRole, Response};
 use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
 use quorumkv_protocol::membership::Configuration;
@@ -45,7 +45,7 @@ pub(crate) struct Metrics {
     features: Features,
     pub(crate) watches: WatchMetrics,
     pub(crate) etcd: EtcdMetrics,
-    connections: Family<Connected, Gauge>,
+    connections: Family<Role, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
     impeachments: Counter,
@@ -67,7 +67,7 @@ pub(crate) struct Metrics {
     applied: Gauge<u64, AtomicU64>,
     lag: Gauge<u64, AtomicU64>,
     epoch: Gauge<u64, AtomicU64>,
-    members: Family<Votes, Gauge>,
+    members: Family<Role, Gauge>,
     members_reachable: Gauge,
     disk_free: Gauge<u64, AtomicU64>,
     disk_full: Gauge,
@@ -92,12 +92,7 @@ struct Code {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
-struct Connected {
-    role: &'static str,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
-struct Votes {
+struct Role {
     role: &'static str,
 }
 
@@ -149,50 +144,64 @@ impl Metrics {
         // Buckets from 32 µs to about 2 s.
         let log_sync = Histogram::new(exponential_buckets(32e-6, 2.0, 17));
         let recorder = || Recorder::new_with_max(MAX_SYNC_US, 2).expect("the bounds are valid");
-        let requests = Family::default();
-        let mut metrics = Self {
-            registry: Registry::default(),
+        let mut registry = Registry::default();
+        let r = registry.sub_registry_with_prefix("kvd");
+        let responses = Arc::<Responses>::default();
+        r.register_collector(Box::new(Arc::clone(&responses)));
+        let help = "Time to write and sync a group of records";
+        r.register_with_unit("log_sync", help, Unit::Seconds, log_sync.clone());
+        let requests = add(r, "requests", "Requests received from clients");
+        let metrics = Self {
             usual: FrequentRequests::of(&requests),
             requests,
-            failures: Family::default(),
-            responses: Arc::default(),
-            features: Features::default(),
-            watches: WatchMetrics::default(),
-            etcd: EtcdMetrics::default(),
-            connections: Family::default(),
-            read_conflicts: Counter::default(),
-            elections: Counter::default(),
-            impeachments: Counter::default(),
-            gave_up: Counter::default(),
-            epochs_opened: Counter::default(),
-            stood_down: Counter::default(),
-            snapshots_received: Counter::default(),
-            corruption: Counter::default(),
-            damage_found: Family::default(),
-            damage_repaired: Family::default(),
-            replicas_differ: Counter::default(),
-            quarantined: Gauge::default(),
-            absurd: Counter::default(),
-            log_records: Counter::default(),
-            log_bytes: Counter::default(),
+            responses,
             log_sync,
-            leader: Gauge::default(),
-            committed: Gauge::default(),
-            applied: Gauge::default(),
-            lag: Gauge::default(),
-            epoch: Gauge::default(),
-            members: Family::default(),
-            members_reachable: Gauge::default(),
-            disk_free: Gauge::default(),
-            disk_full: Gauge::default(),
-            data: Family::default(),
-            zookeeper: Gauge::default(),
+            connections: add(r, "connections", "Connections to this node, by the role of the peer"),
+            disk_free: add_bytes(r, "disk_free", "Free space on the disk with the data directory"),
+            disk_full: add(r, "disk_full", "1 while writes are refused because of this node's disk"),
+            data: add_bytes(r, "data", "Size of the data on the disk"),
+            members: add(r, "members", "Members of the cluster, as this node knows them"),
+            failures: add(r, "failures", "Failed requests, by error code"),
+            read_conflicts: add(r, "read_conflicts", "Rounds of quorum reads that met a conflict"),
+            impeachments: add(
+                r,
+                "impeachments",
+                "Times that this node deposed a leader that a majority could not reach",
+            ),
+            gave_up: add(
+                r,
+                "gave_up_the_lead",
+                "Times that this node stepped down because of its disk, its log, or unreachable members",
+            ),
+            elections: add(r, "elections_won", "Times that ZooKeeper elected this node"),
+            epochs_opened: add(r, "epochs_opened", "Epochs that this node established as leader"),
+            stood_down: add(r, "stood_down", "Times that this node stopped leading or campaigning"),
+            snapshots_received: add(r, "snapshots_received", "Snapshots installed on this node"),
+            corruption: add(r, "corruption", "Reads that found different data under one version"),
+            damage_found: add(r, "damage_found", "Times that this node found its log or state to be damaged"),
+            damage_repaired: add(r, "damage_repaired", "Times that this node repaired its log or state"),
+            replicas_differ: add(
+                r,
+                "replicas_differ",
+                "Times that this node, as leader, found that a replica's state diverged from the majority's",
+            ),
+            quarantined: add(r, "quarantined", "1 while the state of this node is damaged and not used"),
+            absurd: add(r, "absurd_messages", "Peer messages that no correct peer sends"),
+            log_records: add(r, "log_records", "Records made durable in the log"),
+            log_bytes: add_bytes(r, "log", "Bytes made durable in the log"),
+            leader: add(r, "leader", "1 if this node leads"),
+            committed: add(r, "committed_version", "Last version known to be committed"),
+            applied: add(r, "applied_version", "Last version applied to the state"),
+            lag: add(r, "lag_versions", "Versions behind the leader"),
+            epoch: add(r, "epoch", "Counter of the epoch promised"),
+            members_reachable: add(r, "members_reachable", "Reachable members, including this node"),
+            zookeeper: add(r, "zookeeper_connected", "1 if the ZooKeeper session is connected"),
+            features: Features::new(r),
+            watches: WatchMetrics::new(r),
+            etcd: EtcdMetrics::new(r),
             syncs: Mutex::new(RecentSyncs { present: recorder(), past: recorder(), since: Instant::now() }),
+            registry,
         };
-        metrics.register();
-        metrics.features.register(metrics.registry.sub_registry_with_prefix("kvd"));
-        metrics.watches.register(metrics.registry.sub_registry_with_prefix("kvd"));
-        metrics.etcd.register(metrics.registry.sub_registry_with_prefix("kvd"));
         // Prometheus sees no increase in a counter that first appears with its first event.
         for part in [DamagedPart::State, DamagedPart::Log] {
             let part = Part { part: part.name() };
@@ -200,95 +209,6 @@ impl Metrics {
             drop(metrics.damage_repaired.get_or_create(&part));
         }
         metrics
-    }
-
-    fn register(&mut self) {
-        let r = self.registry.sub_registry_with_prefix("kvd");
-        r.register_collector(Box::new(Arc::clone(&self.responses)));
-        r.register(
-            "connections",
-            "Connections to this node, by the role of the peer",
-            self.connections.clone(),
-        );
-        let help = "Free space on the disk with the data directory";
-        r.register_with_unit("disk_free", help, Unit::Bytes, self.disk_free.clone());
-        r.register(
-            "disk_full",
-            "1 while writes are refused because of this node's disk",
-            self.disk_full.clone(),
-        );
-        r.register_with_unit("data", "Size of the data on the disk", Unit::Bytes, self.data.clone());
-        r.register("members", "Members of the cluster, as this node knows them", self.members.clone());
-        r.register("requests", "Requests received from clients", self.requests.clone());
-        r.register("failures", "Failed requests, by error code", self.failures.clone());
-        r.register(
-            "read_conflicts",
-            "Rounds of quorum reads that met a conflict",
-            self.read_conflicts.clone(),
-        );
-        r.register(
-            "impeachments",
-            "Times that this node deposed a leader that a majority could not reach",
-            self.impeachments.clone(),
-        );
-        r.register(
-            "gave_up_the_lead",
-            "Times that this node stepped down because of its disk, its log, or unreachable members",
-            self.gave_up.clone(),
-        );
-        r.register("elections_won", "Times that ZooKeeper elected this node", self.elections.clone());
-        r.register(
-            "epochs_opened",
-            "Epochs that this node established as leader",
-            self.epochs_opened.clone(),
-        );
-        r.register(
-            "stood_down",
-            "Times that this node stopped leading or campaigning",
-            self.stood_down.clone(),
-        );
-        r.register("snapshots_received", "Snapshots installed on this node", self.snapshots_received.clone());
-        r.register(
-            "corruption",
-            "Reads that found different data under one version",
-            self.corruption.clone(),
-        );
-        r.register(
-            "damage_found",
-            "Times that this node found its log or state to be damaged",
-            self.damage_found.clone(),
-        );
-        r.register(
-            "damage_repaired",
-            "Times that this node repaired its log or state",
-            self.damage_repaired.clone(),
-        );
-        r.register(
-            "replicas_differ",
-            "Times that this node, as leader, found that a replica's state diverged from the majority's",
-            self.replicas_differ.clone(),
-        );
-        r.register(
-            "quarantined",
-            "1 while the state of this node is damaged and not used",
-            self.quarantined.clone(),
-        );
-        r.register("absurd_messages", "Peer messages that no correct peer sends", self.absurd.clone());
-        r.register("log_records", "Records made durable in the log", self.log_records.clone());
-        r.register_with_unit("log", "Bytes made durable in the log", Unit::Bytes, self.log_bytes.clone());
-        let help = "Time to write and sync a group of records";
-        r.register_with_unit("log_sync", help, Unit::Seconds, self.log_sync.clone());
-        r.register("leader", "1 if this node leads", self.leader.clone());
-        r.register("committed_version", "Last version known to be committed", self.committed.clone());
-        r.register("applied_version", "Last version applied to the state", self.applied.clone());
-        r.register("lag_versions", "Versions behind the leader", self.lag.clone());
-        r.register("epoch", "Counter of the epoch promised", self.epoch.clone());
-        r.register(
-            "members_reachable",
-            "Reachable members, including this node",
-            self.members_reachable.clone(),
-        );
-        r.register("zookeeper_connected", "1 if the ZooKeeper session is connected", self.zookeeper.clone());
     }
 
     /// A request was received.
@@ -320,7 +240,7 @@ impl Metrics {
 
     /// Counts a connection of a `client`, a `forwarder` or a `member` as long as the result lives.
     pub(crate) fn connected(&self, role: &'static str) -> CountedConnection {
-        let gauge = self.connections.get_or_create(&Connected { role }).clone();
+        let gauge = self.connections.get_or_create(&Role { role }).clone();
         gauge.inc();
         CountedConnection(gauge)
     }
@@ -329,7 +249,7 @@ impl Metrics {
     pub(crate) fn configured(&self, configuration: &Configuration) {
         let Configuration { voters, learners, .. } = configuration;
         for (role, members) in [("voter", voters.len()), ("learner", learners.len())] {
-            self.members.get_or_create(&Votes { role }).set(i64::try_from(members).unwrap_or(i64::MAX));
+            self.members.get_or_create(&Role { role }).set(i64::try_from(members).unwrap_or(i64::MAX));
         }
     }
 
@@ -447,4 +367,18 @@ impl Metrics {
     pub(crate) const fn registry(&self) -> &Registry {
         &self.registry
     }
+}
+
+/// Creates a metric and registers it.
+fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
+}
+
+/// Like [`add`], for a number of bytes.
+fn add_bytes<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register_with_unit(name, help, Unit::Bytes, metric.clone());
+    metric
 }

@@ -4,9 +4,11 @@ use std::sync::atomic::AtomicU64;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 
-#[derive(Debug, Default)]
+use super::{add, add_bytes};
+
+#[derive(Debug)]
 pub(crate) struct WatchMetrics {
     pub(crate) streams: Gauge,
     pub(crate) watches: Gauge<u64, AtomicU64>,
@@ -17,18 +19,14 @@ pub(crate) struct WatchMetrics {
 }
 
 impl WatchMetrics {
-    pub(super) fn register(&self, r: &mut Registry) {
-        r.register("watch_streams", "Open watch streams", self.streams.clone());
-        r.register("watches", "Watches of all streams", self.watches.clone());
-        r.register("watch_events", "Events sent, counted once for each watch", self.events.clone());
-        r.register("watches_ended", "Watches that this node rejected or ended", self.ended.clone());
-        let help = "Batches of events that needed the history";
-        r.register("watch_history_reads", help, self.history_reads.clone());
-        r.register_with_unit(
-            "watch_ring",
-            "Memory of the recent events",
-            Unit::Bytes,
-            self.ring_bytes.clone(),
-        );
+    pub(super) fn new(r: &mut Registry) -> Self {
+        Self {
+            streams: add(r, "watch_streams", "Open watch streams"),
+            watches: add(r, "watches", "Watches of all streams"),
+            events: add(r, "watch_events", "Events sent, counted once for each watch"),
+            ended: add(r, "watches_ended", "Watches that this node rejected or ended"),
+            history_reads: add(r, "watch_history_reads", "Batches of events that needed the history"),
+            ring_bytes: add_bytes(r, "watch_ring", "Memory of the recent events"),
+        }
     }
 }
