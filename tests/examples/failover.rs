@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// How the leader fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,8 +38,7 @@ struct Writes {
 #[tokio::main]
 async fn main() -> Result<()> {
     let rounds: u32 = std::env::args().nth(1).map_or(Ok(20), |rounds| rounds.parse())?;
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).arg("--session-timeout=6s").start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).arg("--session-timeout=6s").start_with_zookeeper().await?;
     let writes = Arc::new(Writes::default());
     let begun = Instant::now();
     let writer = tokio::spawn({

@@ -3,17 +3,14 @@
 //!
 //! ```no_run
 //! use quorumkv_tests::cluster::Cluster;
-//! use quorumkv_tests::zookeeper::ZooKeeper;
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let zookeeper = ZooKeeper::start(1)?;
-//! let cluster = Cluster::builder().nodes(3).arg("--read-timeout=5s").start(&zookeeper).await?;
+//! let cluster = Cluster::builder().nodes(3).arg("--read-timeout=5s").start_with_zookeeper().await?;
 //! cluster.client().put("key", "value").await?;
 //! let leader = cluster.leader().await?;
 //! cluster.kill(leader)?;
 //! cluster.leader().await?; // another one
-//! cluster.start_node(leader)?;
-//! cluster.wait_ready().await?;
+//! cluster.restart(&[leader]).await?;
 //! cluster.end().await?; // checks that no node ended by itself
 //! # Ok(())
 //! # }
@@ -44,7 +41,7 @@ use tempfile::TempDir;
 
 use crate::probe;
 use crate::process::Process;
-use crate::zookeeper::ReservedPort;
+use crate::zookeeper::{ReservedPort, ZooKeeper};
 use proxy::Links;
 
 pub use crate::process::binaries::{
@@ -70,6 +67,8 @@ pub struct Cluster {
     /// The client for status requests.
     observer: Client,
     directory: Option<TempDir>,
+    /// Set unless the test holds the ZooKeeper itself.
+    zookeeper: Option<ZooKeeper>,
 }
 
 /// A node of a cluster, running or not.
@@ -187,6 +186,20 @@ impl Cluster {
     /// It does not run.
     pub fn peak_mib(&self, i: usize) -> Result<usize> {
         Ok((probe::peak_resident_bytes(self.pid(i)?)? >> 20).try_into()?)
+    }
+
+    /// Starts these stopped nodes, and waits until every running node serves.
+    pub async fn restart(&self, nodes: &[usize]) -> Result<()> {
+        nodes.iter().try_for_each(|&i| self.start_node(i))?;
+        self.wait_ready().await
+    }
+
+    /// Stops these nodes with SIGTERM, one after the other.
+    pub async fn stop(&self, nodes: &[usize]) -> Result<()> {
+        for &i in nodes {
+            self.terminate(i).await?;
+        }
+        Ok(())
     }
 
     /// Kills node `i` with SIGKILL.

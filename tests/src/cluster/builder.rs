@@ -102,6 +102,14 @@ impl ClusterBuilder {
         Ok(cluster)
     }
 
+    /// Like [`Self::start`], with a single ZooKeeper that belongs to the cluster.
+    pub async fn start_with_zookeeper(self) -> Result<Cluster> {
+        let zookeeper = ZooKeeper::start(1)?;
+        let mut cluster = self.start(&zookeeper).await?;
+        cluster.zookeeper = Some(zookeeper);
+        Ok(cluster)
+    }
+
     /// Starts the nodes, and does not wait for anything.
     ///
     /// # Errors
@@ -158,7 +166,7 @@ impl ClusterBuilder {
         }
         let links = if self.proxied { Some(Links::start(targets).await?) } else { None };
         let observer = client(nodes.iter().map(|node| node.endpoint.as_str()));
-        Ok(Cluster { nodes, links, observer, directory: Some(directory) })
+        Ok(Cluster { nodes, links, observer, directory: Some(directory), zookeeper: None })
     }
 
     fn own_arguments(&self, connect_string: &str, data_dir: &Path) -> Vec<String> {

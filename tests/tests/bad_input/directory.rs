@@ -72,8 +72,7 @@ fn names(directory: &Path) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_locked_directory_is_refused_and_its_owner_is_unaffected() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     cluster.client().put("key", "before").await?;
     refused(cluster.data_dir(0), &["in use by another server"])?;
     cluster.client().put("key", "after").await?;
@@ -104,8 +103,7 @@ async fn a_directory_of_another_cluster_is_refused_and_disturbs_neither() -> Res
     let after = theirs.status(leader).await?;
     ensure!(after.epoch == before.epoch, "their leader was deposed: {} became {}", before.epoch, after.epoch);
     theirs.client().put("whose", "theirs still").await?;
-    ours.start_node(0)?;
-    ours.wait_ready().await?;
+    ours.restart(&[0]).await?;
     let got = ours.client().get("whose").await?.value.context("our key is gone")?;
     ensure!(got.value == "ours");
     ours.end().await?;

@@ -8,7 +8,6 @@ use quorumkv_protocol::frame::HELLO_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, MAGIC, Role, VERSIONS, VersionRange};
 use quorumkv_protocol::{ClusterId, ErrorCode};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::healthy_client::Bystander;
@@ -22,8 +21,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
     for node in 0..cluster.size() {
         let address = cluster.endpoint(node);
@@ -45,8 +43,7 @@ async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
 async fn silent_connections_do_not_block_handshakes() -> Result<()> {
     const SILENT: usize = 1100;
     allow_open_files(2 * SILENT as u64)?;
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let address = cluster.endpoint(0);
     cluster.pause(0)?;
     let mut silent = (0..SILENT).map(|_| Raw::connect(address)).collect::<Result<Vec<_>>>()?;

@@ -9,7 +9,6 @@ use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Limits, Role};
 use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::healthy_client::Bystander;
 use crate::process::resident_mib;
@@ -28,8 +27,7 @@ const MAX_GROWTH_MIB: u64 = 600;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn size_limits_are_exact() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
     for node in 0..cluster.size() {
         let mut raw = Raw::client(cluster.endpoint(node))?;
@@ -94,8 +92,7 @@ fn invalid_keys(raw: &mut Raw) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn greedy_clients_do_not_exhaust_memory() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
     for i in 0..BIG_KEYS {
         let first = u8::try_from(i)?;
@@ -137,8 +134,7 @@ async fn greedy_clients_do_not_exhaust_memory() -> Result<()> {
 /// succeed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_on_any_node_blocks_only_puts() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().arg_of(2, "--min-free-mib=1000000000").start(&zookeeper).await?;
+    let cluster = Cluster::builder().arg_of(2, "--min-free-mib=1000000000").start_with_zookeeper().await?;
     let is_refused = async |client: &Client, key: &'static str| match client.put(key, "data").await {
         Err(error) if error.code() == Some(ErrorCode::DiskFull) => Ok(()),
         other => bail!("answered {other:?}"),

@@ -16,7 +16,6 @@ use quorumkv_protocol::peer::{
 };
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::healthy_client::Bystander;
 use crate::raw::Raw;
@@ -31,8 +30,7 @@ const LAST: Version = Version::new(u64::MAX);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn protocol_violations_by_an_impostor_are_ignored() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
     let leader = cluster.leader().await?;
     let before = cluster.status(leader).await?;
@@ -80,8 +78,7 @@ async fn protocol_violations_by_an_impostor_are_ignored() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_of_an_impostor_are_answered_independently() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let bystander = Bystander::start(&cluster.endpoints())?;
     let leader = cluster.leader().await?;
     let before = cluster.status(leader).await?;

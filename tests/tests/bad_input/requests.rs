@@ -8,15 +8,13 @@ use quorumkv_protocol::hello::Role;
 use quorumkv_protocol::peer::{Heartbeat, HeartbeatReply, PeerEnvelope, PeerMessage, ReadSample, Vote};
 use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::healthy_client::Bystander;
 use crate::raw::{Raw, frame_of, framed, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_frame_closes_its_connection_and_loses_nothing() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let mut bystander = Bystander::start(&cluster.endpoints())?;
     for node in 0..cluster.size() {
         let address = cluster.endpoint(node);

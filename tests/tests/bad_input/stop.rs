@@ -81,18 +81,14 @@ async fn a_bootstrapping_node_stops_on_a_signal() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_stops_gracefully_and_restarts() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     cluster.client().put("key", "kept").await?;
     for node in [1, 2] {
         let answer = Raw::client(cluster.endpoint(node))?.ask(1, Request::Stop { at_once: false })?;
         ensure!(matches!(answer, Response::Stopping), "answered {answer:?}");
         ensure!(cluster.wait_ended(node).await?.code() == Some(0), "unclean exit after a stop request");
     }
-    for node in [1, 2] {
-        cluster.start_node(node)?;
-    }
-    cluster.wait_ready().await?;
+    cluster.restart(&[1, 2]).await?;
     ensure!(cluster.client().get("key").await?.value.is_some_and(|value| value.value == "kept"));
     for node in 0..cluster.size() {
         ensure!(cluster.terminate(node).await?.code() == Some(0), "unclean exit after SIGTERM");
@@ -103,8 +99,7 @@ async fn a_member_stops_gracefully_and_restarts() -> Result<()> {
 /// A stopping node waits for the outcome of forwarded writes, so that its clients get a definite answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_waits_for_forwarded_writes() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().proxied().start(&zookeeper).await?;
+    let cluster = Cluster::builder().proxied().start_with_zookeeper().await?;
     let leader = cluster.leader().await?;
     let (stops, other) = ((leader + 1) % 3, (leader + 2) % 3);
     // The leader needs one follower, and neither has the write: one is paused, the other partitioned.

@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Client, Election, Lock, LockError, Op, ReadPoint, Span, Txn};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, example_directory, kvctl_binary, wait_until};
 use quorumkv_tests::command::run;
-use quorumkv_tests::zookeeper::ZooKeeper;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -25,8 +24,7 @@ async fn the_examples_run() -> Result<()> {
         ("leader", "first was fenced off"),
     ];
     let directory = example_directory(&examples.map(|(name, _)| name))?;
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     for (name, expected) in examples {
         let printed =
             run(std::process::Command::new(directory.join(name)).arg(cluster.endpoints().join(",")))?;
@@ -37,8 +35,7 @@ async fn the_examples_run() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_passes_in_order_through_a_cancellation_and_a_takeover() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let client = cluster.client();
     let session = client.session(TTL).await?;
     let _nested = Lock::acquire(&session, "lock/nested").await?;
@@ -75,8 +72,7 @@ async fn a_lock_passes_in_order_through_a_cancellation_and_a_takeover() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_keeps_its_place_when_it_proclaims() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     let election = Election::new(&client, "election");
     let mut observer = election.observe();
@@ -101,8 +97,7 @@ async fn a_leader_keeps_its_place_when_it_proclaims() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kvctl_uses_transactions_ranges_history_and_leases() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     let kvctl = async |arguments: &[&str], code| expect_exit(&cluster, arguments, code).await;
     let create = "if absent(--prefix k/) then put k/1 a; put k/2 b; put k/3 c";
     let created = kvctl(&["txn", create], 0).await?;
@@ -139,8 +134,7 @@ async fn kvctl_uses_transactions_ranges_history_and_leases() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kvctl_watch_passes_any_value_to_its_command_and_ends_with_its_reader() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     let after = client.enable_history(Default::default()).await?.to_string();
     client.put("w/$(false)", "text").await?;
@@ -164,8 +158,7 @@ async fn kvctl_watch_passes_any_value_to_its_command_and_ends_with_its_reader() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kvctl_lock_supervises_its_command() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     let script = "trap 'exit 42' TERM; echo $KVCTL_LOCK_KEY $KVCTL_FENCING_VERSION; sleep 600 & wait";
     let mut holder = Running::start(&cluster, &["lock", "l", "--ttl", "30s", "--", "sh", "-c", script])?;

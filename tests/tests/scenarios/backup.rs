@@ -83,8 +83,7 @@ async fn a_backup_under_load_is_consistent_and_restores_into_another_cluster() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_forgets_a_snapshot_that_was_read_and_has_a_limit_for_others() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     for key in ["a", "b", "c"] {
         client.put(key, "value").await?;
@@ -111,8 +110,7 @@ async fn a_node_forgets_a_snapshot_that_was_read_and_has_a_limit_for_others() ->
     ensure!(page.is_ok(), "{page:?}");
 
     cluster.terminate(0).await?;
-    cluster.start_node(0)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[0]).await?;
     let gone = another.next().await.context("no page")?;
     ensure!(matches!(gone, Err(SnapshotError::Gone(_))), "{gone:?}");
     cluster.end().await?;

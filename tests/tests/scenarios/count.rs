@@ -5,14 +5,12 @@ use bytes::Bytes;
 use quorumkv_client::{Consistency, ScanOptions};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::wire::Connection;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     for key in ["user", "user/1", "user/2", "user/3", "user/4", "user/5", "user0"] {
         client.put(key, vec![7; 20_000]).await?;

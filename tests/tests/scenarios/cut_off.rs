@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Client;
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// Far below the client's own timeout for a silent node, and far above the time of a redirect.
 const REDIRECT_WITHIN: Duration = Duration::from_secs(8);
@@ -15,8 +14,7 @@ const CLIENTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_a_node_that_is_cut_off_are_served_by_others() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().proxied().start(&zookeeper).await?;
+    let cluster = Cluster::builder().proxied().start_with_zookeeper().await?;
     let leader = cluster.leader().await?;
     let (cut_off, other) = ((leader + 1) % 3, (leader + 2) % 3);
 

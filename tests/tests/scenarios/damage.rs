@@ -9,7 +9,6 @@ use quorumkv_client::{DamageFound, DamagedPart};
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Values so large that the state soon moves from memory to tables on the disk, but not so large that they
@@ -21,8 +20,7 @@ const LARGE: u64 = 4 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_with_corrupt_tables_is_repaired() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     let follower = (cluster.leader().await? + 1) % 3;
     flip_tables(&cluster, follower).await?;
@@ -46,8 +44,7 @@ async fn a_follower_with_corrupt_tables_is_repaired() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_with_corrupt_large_values_is_repaired() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 4, 60 << 10);
     load.progress(400).await?;
     let follower = (cluster.leader().await? + 1) % 3;
@@ -76,8 +73,7 @@ async fn a_follower_with_corrupt_large_values_is_repaired() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     let leader = cluster.leader().await?;
     let node = cluster.status(leader).await?.node;
@@ -95,8 +91,7 @@ async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()>
 /// One replica's value is changed along with its checksums, so that only a comparison can detect it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     for i in 0..100 {
         client.put(format!("key-{i}"), format!("the value of key {i:03}")).await?;
@@ -119,8 +114,7 @@ async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_states_that_differ_raise_the_alarm_of_etcd() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(2).etcd().start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(2).etcd().start_with_zookeeper().await?;
     cluster.client().put("key", "the value of the key").await?;
     let odd = (cluster.leader().await? + 1) % 2;
     wait_identical(&cluster).await?;
@@ -141,8 +135,7 @@ async fn two_states_that_differ_raise_the_alarm_of_etcd() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_log_segment_is_discarded_before_it_is_needed() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 4, 100);
     load.progress(200).await?;
     let leader = cluster.leader().await?;
@@ -160,8 +153,7 @@ async fn a_corrupt_log_segment_is_discarded_before_it_is_needed() -> Result<()> 
         wait_until(WAIT_TIMEOUT, "the damaged segment is removed", gone).await?;
         load.progress(50).await?;
         cluster.kill(i)?;
-        cluster.start_node(i)?;
-        cluster.wait_ready().await?;
+        cluster.restart(&[i]).await?;
         ensure!(cluster.status(i).await?.node == node, "it has lost its memory, and is another node");
     }
     let record = load.stop().await?;

@@ -8,7 +8,6 @@ use quorumkv_client::NodeRole;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
 /// Readers that run until stopped. A failed read fails the test.
@@ -46,8 +45,7 @@ impl Readers {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_fails_no_request_whether_drained_first_or_only_stopped() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, 32);
     let readers = Readers::start(&cluster, 4);
     load.progress(200).await?;
@@ -65,8 +63,7 @@ async fn a_rolling_restart_fails_no_request_whether_drained_first_or_only_stoppe
             let ended = cluster.terminate(i).await?;
             ensure!(ended.success(), "node {i} exited with {ended}");
             load.progress(50).await?;
-            cluster.start_node(i)?;
-            cluster.wait_ready().await?;
+            cluster.restart(&[i]).await?;
         }
     }
     let record = load.stop().await?;
@@ -77,8 +74,7 @@ async fn a_rolling_restart_fails_no_request_whether_drained_first_or_only_stoppe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_still_votes_and_can_be_undrained() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let drained = cluster.leader().await?;
     drain(&cluster, drained, &[]).await?;
     let leader = cluster.leader().await?;

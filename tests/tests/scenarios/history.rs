@@ -4,14 +4,12 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Client, ReadPoint, Rejection, Retention, Span, Version};
 use quorumkv_protocol::watch::EventKind;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::transactions::rejection;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_versions_are_readable_from_the_switch_until_they_are_compacted() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     let first = client.put("key", "first").await?.version;
     ensure!(rejection(client.key_history("key", None, 0).await) == Some(Rejection::HistoryOff));
@@ -72,8 +70,7 @@ async fn old_versions_are_readable_from_the_switch_until_they_are_compacted() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_is_compacted_by_size_and_by_age() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     client.enable_history(Retention { max_bytes: 256 << 10, ..Retention::default() }).await?;
     let mut versions = Vec::new();

@@ -7,7 +7,6 @@ use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::compare_states::{check_serving, wait_identical};
 use quorumkv_tests::cluster::writers::{Counter, Load};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 const IMPEACHMENTS: &str = "kvd_impeachments_total";
 
@@ -20,8 +19,7 @@ const CUT: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_or_silent_leader_is_deposed_by_its_successor() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).arg(SESSION).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).arg(SESSION).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 2, 20);
     let counter = Counter::start(&cluster, 2);
     load.progress(50).await?;
@@ -56,9 +54,8 @@ async fn a_dead_or_silent_leader_is_deposed_by_its_successor() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_partitioned_follower_cannot_depose_the_leader() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
     let cluster =
-        Cluster::builder().nodes(3).proxied().arg("--failover-timeout=1500ms").start(&zookeeper).await?;
+        Cluster::builder().nodes(3).proxied().arg("--failover-timeout=1500ms").start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 2, 20);
     load.progress(50).await?;
     let leader = cluster.leader().await?;

@@ -23,8 +23,7 @@ async fn a_killed_leader_is_succeeded_and_nothing_acknowledged_is_lost_or_applie
         ensure!(next != leader && cluster.status(next).await?.epoch > epoch);
         load.progress(100).await?;
         check_serving(&cluster, &cluster.running()).await?;
-        cluster.start_node(leader)?;
-        cluster.wait_ready().await?;
+        cluster.restart(&[leader]).await?;
     }
 
     load.progress(100).await?;

@@ -3,7 +3,6 @@
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Client;
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
 /// Clients that write at the same time, how many values each of them writes at once, and how many bytes a
@@ -15,8 +14,7 @@ const LONGEST: (usize, usize, usize) = (1, 3, 8 << 20);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_busy_with_large_values_is_not_silent() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().start(&zookeeper).await?;
+    let cluster = Cluster::builder().start_with_zookeeper().await?;
     cluster.client().put("the first", "is there").await?;
     let epoch = cluster.status(cluster.leader().await?).await?.epoch;
     for (clients, values, bytes) in [MANY, LONGEST] {

@@ -2,13 +2,11 @@
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_nearly_full_disk_resigns() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
     let full = 0;
-    let cluster = Cluster::builder().arg_of(full, "--min-free-mib=1000000000").start(&zookeeper).await?;
+    let cluster = Cluster::builder().arg_of(full, "--min-free-mib=1000000000").start_with_zookeeper().await?;
     let client = cluster.client();
     // The other nodes resign until the one with the full disk is elected.
     let gave_up =

@@ -10,7 +10,6 @@ use quorumkv_protocol::lease::{LeaseKeysRequest, LeaseQuery};
 use quorumkv_protocol::watch::EventKind;
 use quorumkv_protocol::{ClientId, RequestId};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::transactions::rejection;
 use crate::wire::Connection;
@@ -20,8 +19,7 @@ const LONG: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_deletes_the_keys_that_are_still_attached_in_one_version() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let follower = (cluster.leader().await? + 1) % 3;
     let client = cluster.client_of(&[follower]);
     client.enable_history(Retention::default()).await?;
@@ -74,8 +72,7 @@ async fn a_revocation_deletes_the_keys_that_are_still_attached_in_one_version() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_that_meets_the_expiry_of_its_lease_never_stays() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     let lease = client.grant(Duration::from_secs(1)).await?;
     let put_until_expired = async |writer: u32| {
@@ -98,8 +95,7 @@ async fn a_put_that_meets_the_expiry_of_its_lease_never_stays() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_paused_leader() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let ttl = Duration::from_secs(2);
     for is_killed in [false, true] {
         let leader = cluster.leader().await?;
@@ -131,8 +127,7 @@ async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_pause
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).proxied().start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).proxied().start_with_zookeeper().await?;
     let lease = cluster.client().grant(LONG).await?;
     let leader = cluster.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
@@ -157,8 +152,7 @@ async fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pause_of_a_single_node_does_not_count_for_its_leases() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).arg("--session-timeout=30s").start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).arg("--session-timeout=30s").start_with_zookeeper().await?;
     let (client, ttl) = (cluster.client(), Duration::from_secs(3));
     let granted = Instant::now();
     let (_, lease) = client.put_with_ttl("key", "", ttl).await?;

@@ -8,12 +8,10 @@ use quorumkv_client::ReadError;
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::{check_serving, wait_identical};
 use quorumkv_tests::cluster::writers::Load;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_of_three_may_stop_and_two_may_not() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).arg("--read-timeout=2s").start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).arg("--read-timeout=2s").start_with_zookeeper().await?;
     let load = Load::start(&cluster, "before", 2, 20);
     load.progress(50).await?;
 
@@ -26,9 +24,7 @@ async fn one_of_three_may_stop_and_two_may_not() -> Result<()> {
 
     cluster.kill(second)?;
     assert_unavailable(&cluster, leader, "left with the leader").await?;
-    cluster.start_node(first)?;
-    cluster.start_node(second)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[first, second]).await?;
     record.verify(&wait_identical(&cluster).await?)?;
 
     // Again with a follower as the survivor, which has no leader to forward to.
@@ -37,9 +33,7 @@ async fn one_of_three_may_stop_and_two_may_not() -> Result<()> {
     cluster.kill(leader)?;
     cluster.kill(other)?;
     assert_unavailable(&cluster, follower, "left with a follower").await?;
-    cluster.start_node(leader)?;
-    cluster.start_node(other)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[leader, other]).await?;
     record.verify(&wait_identical(&cluster).await?)?;
     check_serving(&cluster, &[0, 1, 2]).await?;
     cluster.end().await?;
@@ -48,8 +42,7 @@ async fn one_of_three_may_stop_and_two_may_not() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_of_five_may_stop_the_leader_among_them() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(5).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(5).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 2, 20);
     load.progress(50).await?;
     let leader = cluster.leader().await?;
@@ -58,9 +51,7 @@ async fn two_of_five_may_stop_the_leader_among_them() -> Result<()> {
     cluster.kill(leader)?;
     load.progress(50).await?;
     check_serving(&cluster, &cluster.running()).await?;
-    cluster.start_node(leader)?;
-    cluster.start_node((leader + 1) % 5)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[leader, (leader + 1) % 5]).await?;
     let record = load.stop().await?;
     record.verify(&wait_identical(&cluster).await?)?;
     cluster.end().await?;

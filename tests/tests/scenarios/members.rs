@@ -47,8 +47,7 @@ pub(crate) fn id_at(members: &Members, address: &str) -> Result<NodeId> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).spares(4).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).spares(4).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, 32);
     load.progress(200).await?;
     for new in 1..5 {
@@ -79,8 +78,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_disk_comes_back_under_a_new_identity_during_writes() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 32, 32);
     load.reach(3_000).await?;
     let lost = (cluster.leader().await? + 1) % 3;
@@ -109,8 +107,7 @@ async fn a_node_that_lost_its_disk_comes_back_under_a_new_identity_during_writes
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_directory_is_deleted_exits_and_is_restored() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
     let lost = cluster.leader().await?;
     // A running node may create a file in a directory that is about to be removed.
@@ -132,8 +129,7 @@ async fn a_node_whose_directory_is_deleted_exits_and_is_restored() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_damaged_log_is_restored_and_its_old_data_is_kept() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     for i in 0..50 {
         client.put(format!("key-{i}"), format!("the value of number {i}")).await?;
@@ -170,8 +166,7 @@ async fn a_node_with_a_damaged_log_is_restored_and_its_old_data_is_kept() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_replaced_by_a_node_elsewhere() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).spares(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).spares(1).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, 32);
     load.progress(200).await?;
     let dead = (cluster.leader().await? + 1) % 3;
@@ -194,8 +189,7 @@ async fn a_dead_member_is_replaced_by_a_node_elsewhere() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).memory().start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).memory().start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
     let first = wait_voters(&cluster, &[0, 1, 2]).await?;
     let back = 2;
@@ -230,16 +224,13 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     ensure!(logs.iter().any(|log| log.contains("forming a new cluster")), "no node logged the new cluster");
     client.put("key", "another").await?;
     // A graceful stop removes their in-memory data.
-    for i in 0..3 {
-        cluster.terminate(i).await?;
-    }
+    cluster.stop(&[0, 1, 2]).await?;
     Ok(cluster.end().await?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).spares(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).spares(1).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
     let (original, copy) = (cluster.data_dir(0), cluster.data_dir(3));
     let copied = std::process::Command::new("cp").arg("-a").args([original, copy]).status()?;
@@ -306,8 +297,7 @@ async fn invalid_changes_are_refused_without_effect() -> Result<()> {
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(output.status.code() == Some(4) && text.contains("--force"), "{arguments:?}: {text}");
     }
-    cluster.start_node(dead)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[dead]).await?;
     let after = wait_voters(&cluster, &[0, 1, 2]).await?;
     ensure!(after.configuration == before.configuration, "the configuration was changed");
     let last = other.kvctl(&["member", "remove", other.endpoint(0)]).await?;

@@ -8,7 +8,6 @@ use quorumkv_client::NodeId;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::members::{id_at, member, wait_voters};
 
@@ -20,8 +19,7 @@ fn move_data(cluster: &Cluster, from: usize, to: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_change_their_addresses_in_turn_under_load() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).spares(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).spares(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, 32);
     load.progress(200).await?;
     let before = wait_voters(&cluster, &[0, 1, 2]).await?;
@@ -49,8 +47,7 @@ async fn nodes_change_their_addresses_in_turn_under_load() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_move_at_once_and_two_swap_addresses() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).spares(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).spares(3).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
     let ids = async |nodes: [usize; 3]| -> Result<[NodeId; 3]> {
         let members = wait_voters(&cluster, &nodes).await?;
@@ -58,9 +55,7 @@ async fn all_nodes_move_at_once_and_two_swap_addresses() -> Result<()> {
         Ok([id(nodes[0])?, id(nodes[1])?, id(nodes[2])?])
     };
     let before = ids([0, 1, 2]).await?;
-    for node in 0..3 {
-        cluster.terminate(node).await?;
-    }
+    cluster.stop(&[0, 1, 2]).await?;
     (0..3).try_for_each(|node| move_data(&cluster, node, node + 3))?;
     ensure!(ids([3, 4, 5]).await? == before, "they are others now");
     let value = cluster.client_of(&[3, 4, 5]).get("key").await?.value.context("the data is gone")?;
@@ -84,8 +79,7 @@ async fn all_nodes_move_at_once_and_two_swap_addresses() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_node_moves_and_a_learner_is_moved_by_hand() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).spares(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).spares(3).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
     cluster.terminate(0).await?;
     move_data(&cluster, 0, 1)?;

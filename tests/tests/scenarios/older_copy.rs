@@ -13,15 +13,13 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lead() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     client.put("key", "old").await?;
     let leader = cluster.leader().await?;
     let (copied, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     let copy = Copies::take(&cluster, &[copied]).await?;
-    cluster.start_node(copied)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[copied]).await?;
 
     // Only the leader and the copied node have the new value.
     cluster.kill(behind)?;
@@ -36,9 +34,7 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     ensure!(got.is_err(), "two nodes that lack the value answer {got:?}");
 
     // Recovering from these two would lose the write, which the report says.
-    for i in [copied, behind] {
-        cluster.terminate(i).await?;
-    }
+    cluster.stop(&[copied, behind]).await?;
     let left = [copied, behind].map(|i| cluster.data_dir(i).display().to_string());
     let nowhere = cluster.data_dir(copied).with_extension("new").display().to_string();
     let to = ["--to", &nowhere, "--address", cluster.endpoint(copied), "--dry-run"];
@@ -49,8 +45,7 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
         cluster.start_node(i)?;
     }
 
-    cluster.start_node(leader)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[leader]).await?;
     ensure!(value(&client).await? == "new");
     wait_identical(&cluster).await?;
     check_serving(&cluster, &[0, 1, 2]).await?;
@@ -58,24 +53,21 @@ async fn a_node_with_an_older_copy_does_not_vote_and_is_restored_once_others_lea
     // The copy's identity is no longer a member.
     cluster.terminate(copied).await?;
     copy.put_back(&cluster)?;
-    cluster.start_node(copied)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[copied]).await?;
     wait_identical(&cluster).await?;
     Ok(cluster.end().await?)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_running_node_is_recognised_too() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     client.put("key", "old").await?;
     let copy = Copies::of(&cluster, &[0])?;
     client.put("key", "new").await?;
     cluster.terminate(0).await?;
     copy.put_back(&cluster)?;
-    cluster.start_node(0)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[0]).await?;
     ensure!(cluster.log(0)?.contains("the data directory is an older copy"), "{}", cluster.log(0)?);
     ensure!(value(&client).await? == "new");
     wait_identical(&cluster).await?;
@@ -84,29 +76,23 @@ async fn a_copy_of_a_running_node_is_recognised_too() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_resumes_when_all_nodes_have_older_copies() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     client.put("key", "old").await?;
     let copies = Copies::take(&cluster, &[0, 1, 2]).await?;
-    (0..3).try_for_each(|i| cluster.start_node(i))?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[0, 1, 2]).await?;
     client.put("key", "new").await?;
-    for i in 0..3 {
-        cluster.terminate(i).await?;
-    }
+    cluster.stop(&[0, 1, 2]).await?;
     copies.put_back(&cluster)?;
     cluster.start_node(0)?;
     cluster.start_node(1)?;
     wait_for_status(&cluster, 0, "it waits for a leader").await?;
-    cluster.start_node(2)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[2]).await?;
     ensure!(value(&client).await? == "old");
     // From here on it is a cluster like any other.
     client.put("key", "newer").await?;
     cluster.terminate(0).await?;
-    cluster.start_node(0)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[0]).await?;
     ensure!(value(&client).await? == "newer");
     wait_identical(&cluster).await?;
     Ok(cluster.end().await?)
@@ -117,9 +103,7 @@ async fn losing_all_directories_reports_the_recovery_options() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
     cluster.client().put("key", "value").await?;
-    for i in 0..3 {
-        cluster.terminate(i).await?;
-    }
+    cluster.stop(&[0, 1, 2]).await?;
     for i in 0..2 {
         fs::remove_dir_all(cluster.data_dir(i))?;
     }
@@ -138,9 +122,7 @@ async fn losing_all_directories_reports_the_recovery_options() -> Result<()> {
     ensure!(refusal.contains("none of this cluster's members is left"), "{refusal}");
 
     // These directories cannot join under another root either, and leave no znodes there.
-    for i in 0..3 {
-        cluster.terminate(i).await?;
-    }
+    cluster.stop(&[0, 1, 2]).await?;
     let elsewhere = Cluster::builder().nodes(3).root("/new").prepare(&zookeeper.connect_string()).await?;
     for i in 0..3 {
         copy(cluster.data_dir(i), elsewhere.data_dir(i))?;
@@ -149,10 +131,7 @@ async fn losing_all_directories_reports_the_recovery_options() -> Result<()> {
         ensure!(elsewhere.log(i)?.contains("with an empty --data-dir"), "{}", elsewhere.log(i)?);
         fs::remove_dir_all(elsewhere.data_dir(i))?;
     }
-    for i in 0..3 {
-        elsewhere.start_node(i)?;
-    }
-    elsewhere.wait_ready().await?;
+    elsewhere.restart(&[0, 1, 2]).await?;
     check_serving(&elsewhere, &[0, 1, 2]).await?;
     Ok(elsewhere.end().await?)
 }

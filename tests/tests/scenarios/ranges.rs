@@ -8,7 +8,6 @@ use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest};
 use quorumkv_protocol::range::{Projection, RangeOptions};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::transactions::rejection;
 use crate::wire::Connection;
@@ -22,8 +21,7 @@ async fn write_all(client: &Client, value: &'static str) -> Result<Version> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pages_of_a_range_show_one_version_with_and_without_history() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     for has_history in [false, true] {
         if has_history {
@@ -59,8 +57,7 @@ async fn the_pages_of_a_range_show_one_version_with_and_without_history() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_at_any_node_includes_the_write_that_was_acknowledged_before_it() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let (writer, readers) = (cluster.client(), [0, 1, 2].map(|node| cluster.client_of(&[node])));
     for (round, reader) in readers.iter().cycle().take(27).enumerate() {
         let written = writer.put("key", round.to_string()).await?.version;
@@ -86,8 +83,7 @@ async fn a_read_at_any_node_includes_the_write_that_was_acknowledged_before_it()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_is_bounded_by_the_frame_and_by_its_deadline() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let (client, keys) = (cluster.client(), ["large/1", "large/2", "large/3"]);
     let value = Bytes::from(vec![7; 4 << 20]);
     for key in keys {

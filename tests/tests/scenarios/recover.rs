@@ -76,9 +76,7 @@ async fn an_invalid_recovery_is_refused_and_creates_nothing() -> Result<()> {
         Ok::<_, anyhow::Error>(())
     };
     refused(&[&old], &[0], &[], 4, "stop it first").await?;
-    for i in 0..3 {
-        old.terminate(i).await?;
-    }
+    old.stop(&[0, 1, 2]).await?;
     refused(&[&old, &old], &[0, 1], &[], 4, "start them").await?;
     refused(&[&old, &old], &[0, 0], &[], 4, "the same node").await?;
     other.terminate(0).await?;

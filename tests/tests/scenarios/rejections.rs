@@ -10,7 +10,6 @@ use quorumkv_protocol::hello::LISTS_KEYS;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::transactions::rejection;
 use crate::wire::Connection;
@@ -60,8 +59,7 @@ fn invalid_commands() -> Vec<(Command, Rejection)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_request_is_rejected_with_its_reason_and_is_not_logged() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let (mut connection, last) =
         (Connection::open(cluster.endpoint(0)).await?, cluster.status(0).await?.last);
     let query = |operation| ExtensionRequest::Query {
@@ -92,8 +90,7 @@ async fn an_invalid_request_is_rejected_with_its_reason_and_is_not_logged() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_would_touch_too_much_of_the_state_changes_nothing() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let (client, all) = (cluster.client(), || Span::prefix("k/"));
     let puts: Vec<Op> = (0..over(Limit::ChangedKeys)).map(|i| Op::put(format!("k/{i}"), "")).collect();
     for batch in puts.chunks(1024) {
@@ -120,8 +117,7 @@ async fn a_request_that_would_touch_too_much_of_the_state_changes_nothing() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_command_waits_for_every_member_and_later_ones_for_a_majority() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     // After this restart, no node knows the release of node 2.
     let restart_without_last = async || {
         for node in cluster.running() {

@@ -4,14 +4,12 @@ use anyhow::Result;
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::{Load, Record};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 const ROUNDS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_killing_every_node() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let mut record = Record::default();
     for round in 0..ROUNDS {
         let load = Load::start(&cluster, &format!("round-{round}"), 4, 100);
@@ -20,10 +18,7 @@ async fn acknowledged_writes_survive_killing_every_node() -> Result<()> {
         for i in 0..3 {
             cluster.kill((round + i) % 3)?;
         }
-        for i in 0..3 {
-            cluster.start_node(i)?;
-        }
-        cluster.wait_ready().await?;
+        cluster.restart(&[0, 1, 2]).await?;
         load.progress(50).await?;
         record.merge(load.stop().await?);
         record.verify(&wait_identical(&cluster).await?)?;

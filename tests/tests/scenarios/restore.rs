@@ -7,7 +7,6 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// Writes altogether, and those of them before the replica is killed.
 const WRITES: u64 = 10_000;
@@ -21,8 +20,7 @@ const SNAPSHOTS: &str = "kvd_snapshots_received_total";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_replica_catches_up_from_the_log() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", WRITERS, 32);
     load.reach(BEFORE).await?;
     let replica = (cluster.leader().await? + 1) % 3;
@@ -36,9 +34,8 @@ async fn a_lagging_replica_catches_up_from_the_log() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_behind_the_retained_log_catches_up_from_a_snapshot() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
     let builder = Cluster::builder().nodes(3).arg("--log-segment-kib=16384").arg("--log-retain-kib=1");
-    let cluster = builder.start(&zookeeper).await?;
+    let cluster = builder.start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", WRITERS, 8 << 10);
     load.reach(BEFORE).await?;
     let leader = cluster.leader().await?;

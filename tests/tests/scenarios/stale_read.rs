@@ -4,12 +4,10 @@
 use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::compare_states::{LOCAL, check, wait_identical};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_leader_serves_stale_local_reads_but_no_stale_quorum_reads() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).proxied().start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).proxied().start_with_zookeeper().await?;
     let client = cluster.client();
     let old = client.put("changed", "old").await?.version;
     client.put("deleted", "old").await?;

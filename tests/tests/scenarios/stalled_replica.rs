@@ -5,7 +5,6 @@ use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::probe::resident_bytes;
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// The size of the values that are written while the replica stands still: together far more than a leader
 /// may keep in memory for it.
@@ -17,9 +16,8 @@ const GROWTH: u64 = 80 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_replica_costs_the_leader_little_memory_and_is_restored() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
     let builder = Cluster::builder().nodes(3).arg("--log-segment-kib=16384").arg("--log-retain-kib=1");
-    let cluster = builder.start(&zookeeper).await?;
+    let cluster = builder.start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     load.progress(2_000).await?;
     let leader = cluster.leader().await?;

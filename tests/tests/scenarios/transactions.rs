@@ -6,7 +6,6 @@ use quorumkv_client::{
 };
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::wire::Connection;
 
@@ -17,8 +16,7 @@ pub(crate) fn rejection<T>(result: Result<T, RequestError>) -> Option<Rejection>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tests_writes_and_gets_follow_the_rules_of_etcd() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client_of(&[(cluster.leader().await? + 1) % 3]);
     for needs_history in [
         Txn::new().then([Op::put("k", "")]).otherwise([Op::get("k")]),
@@ -103,8 +101,7 @@ async fn check_gets(client: &Client) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_has_the_same_branch_and_reads_at_any_node_and_after_a_takeover() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let (client, leader) = (cluster.client(), cluster.leader().await?);
     client.enable_history(Retention::default()).await?;
     client.put("job/state", "idle").await?;

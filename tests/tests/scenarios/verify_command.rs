@@ -2,13 +2,11 @@
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::Cluster;
-use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_healthy_cluster_holds_and_is_left_without_a_trace() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     client.put("kvctl-verify/mine", "stays").await?;
     for consistency in ["quorum", "local"] {

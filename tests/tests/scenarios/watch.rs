@@ -8,7 +8,6 @@ use quorumkv_protocol::client::{Request, Response};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchRequest, WatchResponse};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::time::timeout;
 
 use crate::transactions::rejection;
@@ -27,8 +26,7 @@ async fn a_watch_survives_the_failures_of_its_node_with_history() -> Result<()> 
 }
 
 async fn survives_failures(has_history: bool) -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     if has_history {
         client.enable_history(Retention::default()).await?;
@@ -63,8 +61,7 @@ async fn survives_failures(has_history: bool) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_leaves_a_node_that_is_cut_off_or_drained() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().proxied().start(&zookeeper).await?;
+    let cluster = Cluster::builder().proxied().start_with_zookeeper().await?;
     let client = cluster.client();
     // The first leader is the hard case: it has never been up to date as a follower.
     let node = cluster.leader().await?;
@@ -93,16 +90,14 @@ async fn a_watch_leaves_a_node_that_is_cut_off_or_drained() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_history_a_watch_finds_the_node_that_still_has_its_events() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let written = put_all(&cluster.client(), 5, 10).await?;
     let after = written[0].previous();
     for node in [0, 1] {
         // The node must have applied the writes, or its log would replay them after the restart.
         cluster.client_of(&[node]).watch("key").start().await?;
         cluster.terminate(node).await?;
-        cluster.start_node(node)?;
-        cluster.wait_ready().await?;
+        cluster.restart(&[node]).await?;
     }
     let lost = rejection(cluster.client_of(&[0, 1]).watch(Span::ALL).after(after).start().await);
     ensure!(matches!(lost, Some(Rejection::Compacted { oldest }) if oldest > written[4]), "{lost:?}");
@@ -117,9 +112,8 @@ async fn without_history_a_watch_finds_the_node_that_still_has_its_events() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_continues_from_the_history_that_a_snapshot_has_brought() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
     let builder = Cluster::builder().nodes(3).arg("--log-segment-kib=16384").arg("--log-retain-kib=1");
-    let cluster = builder.start(&zookeeper).await?;
+    let cluster = builder.start_with_zookeeper().await?;
     let leader = cluster.leader().await?;
     let (client, node) = (cluster.client_of(&[leader]), (leader + 1) % 3);
     client.enable_history(Retention::default()).await?;
@@ -132,8 +126,7 @@ async fn a_watch_continues_from_the_history_that_a_snapshot_has_brought() -> Res
         Ok(())
     };
     wait_until(WAIT_TIMEOUT * 2, "the leader has trimmed its log", is_trimmed).await?;
-    cluster.start_node(node)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[node]).await?;
     written.extend(put_all(&client, 3, 10).await?);
     let events = expect(&mut watch, &written).await?;
     ensure!(events[..40].iter().all(|event| event.previous.is_none() && event.item.value.len() == MIB));
@@ -144,8 +137,7 @@ async fn a_watch_continues_from_the_history_that_a_snapshot_has_brought() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_watch_delays_no_other_and_ends_only_when_a_compaction_passes_it() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     client.enable_history(Retention::default()).await?;
     let start = async || client.watch(Span::prefix("key/")).start().await;
@@ -169,8 +161,7 @@ async fn a_slow_watch_delays_no_other_and_ends_only_when_a_compaction_passes_it(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_larger_than_a_frame_arrives_whole() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     client.enable_history(Retention::default()).await?;
     let written = put_all(&client, 3, 8 * MIB).await?;
@@ -195,8 +186,7 @@ async fn a_version_larger_than_a_frame_arrives_whole() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn progress_future_versions_and_limits() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     let mut idle = client.watch("idle").start().await?;
     let mut future = client.watch_all(["key/0", "key/2"]).after(idle.after().next()).start().await?;
@@ -231,8 +221,7 @@ async fn progress_future_versions_and_limits() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_do_not_read_take_no_memory_and_delay_nobody() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
     let mut stalled = Vec::new();
     for _ in 0..50 {
@@ -252,8 +241,7 @@ async fn clients_that_do_not_read_take_no_memory_and_delay_nobody() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_opening_is_refused_and_a_duplicate_id_closes_the_stream() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let mut connection = Connection::open(cluster.endpoint(0)).await?;
     connection.request(Request::Status).await?;
     let late = connection.request(ExtensionRequest::OpenWatchStream).await?;

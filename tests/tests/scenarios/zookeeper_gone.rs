@@ -51,8 +51,7 @@ async fn an_outage_of_zookeeper_stops_nothing_and_costs_the_incumbent_nothing() 
     ensure!(cluster.leader().await? != leader);
     load.progress(100).await?;
     check_serving(&cluster, &cluster.running()).await?;
-    cluster.start_node(leader)?;
-    cluster.wait_ready().await?;
+    cluster.restart(&[leader]).await?;
     let record = load.stop().await?;
     record.verify(&wait_identical(&cluster).await?)?;
     cluster.end().await?;

@@ -132,8 +132,7 @@ async fn the_human_output_is_a_table_of_all_systems(peers: &Peers) -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unusable_peer_is_reported_before_any_measurement() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(1).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let locked = start_redis(&["--requirepass", "secret"], "NOAUTH").await?;
     let leader = start_redis(&[], "role:master").await?;
     let (host, port) = leader.address.split_once(':').context("an address")?;

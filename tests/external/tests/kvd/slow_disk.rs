@@ -7,13 +7,11 @@ use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, SlowDisk};
 use quorumkv_tests::dev::{Dev, Ports, command_with_mutant, process_of, run_kvctl};
-use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_stalled_log_resigns_and_reports_why() -> Result<()> {
-    let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().nodes(3).start(&zookeeper).await?;
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 2, 20);
     load.progress(50).await?;
     let first = cluster.leader().await?;
