@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::frontend;
 
 use super::session::Session;
-use super::session_tests::{Conversation, bind, frames};
+use super::session_tests::{Conversation, bind, execute, frames, run};
 use crate::sql::Dialect;
 use crate::wire::{self, Body};
 
@@ -53,12 +53,7 @@ fn the_log_needs_no_names_of_a_session() {
     conversation.query("EXECUTE p (7)");
     assert_eq!(conversation.ordered()[0].sql, "INSERT INTO t VALUES (CAST(7 AS int))");
     conversation.answer(false, &["C"]);
-    conversation.client(|out| {
-        frontend::parse("w", "DELETE FROM t", [], out).expect("a parse");
-        bind("", "w", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| run("w", "DELETE FROM t", out));
     conversation.answer(false, &["C"]);
     conversation.database_got();
     // The database does not know this statement, and would return an error.
@@ -72,10 +67,7 @@ fn a_malformed_message_is_an_error_that_keeps_the_session() {
     let mut conversation = Conversation::new();
     conversation.client(|out| wire::frame(out, b'Q', |out| out.put_slice(b"SELECT '\xe9'\0")));
     assert_eq!(conversation.client_got(), "EZ");
-    conversation.client(|out| {
-        wire::frame(out, b'P', |out| out.put_slice(b"\0SELECT '\xe9'\0\0\0"));
-        frontend::sync(out);
-    });
+    conversation.batch(|out| wire::frame(out, b'P', |out| out.put_slice(b"\0SELECT '\xe9'\0\0\0")));
     assert_eq!((conversation.client_got().as_str(), conversation.database_got().as_str()), ("E", "S"));
     conversation.database("", Some(b'I'));
     assert_eq!(conversation.client_got(), "Z");
@@ -93,12 +85,10 @@ fn a_write_is_not_sent_if_its_client_has_cancelled() {
 #[test]
 fn only_the_database_describes_what_a_statement_needs() {
     let mut conversation = Conversation::new();
-    conversation.client(|out| {
+    conversation.batch(|out| {
         frontend::parse("", "INSERT INTO t VALUES ($1)", [], out).expect("a parse");
         frontend::describe(b'S', "", out).expect("a describe");
-        bind("", "", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
+        execute("", out);
     });
     assert_eq!((conversation.database_got().as_str(), conversation.ordered().len()), ("PDBES", 0));
     conversation.database("1tn2", None);
@@ -129,21 +119,14 @@ fn results_before_an_error_are_passed_on() {
 #[test]
 fn the_unnamed_statement_survives_injected_queries() {
     let mut conversation = Conversation(Session::new(Dialect::Postgres));
-    conversation.client(|out| {
-        frontend::parse("", "SELECT 1", [], out).expect("a parse");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| frontend::parse("", "SELECT 1", [], out).expect("a parse"));
     conversation.database("1", Some(b'I'));
     conversation.query("INSERT INTO t VALUES (1)");
     conversation.database("TDC", Some(b'I'));
     conversation.answer(false, &["C"]);
     conversation.client_got();
     conversation.database_got();
-    conversation.client(|out| {
-        bind("", "", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| execute("", out));
     assert_eq!(conversation.database_got(), "PBES");
     conversation.database("12DC", Some(b'I'));
     assert_eq!(conversation.client_got(), "2DCZ");
@@ -174,9 +157,7 @@ fn a_read_only_transaction_does_not_write() {
 fn a_query_waits_for_the_messages_before_it() {
     let mut conversation = Conversation::new();
     conversation.client(|out| {
-        frontend::parse("", "BEGIN", [], out).expect("a parse");
-        bind("", "", out);
-        frontend::execute("", 0, out).expect("an execute");
+        run("", "BEGIN", out);
         frontend::query("INSERT INTO t VALUES (1)", out).expect("a query");
     });
     assert_eq!(conversation.database_got(), "PBEH");
@@ -206,13 +187,10 @@ fn lastval_fails_with_a_hint_to_use_returning() {
 #[test]
 fn a_batch_with_two_transactions_is_refused_whole() {
     let mut conversation = Conversation::new();
-    conversation.client(|out| {
+    conversation.batch(|out| {
         for sql in ["BEGIN", "INSERT INTO t VALUES ($1)", "COMMIT", "DELETE FROM t"] {
-            frontend::parse("", sql, [], out).expect("a statement");
-            bind("", "", out);
-            frontend::execute("", 0, out).expect("a portal");
+            run("", sql, out);
         }
-        frontend::sync(out);
     });
     assert_eq!((conversation.ordered().len(), conversation.client_got().as_str()), (0, "EZ"));
 }
@@ -225,10 +203,9 @@ fn a_portal_that_writes_is_not_executed_twice_or_undone_after_a_flush() {
         frontend::execute("", 1, out).expect("a portal");
     };
     let mut conversation = Conversation::new();
-    conversation.client(|out| {
+    conversation.batch(|out| {
         write(out);
         frontend::execute("", 1, out).expect("a portal");
-        frontend::sync(out);
     });
     assert_eq!((conversation.ordered().len(), conversation.client_got().as_str()), (0, "EZ"));
 

@@ -45,6 +45,14 @@ impl Conversation {
         }
     }
 
+    /// The client sends these messages and a `Sync`.
+    pub(super) fn batch(&mut self, write: impl FnOnce(&mut BytesMut)) {
+        self.client(|out| {
+            write(out);
+            frontend::sync(out);
+        });
+    }
+
     pub(super) fn query(&mut self, sql: &str) {
         self.client(|out| frontend::query(sql, out).expect("a query"));
     }
@@ -96,6 +104,18 @@ pub(super) fn bind(portal: &str, statement: &str, out: &mut BytesMut) {
         Ok(IsNull::No)
     };
     frontend::bind(portal, statement, [0], ["7"], value, [0], out).unwrap_or_else(|_| panic!("a bind"));
+}
+
+/// `Bind` and `Execute`, with the unnamed portal.
+pub(super) fn execute(statement: &str, out: &mut BytesMut) {
+    bind("", statement, out);
+    frontend::execute("", 0, out).expect("an execute");
+}
+
+/// `Parse`, and then [`execute`].
+pub(super) fn run(statement: &str, sql: &str, out: &mut BytesMut) {
+    frontend::parse(statement, sql, [], out).expect("a parse");
+    execute(statement, out);
 }
 
 #[test]
@@ -159,12 +179,11 @@ fn a_transaction_that_is_held_open_can_only_read() {
 #[test]
 fn the_extended_protocol_is_answered_message_by_message() {
     let mut conversation = Conversation::new();
-    conversation.client(|out| {
+    conversation.batch(|out| {
         frontend::parse("", "INSERT INTO t VALUES ($1) RETURNING a", [23], out).expect("a parse");
         bind("", "", out);
         frontend::describe(b'P', "", out).expect("a describe");
         frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
     });
     let ordered = conversation.ordered();
     assert_eq!(
@@ -187,11 +206,7 @@ fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
     assert_eq!(conversation.database_got(), "PDH");
     conversation.database("1tn", None);
     assert_eq!(conversation.client_got(), "1tn");
-    conversation.client(|out| {
-        bind("", "s", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| execute("s", out));
     // The database's pending work is finished first.
     assert_eq!((conversation.database_got().as_str(), conversation.ordered().len()), ("S", 0));
     conversation.database("", Some(b'I'));
@@ -199,19 +214,11 @@ fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
     conversation.answer(false, &["C"]);
     assert_eq!(conversation.client_got(), "2CZ");
     // A statement that only the log has seen is prepared in the database on demand.
-    conversation.client(|out| {
-        frontend::parse("u", "DELETE FROM t WHERE a = $1", [], out).expect("a parse");
-        bind("", "u", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| run("u", "DELETE FROM t WHERE a = $1", out));
     assert_eq!(conversation.ordered().len(), 1);
     conversation.answer(false, &["C"]);
     assert_eq!(conversation.client_got(), "12CZ");
-    conversation.client(|out| {
-        frontend::describe(b'S', "u", out).expect("a describe");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| frontend::describe(b'S', "u", out).expect("a describe"));
     assert_eq!(conversation.database_got(), "PDS");
     conversation.database("1tn", Some(b'I'));
     assert_eq!(conversation.client_got(), "tnZ");
@@ -220,13 +227,9 @@ fn a_prepared_write_is_described_by_the_database_and_executed_by_the_log() {
 #[test]
 fn an_error_ends_the_messages_up_to_the_sync() {
     let mut conversation = Conversation::new();
-    conversation.client(|out| {
-        frontend::parse("", "INSERT INTO t VALUES ($1)", [], out).expect("a parse");
-        bind("", "", out);
-        frontend::execute("", 0, out).expect("an execute");
-        bind("", "", out);
-        frontend::execute("", 0, out).expect("an execute");
-        frontend::sync(out);
+    conversation.batch(|out| {
+        run("", "INSERT INTO t VALUES ($1)", out);
+        execute("", out);
     });
     assert_eq!(conversation.ordered().len(), 2);
     conversation.answer(true, &["E"]);
@@ -248,10 +251,7 @@ fn synced_reads_wait_for_a_barrier() {
     assert_eq!(conversation.database_got(), "Q");
     conversation.database("TDC", Some(b'I'));
     // Tables have to exist when a statement is prepared.
-    conversation.client(|out| {
-        frontend::parse("s", "SELECT a FROM t", [], out).expect("a parse");
-        frontend::sync(out);
-    });
+    conversation.batch(|out| frontend::parse("s", "SELECT a FROM t", [], out).expect("a parse"));
     assert!(conversation.0.take_order().is_some_and(|request| request.is_barrier()));
 }
 
