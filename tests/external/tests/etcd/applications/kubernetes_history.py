@@ -119,8 +119,10 @@ class History:
                 reader(api, index)
                 succeeded.add(reader)
             except ApiError as error:
+                if reader == self.list_as_stream and api is self.world.cached and error.code == 504:
+                    self.world.late_streams.append(error)
                 # On a slow machine, a compaction may overtake the reader.
-                if error.code != 410 or time.monotonic() - write.sent < self.world.compaction_interval:
+                elif error.code != 410 or time.monotonic() - write.sent < self.world.compaction_interval:
                     raise
         assert len(succeeded) == len(readers), f"{api.name}: only {succeeded} ever succeeded"
 
