@@ -12,8 +12,6 @@ import argparse
 import itertools
 import os
 import re
-import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -24,11 +22,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from api import choose_programs
 from control_plane import ControlPlane
 from kube_api import Api, deployment, named, node, until
 from measure import Watch, sample
-from runs import build, count
-from systems import TARGET, Cluster, Etcd, Kvd, KvdWithEtcdApi
+from runs import count
+from systems import TARGET, Etcd, KvdWithEtcdApi
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 # Seconds between two renewals of a node's Lease, as in the kubelet.
@@ -173,35 +172,23 @@ def parse_arguments() -> argparse.Namespace:
         prog="scripts/bench kubernetes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("programs", type=Path, nargs="?", metavar="DIR", help="a directory with kvd, keeperd and kvctl (builds them)")
     installed = os.environ.get("KV_TEST_KUBERNETES", TARGET.parent / "kubernetes-1.34/bin")
     add("--kubernetes", type=Path, default=installed, metavar="DIR", help="its programs (those of scripts/test)")
-    add("--etcd", default="etcd", metavar="PROGRAM", help="the etcd to compare with (etcd)")
     add("--nodes", type=count, default=200, metavar="N", help="of Kubernetes (200)")
     add("--deployments", type=count, default=10, metavar="N", help=f"of {PODS_PER_DEPLOYMENT} pods, per round (10)")
     add("--rounds", type=count, default=6, metavar="N", help="of the load (6)")
     add("--seconds", type=count, default=15, help="for each round (15)")
-    sizes = parser.parse_args()
-    if not shutil.which(sizes.etcd):
-        parser.error(f"{sizes.etcd} is not installed: on Debian, install etcd-server")
+    sizes = choose_programs(parser)
     if not (sizes.kubernetes / "kube-apiserver").is_file():
         parser.error(f"{sizes.kubernetes} lacks kube-apiserver: `scripts/test kubernetes` installs it")
     if sizes.deployments * PODS_PER_DEPLOYMENT * 2 > sizes.nodes * 110:
         parser.error("the pods of two rounds must fit on the nodes, 110 on each")
-    if sizes.programs is None:
-        build()
-    programs = (sizes.programs or TARGET).resolve()
-    if missing := [name for name in ("kvd", "keeperd", "kvctl") if not (programs / name).is_file()]:
-        parser.error(f"{programs} lacks {', '.join(missing)}")
-    Kvd.programs, Cluster.kvctl_program, Etcd.program = programs, programs / "kvctl", sizes.etcd
     return sizes
 
 
 def main() -> None:
     sizes = parse_arguments()
-    version = re.findall(r"etcd Version: ([\d.]+)", subprocess.check_output([sizes.etcd, "--version"], text=True))[0]
-    # Treat SIGTERM like Ctrl-C, so that child processes are cleaned up.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    version = re.findall(r"etcd Version: ([\d.]+)", subprocess.check_output(["etcd", "--version"], text=True))[0]
     with tempfile.TemporaryDirectory(prefix="kvd-bench-") as data:
         etcd = measure(Etcd(data), data, sizes)
         results = {f"etcd {version}": etcd, "kvd": measure(KvdWithEtcdApi(data), data, sizes)}

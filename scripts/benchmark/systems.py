@@ -277,7 +277,6 @@ class Etcd(Cluster):
     base = 26200
     # A leader that is stopped gracefully waits seconds for a successor.
     stop_signal = signal.SIGKILL
-    program: str | Path = "etcd"
 
     def urls(self) -> list[str]:
         return [f"http://{address(port)}" for port in self.ports()]
@@ -294,7 +293,7 @@ class Etcd(Cluster):
 
         members = ",".join(f"n{each}={peer(each)}" for each in self.ports())
         client = f"http://{address(port)}"
-        command: list[str | Path] = [self.program, "--name", f"n{port}", "--data-dir", self.directory / str(port)]
+        command: list[str | Path] = ["etcd", "--name", f"n{port}", "--data-dir", self.directory / str(port)]
         command += ["--log-level", "warn", "--listen-client-urls", client, "--advertise-client-urls", client]
         command += ["--listen-peer-urls", peer(port), "--initial-advertise-peer-urls", peer(port)]
         command += ["--initial-cluster", members, "--initial-cluster-state", "new"]
