@@ -38,8 +38,11 @@ pub trait Api: Send + Sync {
         span: &'a Span,
         previous: bool,
         after: Option<u64>,
-    ) -> BoxFuture<'a, Result<(u64, Box<dyn Deliveries>), WatchError>>;
+    ) -> BoxFuture<'a, Result<StartedWatch, WatchError>>;
 }
+
+/// The version after which a watch begins, and its events.
+type StartedWatch = (u64, Box<dyn Deliveries>);
 
 /// A running watch, which resumes by itself when its node fails.
 pub trait Deliveries: Send {

@@ -94,7 +94,7 @@ impl Tls {
                 let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
                 let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(TlsError::Certificate)?;
                 let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Key)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certify(chain, key)?)))
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certify(chain, &key)?)))
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -105,10 +105,9 @@ impl Tls {
 /// Unlike rustls' own constructor, this accepts certificates of X.509 version 1, which etcd does too.
 fn certify(
     chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
+    key: &PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, TlsError> {
-    let identity =
-        CertifiedKey::new(chain, ring::sign::any_supported_type(&key).map_err(TlsError::Identity)?);
+    let identity = CertifiedKey::new(chain, ring::sign::any_supported_type(key).map_err(TlsError::Identity)?);
     match identity.keys_match() {
         Err(error @ rustls::Error::InconsistentKeys(_)) => Err(TlsError::Identity(error)),
         _ => Ok(identity),

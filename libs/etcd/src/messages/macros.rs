@@ -92,6 +92,7 @@ macro_rules! oneof {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, prost::Oneof)]
         #[allow(missing_docs, reason = "etcd's .proto files document the members")]
+        #[allow(clippy::enum_variant_names, reason = "the names are etcd's")]
         pub enum $name {
             $(#[prost($($prost)*)] $variant($($ty)*),)*
         }

@@ -85,6 +85,6 @@ fn the_cluster_serves_during_keeper_failovers() -> Result<()> {
         cluster.spawn(broker)?;
         cluster.wait_until("another leader", |cluster| Ok(cluster.leader().is_some()))?;
         cluster.keepers[leader].restart()?;
-        cluster.keepers.iter_mut().try_for_each(|keeper| Ok(keeper.wait_for_leader()?))
+        cluster.keepers.iter_mut().try_for_each(|keeper| keeper.wait_for_leader())
     })
 }

@@ -163,7 +163,7 @@ fn all_requests() -> Vec<RangeRequest> {
     vary(&mut all, &[0, 1, 2], |request, order| request.sort_order = order);
     vary(&mut all, &[0, 1, 2, 3, 4], |request, target| request.sort_target = target);
     vary(&mut all, &[0, 1, 2], |request, part| {
-        (request.keys_only, request.count_only) = (part == 1, part == 2)
+        (request.keys_only, request.count_only) = (part == 1, part == 2);
     });
     vary(
         &mut all,

@@ -61,7 +61,7 @@ fn add_branch(operations: &[RequestOp], steps: &mut Vec<Step>) -> u32 {
             }
             Request::RequestPut(put) => steps.push(steps::put(put)),
             Request::RequestDeleteRange(delete) => {
-                steps.push(steps::delete(&span(&delete.key, &delete.range_end)))
+                steps.push(steps::delete(&span(&delete.key, &delete.range_end)));
             }
             Request::RequestTxn(nested) => add_txn(nested, steps),
         }

@@ -61,7 +61,8 @@ fn comparisons_are_signed() {
     let (version, created, lease) =
         (Version::new(3), Version::new(3), Some(LeaseId::new((-3_i64).cast_unsigned())));
     let item = KeyValue { key: "a".into(), value: "v".into(), version, created, count: 3, lease };
-    let targets: [(_, fn(i64) -> TargetUnion, i64); 4] = [
+    type Operand = fn(i64) -> TargetUnion;
+    let targets: [(_, Operand, i64); 4] = [
         (CompareTarget::Version, TargetUnion::Version, 3),
         (CompareTarget::Create, TargetUnion::CreateRevision, 3),
         (CompareTarget::Mod, TargetUnion::ModRevision, 3),

@@ -79,5 +79,5 @@ async fn restart_leader(cluster: Option<&Cluster>) -> Result<()> {
     cluster.kill(leader)?;
     cluster.leader().await?;
     cluster.start_node(leader)?;
-    Ok(cluster.wait_ready().await?)
+    cluster.wait_ready().await
 }
