@@ -93,17 +93,20 @@ pub enum Control {
 
 impl Entry {
     /// The changes of keys that this entry makes.
+    #[inline]
     #[must_use]
     pub fn key_effects(&self) -> &[Effect] {
         self.mutation().map_or(&[], |mutation| &mutation.effects)
     }
 
     /// The changes of settings and leases that this entry makes.
+    #[inline]
     #[must_use]
     pub fn controls(&self) -> &[Control] {
         self.mutation().map_or(&[], |mutation| &mutation.controls)
     }
 
+    #[inline]
     fn mutation(&self) -> Option<&Mutation> {
         match &*self.body {
             Body::Write(mutation) => Some(mutation),
