@@ -57,6 +57,8 @@ def run(main):
     """Calls `main` with a temporary directory, and exits. After a failure, it prints the ends of all logs."""
     Kvd.programs = Path(os.environ["KV_TEST_PROGRAMS"])
     Cluster.kvctl_program = Kvd.programs / "kvctl"
+    # Patroni must not find the benchmark's module `etcd` in place of its library.
+    del os.environ["PYTHONPATH"]
     data = tempfile.mkdtemp()
     try:
         main(data)
