@@ -3,11 +3,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::command::run;
 use quorumkv_tests::postgres::Postgres;
 use quorumkv_tests::sequeld::{Kind, Servers};
+
+use crate::python::python;
 
 const PYTHON: &[&str] = &["psycopg[binary]==3.3.10", "psycopg2-binary==2.9.13", "asyncpg==0.32.0"];
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sequeld");
@@ -29,6 +32,8 @@ const NODE_PACKAGES: &[&str] = &[
 
 /// Populates a directory once, and caches it in cargo's temporary directory.
 fn made(name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    static MAKING: Mutex<()> = Mutex::new(());
+    let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     if !folder.join("complete").exists() {
         std::fs::create_dir_all(&folder)?;
@@ -36,16 +41,6 @@ fn made(name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
         std::fs::write(folder.join("complete"), "")?;
     }
     Ok(folder)
-}
-
-/// A Python with the drivers.
-fn python() -> Result<PathBuf> {
-    let environment = made(&PYTHON.join("-"), |folder| {
-        run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(folder))?;
-        run(Command::new(folder.join("bin/python")).args(["-m", "pip", "install", "--quiet"]).args(PYTHON))?;
-        Ok(())
-    })?;
-    Ok(environment.join("bin/python"))
 }
 
 /// Where Node.js finds node-postgres.
@@ -91,7 +86,7 @@ fn see_all_the_same(
 ) -> Result<()> {
     postgres.create_database("plain")?;
     let ports = [(postgres.port(), "plain"), (servers.port(0), "shop")];
-    let python = python()?;
+    let python = python(PYTHON)?;
     for driver in python_drivers {
         see_the_same(driver, ports, |place| {
             let mut command = Command::new(&python);
