@@ -22,6 +22,11 @@ impl Node {
         });
     }
 
+    /// Whether a node runs a release that cannot read this node's state.
+    pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
+        self.state().settings().protocol >= TRANSACTIONS && self.published().older_peers.contains(&node)
+    }
+
     /// On the leader: the members that cannot read the log.
     ///
     /// Older members that can are healthy. A remark would fail `kvctl status`, for which a rolling upgrade waits.

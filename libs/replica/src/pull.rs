@@ -316,7 +316,10 @@ impl<M: Machine> Core<M> {
     ) {
         let previous = entries.first().and_then(|first| self.log.id_at(first.id.version.previous()));
         let reply = match previous {
-            Some(previous) if epoch == self.promise => PropagateReply::Fetched { epoch, previous, entries },
+            // The cluster may have been upgraded since the request.
+            Some(previous) if epoch == self.promise && !self.is_outdated(to) => {
+                PropagateReply::Fetched { epoch, previous, entries }
+            }
             _ => PropagateReply::Unavailable { epoch },
         };
         self.out.reply(to, correlation, reply.into());

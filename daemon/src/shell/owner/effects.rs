@@ -108,10 +108,12 @@ impl Owner {
             Task::WriteChunk(chunk) => self.applier.submit(Job::WriteChunk(chunk)),
             Task::Install { snapshot } => self.applier.submit(Job::Install(snapshot)),
             Task::ServeChunk { to, correlation, epoch, resume } => {
-                let (snapshots, routes) = (self.snapshots.clone(), Arc::clone(&self.node.routes));
+                let (snapshots, node) = (self.snapshots.clone(), Arc::clone(&self.node));
                 let (done, database) = (self.done.clone(), self.node.state().database());
                 self.node.tasks.spawn_blocking(move || {
                     let reply = match snapshots.chunk(to, resume.as_ref()) {
+                        // The cluster may have been upgraded between the request and the snapshot.
+                        Ok(_) if node.is_outdated(to) => PropagateReply::Unavailable { epoch },
                         Ok(chunk) => PropagateReply::Chunk { epoch, chunk },
                         Err(error) => {
                             tracing::warn!(%to, "cannot serve a snapshot: {error}");
@@ -121,7 +123,8 @@ impl Owner {
                             PropagateReply::Unavailable { epoch }
                         }
                     };
-                    routes.send(Outgoing { to, envelope: PeerEnvelope { correlation, body: reply.into() } });
+                    let envelope = PeerEnvelope { correlation, body: reply.into() };
+                    node.routes.send(Outgoing { to, envelope });
                 });
             }
         }

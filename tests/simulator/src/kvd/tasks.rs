@@ -120,6 +120,7 @@ impl World {
 
     pub(crate) fn serve_chunk(&mut self, id: NodeId, incarnation: u64, request: ChunkRequest) {
         let (forget, size) = (self.chance(1, 40), self.plan.chunk);
+        let spoken = self.nodes[&request.to].protocol;
         let node = self.nodes.get_mut(&id).expect("a node that is asked is there");
         if !node.is_running(incarnation) {
             return;
@@ -148,7 +149,9 @@ impl World {
                 })
             }
         };
-        let reply = match chunk {
+        // As in kvd: the cluster may have been upgraded between the request and the snapshot.
+        let is_outdated = spoken < process.store.borrow().settings.protocol;
+        let reply = match chunk.filter(|_| !is_outdated) {
             Some(chunk) => PropagateReply::Chunk { epoch, chunk },
             None => PropagateReply::Unavailable { epoch },
         };
