@@ -113,7 +113,7 @@ pub enum Comparison {
     Greater,
 }
 
-/// A field of [`KeyValue`](crate::range::KeyValue), and a value for it. Variants are stable: their order is the
+/// A field of [`KeyValue`], and a value for it. Variants are stable: their order is the
 /// wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Operand {
