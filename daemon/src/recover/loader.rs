@@ -71,7 +71,7 @@ impl Loader {
         Ok(inheritance(history, skipped_to, leases))
     }
 
-    /// As [`finish`](Self::finish), for a caller that goes on to apply entries of [`EPOCH`], and adds the leases last.
+    /// As [`finish`](Self::finish), for a caller that then applies entries of [`EPOCH`], and adds the leases last.
     pub(super) fn install(mut self) -> Result<(), RecoverError> {
         self.write()?;
         self.staging.install_loaded().map_err(RecoverError::make)

@@ -1,5 +1,5 @@
 //! Applies committed entries to the write buffer. The owner does that itself if there are few. A thread takes the
-//! others, and all work that has to be ordered with them; what writes the database goes on to the [`Flusher`].
+//! others, and all work that has to be ordered with them; what writes the database is passed to the [`Flusher`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

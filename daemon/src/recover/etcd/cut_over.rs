@@ -1,6 +1,6 @@
 //! Ends a move when nothing writes to etcd any more.
 //!
-//! Leases go on expiring after the writers have stopped. That is applied like any change, but is not a write.
+//! Leases keep expiring after the writers have stopped. That is applied like any change, but is not a write.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -141,7 +141,7 @@ async fn copy(source: &mut Source, state: &State) -> Result<Write, RecoverError>
         let (mut loader, mut unfit) = (Loader::begin(state, revision)?, 0);
         let load = |item| {
             unfit += u64::from(!item::fits(&item));
-            // The scan goes on, to name all of them.
+            // The scan continues, to name all of them.
             if unfit == 0 { loader.add_key(item) } else { Ok(()) }
         };
         match pages::scan(source, revision, load).await? {

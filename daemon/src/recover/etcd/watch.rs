@@ -34,7 +34,7 @@ pub(super) struct Change {
 
 /// Why a watch has ended.
 pub(super) enum Interruption {
-    /// Another watch may go on.
+    /// Another watch may resume.
     Broken(Status),
     /// No watch can deliver the revision, for this reason.
     Lost(&'static str),
