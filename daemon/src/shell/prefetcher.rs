@@ -3,20 +3,19 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use quorumkv_node::PeerEvent;
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::access::UserRequest;
-use quorumkv_protocol::client::Write;
-use quorumkv_protocol::command::Command;
-use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
-use quorumkv_protocol::range::Span;
-use quorumkv_protocol::request::LeaderRequest;
-use quorumkv_protocol::transaction::Step;
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::shared::{Event, Lane, LeaderOperation, Node, Prefetched, SLOW_DISK};
-use crate::state::{Need, State};
+use super::lookups::{self, Lookup};
+use super::read_ahead::read_ahead;
+use crate::shared::{Event, Lane, Node, Prefetched, SLOW_DISK};
+use crate::state::{Pin, State};
+
+/// One thread is cheapest for keys in the page cache. If it takes longer than this, it is waiting for the disk, and
+/// the remaining keys are read in parallel.
+const SERIAL_TIME: Duration = Duration::from_millis(2);
 
 /// The maximum number of requests that one thread loads. Others load the rest meanwhile.
 const MAX_BATCH: usize = 64;
@@ -53,10 +52,9 @@ impl Prefetcher {
     /// Returns the event if all of its keys are in memory. Otherwise it comes back in an [`Event::Prefetched`], unless
     /// too many wait.
     pub(super) fn screen(&mut self, event: Event) -> Option<Event> {
-        let (state, mut is_resident) = (self.node.state(), true);
-        visit_keys(&event, state, &mut |key, need| is_resident = is_resident && state.is_resident(key, need));
+        let missing = Missing::of(&event, self.node.state());
         match event {
-            _ if is_resident => return Some(event),
+            _ if missing == Missing::Nothing => return Some(event),
             Event::Peer(_) if self.samples >= MAX_SAMPLES => {}
             Event::Peer(_) => {
                 self.samples += 1;
@@ -64,6 +62,11 @@ impl Prefetcher {
             }
             Event::Read { reply, .. } if self.requests >= MAX_REQUESTS => {
                 reply.fail(ErrorCode::Overloaded, SLOW_DISK);
+            }
+            // A scan would hold up the other requests of a batch.
+            _ if missing == Missing::Ranges => {
+                self.requests += 1;
+                self.start(Lane::Clients, VecDeque::from([event]));
             }
             _ => {
                 self.requests += 1;
@@ -103,28 +106,39 @@ impl Prefetcher {
     }
 }
 
+/// The most that an event needs from the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    Nothing,
+    Keys,
+    Ranges,
+}
+
+impl Missing {
+    fn of(event: &Event, state: &State) -> Self {
+        let mut missing = Self::Nothing;
+        lookups::visit(event, state, &mut |lookup| match lookup {
+            Lookup::Key(key, need) if missing == Self::Nothing && !state.is_resident(key, need) => {
+                missing = Self::Keys;
+            }
+            // Which blocks are cached is not known.
+            Lookup::Scan(_) if !state.fits_cache() => missing = Self::Ranges,
+            Lookup::Key(..) | Lookup::Scan(_) => {}
+        });
+        missing
+    }
+}
+
 /// Loads the keys of the events, and returns these to the owner in order.
 async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     while !cold.is_empty() {
-        let some = node.prefetch_with(lane, move |state, pin| {
-            let (mut events, mut expired) = (Vec::with_capacity(cold.len()), 0);
-            while let Some(event) = cold.pop_front_if(|_| !pin.is_full()) {
-                match event {
-                    Event::Read { deadline, reply, .. }
-                        if deadline <= Instant::now() || reply.is_abandoned() =>
-                    {
-                        reply.fail(ErrorCode::Overloaded, SLOW_DISK);
-                        expired += 1;
-                    }
-                    event => {
-                        visit_keys(&event, state, &mut |key, need| state.prefetch(key, need, pin));
-                        events.push(event);
-                    }
-                }
-            }
-            (events, expired, cold)
+        let loader = Arc::clone(&node);
+        let some = node.prefetch_with(lane, move |_, pin| {
+            let expired = fail_expired(&mut cold);
+            (load_first(&mut cold, &loader, lane, pin), expired, cold)
         });
-        let ((events, expired, rest), rows) = some.await;
+        let (((events, slots), expired, rest), mut rows) = some.await;
+        rows.hold(slots);
         cold = rest;
         // Not the clients' queue: its backpressure would keep the slot for as long as the log is behind.
         if node.peers.send(Event::Prefetched { events, expired, rows }).await.is_err() {
@@ -133,61 +147,43 @@ async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     }
 }
 
-type Visitor<'a> = &'a mut dyn FnMut(&[u8], Need);
-
-/// Visits the single keys that the replica may look up for an event.
-fn visit_keys(event: &Event, state: &State, visit: Visitor) {
-    match event {
-        Event::Read { key, .. } => visit(key, Need::Value),
-        Event::Peer(PeerEvent::Message {
-            envelope: PeerEnvelope { body: PeerMessage::ReadSample(sample), .. },
-            ..
-        }) => {
-            for probe in &sample.keys {
-                visit(&probe.key, probe.held.map_or(Need::Value, Need::ValueUnless));
+/// Removes the reads for which nobody waits any more, and returns their number.
+fn fail_expired(cold: &mut VecDeque<Event>) -> usize {
+    let (now, before) = (Instant::now(), cold.len());
+    for event in std::mem::take(cold) {
+        match event {
+            Event::Read { deadline, reply, .. } if deadline <= now || reply.is_abandoned() => {
+                reply.fail(ErrorCode::Overloaded, SLOW_DISK);
             }
+            event => cold.push_back(event),
         }
-        Event::LeaderRequest { request, .. } => {
-            let has_history = state.settings().history.is_some();
-            match request {
-                LeaderOperation::Base(LeaderRequest::Write(request))
-                | LeaderOperation::As { request: UserRequest::Write(request), .. } => {
-                    visit_write(&request.write, has_history, visit);
-                }
-                LeaderOperation::Command(request)
-                | LeaderOperation::As { request: UserRequest::Command(request), .. } => {
-                    visit_command(&request.command, has_history, visit);
-                }
-                LeaderOperation::Base(_) | LeaderOperation::Lease(_) | LeaderOperation::As { .. } => {}
-            }
-        }
-        _ => {}
     }
+    before - cold.len()
 }
 
-fn visit_write(write: &Write, has_history: bool, visit: Visitor) {
-    if has_history || !matches!(write, Write::Put { .. }) {
-        visit(write.key(), Need::Metadata);
-    }
-}
-
-fn visit_command(command: &Command, has_history: bool, visit: Visitor) {
-    let transaction = match command {
-        Command::Write(write) => return visit_write(write, has_history, visit),
-        Command::Transaction(transaction) => transaction,
-        _ => return,
-    };
-    for test in transaction.tests() {
-        if let Span::Key(key) = &test.span {
-            visit(key, test.projection().into());
+/// Loads keys until the pin is full, and takes the events that have theirs, but at least one. Also returns the
+/// slots that have to be held with the pin.
+fn load_first(
+    cold: &mut VecDeque<Event>,
+    node: &Node,
+    lane: Lane,
+    pin: &Pin,
+) -> (Vec<Event>, Vec<OwnedSemaphorePermit>) {
+    let (state, mut keys) = (node.state(), Vec::new());
+    for event in &*cold {
+        let mut scans = Vec::new();
+        lookups::visit(event, state, &mut |lookup| match lookup {
+            Lookup::Key(key, need) => keys.push((key.clone(), need)),
+            Lookup::Scan(scan) => scans.push(scan),
+        });
+        let is_expired =
+            matches!(event, Event::LeaderRequest { deadline, .. } if *deadline <= Instant::now());
+        if !scans.is_empty() && !is_expired && !state.fits_cache() {
+            read_ahead(&state.reader(), &scans);
         }
     }
-    for step in &transaction.steps {
-        match step {
-            Step::Put { key, .. } if has_history => visit(key, Need::Metadata),
-            Step::Update { key, value: None, .. } => visit(key, Need::Value),
-            Step::Update { key, .. } | Step::Delete { span: Span::Key(key) } => visit(key, Need::Metadata),
-            _ => {}
-        }
-    }
+    let slots = state.prefetch_all(&keys, pin, SERIAL_TIME, || node.spare_slot(lane));
+    let is_loaded = |event: &&Event| !pin.is_full() || Missing::of(event, state) == Missing::Nothing;
+    let loaded = cold.iter().skip(1).take_while(is_loaded).count() + 1;
+    (cold.drain(..loaded.min(cold.len())).collect(), slots)
 }

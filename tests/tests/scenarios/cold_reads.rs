@@ -1,7 +1,9 @@
 //! Keys that are only on disk are read ahead by other threads, never by the task that votes and sends heartbeats.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
-use quorumkv_client::Outcome;
+use quorumkv_client::{Compare, Op, Outcome, Span, Txn};
 use quorumkv_tests::cluster::compare_states::{LOCAL, check, wait_identical};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
@@ -50,5 +52,35 @@ async fn no_task_reads_the_disk_for_a_single_key() -> Result<()> {
         wait_until(WAIT_TIMEOUT, "the node reports its cache again", is_reported).await?;
     }
     ensure!(total(&cluster, "kvd_blocking_reads_total").await? < 1.0, "a task has read the disk");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ranges_and_leases_of_a_state_beyond_its_cache_are_read_ahead() -> Result<()> {
+    let cluster = Cluster::builder().nodes(1).arg("--cache-mib=0").start_with_zookeeper().await?;
+    let client = cluster.client();
+    let lease = client.grant(Duration::from_secs(600)).await?;
+    for key in ["a/1", "a/2", "a/3"] {
+        client.put(key, "v".repeat(20_000)).await?;
+    }
+    client.put_with_lease("leased", "", lease).await?;
+    cluster.stop(&[0]).await?;
+    cluster.restart(&[0]).await?;
+    cluster.leader().await?;
+
+    let mut before = cluster.metric(0, "kvd_prefetches_total").await?;
+    let mut ensure_prefetch = async |what: &str| -> Result<()> {
+        let after = cluster.metric(0, "kvd_prefetches_total").await?;
+        ensure!(after > std::mem::replace(&mut before, after), "{what} has not waited for the disk");
+        Ok(())
+    };
+    // Without history, a put reads nothing. Without the put, this would be a query.
+    let guarded = Txn::new().when([Compare::exists(Span::prefix("a/"))]).then([Op::put("b", "")]);
+    ensure!(client.txn(guarded).await?.succeeded);
+    ensure_prefetch("the test of a range").await?;
+    ensure!(client.txn(Txn::new().then([Op::delete(Span::prefix("a/"))])).await?.deleted == 3);
+    ensure_prefetch("the delete of a range").await?;
+    ensure!(client.revoke(lease).await?.deleted == 1);
+    ensure_prefetch("the revocation").await?;
     Ok(cluster.end().await?)
 }
