@@ -142,6 +142,16 @@ impl Servers {
         self.servers[at].process.signal(Signal::HUP)
     }
 
+    /// Freezes a server, but not its database.
+    pub fn pause(&self, at: usize) -> Result<()> {
+        self.servers[at].process.signal(Signal::STOP)
+    }
+
+    /// Continues a server that was paused.
+    pub fn resume(&self, at: usize) -> Result<()> {
+        self.servers[at].process.signal(Signal::CONT)
+    }
+
     /// Kills a server, but not its database.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         self.servers[at].process.kill_if_running();

@@ -376,6 +376,22 @@ mutants! {
     RecordsAfterDivergence,
     /// A server requests a sequence number although the counter is exhausted.
     ExhaustedCounterUsed,
+    /// The holder's server commits a transaction as soon as it has proposed to.
+    CommitsBeforeDecision,
+    /// The holder's server commits a transaction whose turn another server has aborted.
+    AbortIgnored,
+    /// A transaction commits although its client has seen other results.
+    ResultsNotReproduced,
+    /// Sequences that a session has advanced in its turn are not set back.
+    TurnAdvancesSequences,
+    /// A turn is granted while sequences are ahead of their committed values.
+    GrantsBeforeRestore,
+    /// The session of an aborted turn is not evicted.
+    AbortedSessionSurvives,
+    /// A client is told that its transaction is aborted, although its commit was proposed.
+    ProposedTurnAbandoned,
+    /// The turn of a dead server is never aborted.
+    DeadHolderAwaited,
 
     // Bugs that no simulation reaches. Each is enabled by a test in its own crate, which must detect it.
     /// The check of a lease's keys stays valid after another key was attached.

@@ -12,7 +12,7 @@ use quorumkv_zookeeper::{ConnectString, ConnectStringError};
 use serde::Deserialize;
 use thiserror::Error;
 
-use crate::server::front::Readers;
+use crate::server::front::{Readers, TurnLimits};
 use crate::server::{self, DatabaseLocation};
 use crate::storage::postgres::{Address, ConnectError, variable};
 
@@ -78,6 +78,13 @@ pub struct Flags {
     /// Reject a write whose cost, as estimated by PostgreSQL's EXPLAIN, exceeds this [default: no limit]
     #[arg(long, value_name = "N")]
     pub max_cost: Option<u64>,
+    /// How long an open transaction may last from its first write, while all other writes wait; 0s refuses such
+    /// writes, and COPY FROM [default: 1m]
+    #[arg(long, value_name = "TIME")]
+    pub turn_timeout: Option<String>,
+    /// How long the client of such a transaction may pause; 0s for no limit of its own [default: 5s]
+    #[arg(long, value_name = "TIME")]
+    pub turn_idle_timeout: Option<String>,
     /// The flags of all servers.
     #[command(flatten)]
     #[serde(skip)]
@@ -150,6 +157,9 @@ pub enum ConfigError {
     /// `--compare-every` is not a duration.
     #[error("--compare-every: {0}")]
     CompareEvery(#[from] humantime::DurationError),
+    /// The flag with this name is not a duration.
+    #[error("--{0}: {1}")]
+    Duration(&'static str, #[source] humantime::DurationError),
     /// `--max-cost` is given with SQLite.
     #[error("--max-cost needs PostgreSQL, since SQLite has no cost estimates: remove the flag")]
     NoEstimates,
@@ -275,6 +285,14 @@ impl Config {
         if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
             return Err(ConfigError::Name(name));
         }
+        let limit =
+            |flag, text: &Option<String>, default| match text.as_deref().map(humantime::parse_duration) {
+                None => Ok(default),
+                Some(parsed) => parsed.map_err(|error| ConfigError::Duration(flag, error)),
+            };
+        let TurnLimits { total, idle } = TurnLimits::default();
+        let total = limit("turn-timeout", &flags.turn_timeout, total)?;
+        let idle = limit("turn-idle-timeout", &flags.turn_idle_timeout, idle)?;
         let listen = SocketAddr::new(host, port);
         let login = common.security.login();
         let readers = readers(flags.readers.as_deref(), flags.reader_database.as_deref(), &database, login)
@@ -293,6 +311,7 @@ impl Config {
                 admin_port,
                 strict: flags.strict.unwrap_or(false),
                 max_cost: flags.max_cost,
+                turn_limits: (!total.is_zero()).then_some(TurnLimits { total, idle }),
                 compare_every: flags
                     .compare_every
                     .as_deref()

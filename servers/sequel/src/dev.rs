@@ -16,7 +16,7 @@ use quorumkv_server::signals::StopSignals;
 
 use crate::commands::{CommandError, io};
 use crate::config::{COMPARE_EVERY, connect_string};
-use crate::server::front::Readers;
+use crate::server::front::{Readers, TurnLimits};
 use crate::server::{Config, DatabaseLocation, Server};
 
 /// Runs a keeper and several SQLite-backed servers in this process, for development. Ctrl-C stops them.
@@ -117,6 +117,7 @@ impl Dev {
                 admin_port: None,
                 strict: false,
                 max_cost: None,
+                turn_limits: Some(TurnLimits::default()),
                 compare_every: COMPARE_EVERY,
             };
             servers.push(Server::start(config).await?);

@@ -6,8 +6,8 @@
 //!
 //! # The life of a write
 //!
-//! 1. The client's session ([`server::front`]) classifies the statement. Local sessions are read-only, so
-//!    a write that looks like a read is rejected by the database, and then ordered all the same.
+//! 1. The client's session ([`server::front`]) classifies the statement. Reads run read-only, so a write
+//!    that looks like a read is rejected by the database, and then ordered all the same.
 //! 2. [`sql`] makes it deterministic: time and random values will come from the log, features that depend
 //!    on one server are rejected, and a dependence on row order causes a warning.
 //! 3. The [`core`] groups concurrent requests into a batch, and appends it as a sequential znode. The
@@ -18,10 +18,15 @@
 //!    in ZooKeeper. A server that does not reproduce them rolls back, rejects clients and retries.
 //! 6. After the commit, the server that received the write answers its client.
 //!
+//! A transaction that its client holds open reserves a position at its first write, and all other writes
+//! wait until it ends ([`core::turn`]). Its session writes locally and rolls back. The recorded statements
+//! are then executed at that position, as in steps 4 to 6.
+//!
 //! # Invariants
 //!
 //! - **Exactly once.** Data and position commit atomically, and each transaction asserts the previous
 //!   position. Batches are numbered per sender, so a retried append is recognized as a duplicate.
+//!   A client's session never commits a write.
 //! - **The log provides durability.** Databases commit asynchronously, and replay what they lose in a
 //!   crash. A batch is retained until it is durable on every known server, within retention limits.
 //! - **No server skips a write on its own.** An error is a write's result only if every database returns

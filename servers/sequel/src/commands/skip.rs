@@ -10,10 +10,11 @@ use tokio::time::{Instant, sleep};
 use super::{CommandError, SecurityFlags, close, print_line, session};
 use crate::config::connect_string;
 use crate::core::Hold;
-use crate::core::request::{Batch, Work};
+use crate::core::request::Batch;
+use crate::core::turn::Decision;
 use crate::server::log::{hold_path, number, request_path};
-use crate::server::records;
 use crate::server::servers::{ServerInfo, list};
+use crate::server::{decisions, records};
 
 /// Removes from the log a batch of writes that no server can execute, or that never finishes, so that all
 /// servers resume. Fails if any server has executed it: in that case, copy its database to the others.
@@ -144,14 +145,13 @@ impl Skip {
         if self.outcomes_only {
             return Ok(());
         }
-        for request in Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default() {
-            let Work::Statements(statements) = &request.work else { continue };
-            for statement in statements {
-                print_line(format!(
-                    "  removed: {:?}",
-                    statement.sql.chars().take(MAX_SHOWN_CHARS).collect::<String>()
-                ));
-            }
+        let mut requests = Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default();
+        if let Ok(Some(Decision::Commit(script))) = decisions::read(session, root, self.position).await {
+            requests.push(script);
+        }
+        for statement in requests.iter().flat_map(|request| request.statements()) {
+            let shown: String = statement.sql.chars().take(MAX_SHOWN_CHARS).collect();
+            print_line(format!("  removed: {shown:?}"));
         }
         Ok(())
     }

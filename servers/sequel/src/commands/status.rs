@@ -1,12 +1,13 @@
 //! `sequeld status`: the servers of a log.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Parser;
 
 use super::{CommandError, SecurityFlags, close, print_line, session};
 use crate::config::connect_string;
-use crate::server::servers::{differing_installations, list};
+use crate::server::servers::{ServerInfo, differing_installations, list};
 
 /// Shows the servers of a log and their positions. Exits with status 1 if one of them is not serving, or
 /// their databases differ.
@@ -78,9 +79,24 @@ impl ShowStatus {
                     print_line(format!("  {trouble}"));
                 }
             }
+            open_turn(&servers).into_iter().for_each(print_line);
             let installations = servers.iter().map(|(name, (about, _))| (name, &about.installation));
             differing_installations(installations).into_iter().for_each(print_line);
         }
         Ok(if all_serve { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
+}
+
+/// Names the transaction for which all writes wait, once it has held its turn for a second.
+fn open_turn(servers: &BTreeMap<String, (ServerInfo, bool)>) -> Option<String> {
+    let running = servers.values().filter(|(_, runs)| *runs).filter_map(|(about, _)| about.turn.as_ref());
+    let turn = running.max_by_key(|turn| (turn.position, turn.seconds)).filter(|turn| turn.seconds > 0)?;
+    let holder = servers.iter().find(|(_, (about, _))| about.sender == turn.sender);
+    Some(format!(
+        "all writes have been waiting for {} s for the open transaction at position {}: {}, at {}",
+        turn.seconds,
+        turn.position,
+        turn.client,
+        holder.map_or("a server that has restarted", |(name, _)| name)
+    ))
 }

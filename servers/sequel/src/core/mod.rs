@@ -4,7 +4,7 @@
 //! [`Core::handle`] takes an input and the current time, and returns outputs. `sequencer` batches client
 //! requests and appends them as znodes; `reader` delivers the znodes of all servers in order; `applier`
 //! groups them into transactions (`transaction`), and commits those whose outcomes match the recorded ones
-//! (`outcomes`).
+//! (`outcomes`). A transaction that a client holds open reserves a position first (`turn`).
 //!
 //! **A position** is the 64-bit index of a znode in the log, from 0. ZooKeeper's sequence number is its lower
 //! half, which wraps.
@@ -12,6 +12,7 @@
 mod applier;
 pub mod ballot;
 pub mod errors;
+mod events;
 pub mod numbering;
 pub mod outcomes;
 pub mod ownership;
@@ -23,6 +24,7 @@ mod steps;
 mod tests;
 mod transaction;
 pub mod trim;
+pub mod turn;
 pub mod verdict;
 
 use std::collections::BTreeMap;
@@ -31,120 +33,21 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
+pub use events::{Input, Output};
 pub use steps::{DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Step};
 pub use transaction::ANYWHERE;
 
 use applier::Applier;
-use outcomes::Record;
 use reader::Reader;
 use request::Request;
 use sequencer::{AppendResult, Sequencer};
+use turn::OpenTurn;
 
 /// Identifies a client's request until it is answered.
 pub type Ticket = u64;
 
 /// The ticket of the barrier by which a server learns that it has caught up.
 const OWN: Ticket = 0;
-
-/// An event for the core.
-#[derive(Debug)]
-pub enum Input {
-    /// A client submits a request. Tickets begin at 1.
-    Order(Ticket, Request),
-    /// A ZooKeeper session is established.
-    LogConnected,
-    /// The session is disconnected. Operations in flight may or may not have taken effect.
-    LogLost,
-    /// A batch was appended as the znode with this number.
-    Appended {
-        /// The batch's own number.
-        batch: u64,
-        /// The znode's sequence number.
-        number: i32,
-    },
-    /// ZooKeeper has rejected a batch, and would reject a retry.
-    AppendRefused {
-        /// The batch's own number.
-        batch: u64,
-        /// ZooKeeper's reason.
-        reason: String,
-    },
-    /// A read of the znode with this number has completed.
-    Found {
-        /// The znode's number.
-        number: i32,
-        /// Its data.
-        data: Vec<u8>,
-    },
-    /// The reason why this number is missing although a later znode exists.
-    Explained {
-        /// The number.
-        number: i32,
-        /// Whether a foreign znode has consumed it.
-        foreign: bool,
-    },
-    /// The record of the batch at this position was read.
-    Recorded(u64, Record),
-    /// A proposal has completed, and its positions have these records: all of the proposed ones, or none of
-    /// them.
-    Proposed(Vec<(u64, Record)>),
-    /// ZooKeeper refuses a proposal, for this reason.
-    ProposalRefused(String),
-    /// Whether the tables of this database differ from those of a majority.
-    Outvoted(bool),
-    /// The database is open.
-    Opened(Standing),
-    /// The database cannot be opened.
-    Unopened(String),
-    /// The database has completed some or all of the submitted steps. An idle connection that breaks is
-    /// reported in the same way, immediately, since the database may have lost commits.
-    Ran(Outcome),
-    /// The other servers have the same error, or the reason why that is undecided.
-    Consulted(Result<(), String>),
-    /// The operator's hold, if any. It is reported before the database is open, and whenever it may have
-    /// changed.
-    Hold(Option<Hold>),
-    /// A timer tick, a few times per second.
-    Tick,
-}
-
-/// An effect for the caller to perform.
-#[derive(Debug)]
-pub enum Output {
-    /// Create a znode with this data. At most one append is in flight.
-    Append {
-        /// The batch's number.
-        batch: u64,
-        /// A position that the log has reached.
-        end: u64,
-        /// The znode's data.
-        data: Vec<u8>,
-    },
-    /// Get the data of the znode with this number, as soon as it exists.
-    Read(i32),
-    /// Determine why there is no znode with this number.
-    Explain(i32),
-    /// Get the record of the batch at this position, as soon as it exists.
-    ReadRecord(u64),
-    /// Stop waiting for the records before this position.
-    CancelRecordReads(u64),
-    /// Store all of these records, unless one of their positions has a record.
-    Propose(Vec<(u64, Record)>),
-    /// Connect to the database, and read its progress.
-    Open,
-    /// Execute these steps, up to the first that fails.
-    Run(Vec<Step>),
-    /// Cancel the running step.
-    Interrupt,
-    /// Hold a ballot on whether this request fails on the other servers too.
-    Consult(ballot::Question),
-    /// Answer a client.
-    Answer(Ticket, Answer),
-    /// Start or stop serving clients.
-    Serve(bool),
-    /// Stop the server with this fatal error.
-    Stop(String),
-}
 
 /// An operator's request that no server execute a batch, so that it can be removed from the log.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -265,6 +168,12 @@ impl Core {
         self.applier.held()
     }
 
+    /// The turn that this server holds or waits for.
+    #[must_use]
+    pub fn open_turn(&self) -> Option<OpenTurn> {
+        self.applier.open_turn(self.clock, &self.sequencer)
+    }
+
     /// Handles an input, and returns the outputs. `wall` is the wall clock in microseconds.
     pub fn handle(&mut self, wall: i64, input: Input) -> Vec<Output> {
         self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CLOCK_STEP);
@@ -281,6 +190,7 @@ impl Core {
                 self.sequencer.lost();
                 self.reader.lost();
                 self.applier.records.disconnected();
+                self.applier.turns.disconnected();
             }
             Input::Appended { batch, number } => self.appended(batch, number, &mut outputs),
             Input::AppendRefused { batch, reason } => {
@@ -302,6 +212,11 @@ impl Core {
             Input::Recorded(position, record) => self.applier.records.found(position, record),
             Input::Proposed(records) => self.applier.records.proposed(records),
             Input::ProposalRefused(reason) => self.applier.proposal_refused(now, &reason, &mut outputs),
+            Input::Fill(ticket, fill) => self.applier.fill(now, ticket, fill),
+            Input::Withdraw(ticket) => self.applier.withdraw(ticket, &mut self.sequencer, &mut outputs),
+            Input::Decided(position, decision) => self.applier.decided(position, decision),
+            Input::DecisionRefused(position) => self.applier.turns.refused(now, position),
+            Input::Inquired(position, holder) => self.applier.inquired(now, position, holder),
             Input::Outvoted(outvoted) => self.applier.records.outvoted = outvoted,
             Input::Opened(standing) => self.opened(now, standing, &mut outputs),
             Input::Unopened(reason) => self.applier.unopened(now, reason),
@@ -313,6 +228,9 @@ impl Core {
                 }
             }
             Input::Tick => {
+                if self.sequencer.is_connected() && self.open_turn().is_some() {
+                    self.sequencer.excuse(now);
+                }
                 self.sequencer.expire(now, &mut outputs);
                 outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
             }
@@ -371,11 +289,13 @@ impl Core {
                 break;
             }
         }
+        self.applier.tend_turns(now, &mut self.sequencer, outputs);
         self.applier.begin(now, &self.sequencer, outputs);
         self.catch_up(now, outputs);
         if self.applier.is_open() {
             outputs.extend(self.reader.next_reads(now).into_iter().map(Output::Read));
             let (position, begins) = (self.applier.position(), !self.applier.is_stuck());
+            self.sequencer.defers_turns = self.applier.lags();
             self.sequencer.send((now, self.wall), position, begins, outputs);
         }
     }

@@ -16,7 +16,7 @@ use quorumkv_mutants::mutant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Output, Reply};
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 use crate::sql::{Tokens, stores_rows};
 use crate::wire::error_field;
 
@@ -39,29 +39,26 @@ pub(super) const REPEATED: &str = "REPEATED";
 /// The outcomes of the writes of one batch, in their order. Their texts are a stored format.
 pub type Record = Vec<String>;
 
+/// The type and the body of each message in a statement's result.
+pub(super) fn frames(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let (&[tag, a, b, c, d], after) = rest.split_first_chunk()?;
+        let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()?.checked_sub(4)?;
+        let body;
+        (body, rest) = after.split_at_checked(length)?;
+        Some((tag, body))
+    })
+}
+
 /// The bodies of the messages of one type in a reply.
 fn messages(reply: &Reply, wanted: u8) -> impl Iterator<Item = &[u8]> {
-    let split = |mut rest| {
-        std::iter::from_fn(move || {
-            let (&[tag, a, b, c, d], after) = <[u8]>::split_first_chunk(rest)?;
-            let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()?.checked_sub(4)?;
-            let body;
-            (body, rest) = after.split_at_checked(length)?;
-            Some((tag, body))
-        })
-    };
-    reply
-        .frames
-        .iter()
-        .map(|bytes| &bytes[..])
-        .flat_map(split)
-        .filter(move |(tag, _)| *tag == wanted)
-        .map(|(_, body)| body)
+    let all = reply.frames.iter().flat_map(|bytes| frames(bytes));
+    all.filter(move |(tag, _)| *tag == wanted).map(|(_, body)| body)
 }
 
 /// The outcome of a request that has succeeded.
 pub(super) fn of_success(request: &Request, reply: &Reply) -> String {
-    let Work::Statements(statements) = &request.work else { return String::new() };
+    let statements = request.statements();
     let mut tags: Vec<&str> = messages(reply, b'C')
         .map(|body| std::str::from_utf8(body).unwrap_or_default().trim_end_matches('\0'))
         .collect();
@@ -97,14 +94,18 @@ pub(super) fn of_failure(class: &str, reply: &Reply) -> String {
 
 /// Describes a write for logs. The text ends before the first literal, which may be a password.
 pub(super) fn describe(request: &Request) -> String {
-    let Work::Statements(statements) = &request.work else { return String::new() };
-    let sql = statements.iter().map(|statement| statement.sql.as_str()).collect::<Vec<_>>().join("; ");
+    let texts = request.statements().iter().take(MAX_SHOWN_CHARS).map(|statement| statement.sql.as_str());
+    describe_statement(&texts.collect::<Vec<_>>().join("; "))
+}
+
+/// The same for the text of a write.
+pub(super) fn describe_statement(sql: &str) -> String {
     let is_literal = |&(at, letter): &(usize, char)| {
         letter == '\'' || (letter == '$' && !sql[at + 1..].starts_with(|next: char| next.is_ascii_digit()))
     };
     let mut letters = sql.char_indices().enumerate();
     let end = letters.find(|(count, letter)| *count == MAX_SHOWN_CHARS || is_literal(letter));
-    let (shown, more) = end.map_or((sql.as_str(), ""), |(_, (at, _))| (&sql[..at], " …"));
+    let (shown, more) = end.map_or((sql, ""), |(_, (at, _))| (&sql[..at], " …"));
     format!("{}{more}", shown.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
@@ -118,7 +119,7 @@ pub(super) struct Executed<'a> {
 }
 
 impl Executed<'_> {
-    fn record(&self) -> Record {
+    pub(super) fn record(&self) -> Record {
         self.writes.iter().map(|(_, outcome)| (*outcome).to_owned()).collect()
     }
 
@@ -173,6 +174,11 @@ impl Records {
 
     pub(super) fn has(&self, position: u64) -> bool {
         self.known.contains_key(&position)
+    }
+
+    /// The number of batches that are recorded, and not applied here.
+    pub(super) fn count(&self) -> usize {
+        self.known.len()
     }
 
     pub(super) fn found(&mut self, position: u64, record: Record) {
@@ -246,6 +252,7 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::request::Work;
     use crate::core::tests::completed;
     use crate::sql::Statement;
     use crate::wire::Message;

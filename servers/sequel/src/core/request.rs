@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::turn::{Context, Script};
 use crate::sql::{Statement, begins_with};
 
 /// The maximum size of a batch. ZooKeeper's limit is 1 MiB, including paths and ACLs.
@@ -16,6 +17,10 @@ pub const MAX_REQUESTS: usize = 128;
 /// The prefix of every batch. A znode without it is foreign.
 const MAGIC: &[u8] = b"sequel";
 const FORMAT: u8 = 2;
+
+/// The format of a batch with a turn. A version without turns stops at it, where it would skip an unknown kind of
+/// request.
+const FORMAT_WITH_TURNS: u8 = 3;
 
 /// Statements that leave state in their transaction which a later request could observe: an enum value that
 /// is not yet usable, a savepoint, a cursor, or a notification, since PostgreSQL merges identical ones.
@@ -60,6 +65,10 @@ pub enum Work {
     Compare,
     /// A periodic comparison. A replaying server skips it, since another will follow.
     Audit,
+    /// Reserves its position for a transaction of the client that the text describes. It is alone in its batch.
+    Turn(String),
+    /// The writes of such a transaction. They are stored beside the log, and never in a batch.
+    Script(Script),
 }
 
 /// Why a znode does not decode as a batch.
@@ -86,15 +95,30 @@ impl Request {
     #[must_use]
     pub fn size(&self) -> usize {
         let texts = |pair: &(String, String)| pair.0.len() + pair.1.len() + 8;
-        let statement = |statement: &Statement| {
-            let values = statement.values.iter().map(|value| value.as_ref().map_or(0, Vec::len) + 8);
-            statement.sql.len() + 8 * statement.types.len() + values.sum::<usize>() + 16
+        let statements = self.statements().iter().map(Statement::size).sum::<usize>();
+        let rest = match &self.work {
+            Work::Script(Script { contexts, inputs, .. }) => {
+                contexts.values().map(Context::size).chain(inputs.values().map(|data| data.len())).sum()
+            }
+            Work::Turn(client) => client.len(),
+            Work::Nothing | Work::Statements(_) | Work::Compare | Work::Audit => 0,
         };
-        let work = match &self.work {
-            Work::Statements(statements) => statements.iter().map(statement).sum(),
-            Work::Nothing | Work::Compare | Work::Audit => 0,
-        };
-        self.settings.iter().map(texts).sum::<usize>() + work + 32
+        self.settings.iter().map(texts).sum::<usize>() + statements + rest + 32
+    }
+
+    /// The statements that it executes.
+    #[must_use]
+    pub fn statements(&self) -> &[Statement] {
+        match &self.work {
+            Work::Statements(statements) | Work::Script(Script { statements, .. }) => statements,
+            Work::Nothing | Work::Compare | Work::Audit | Work::Turn(_) => &[],
+        }
+    }
+
+    /// Whether it is a write of a client, and so has a recorded outcome unless it is an aborted turn.
+    #[must_use]
+    pub const fn is_write(&self) -> bool {
+        matches!(self.work, Work::Statements(_) | Work::Turn(_) | Work::Script(_))
     }
 
     /// Whether it changes nothing.
@@ -106,8 +130,7 @@ impl Request {
     /// Whether it is likely to change the schema, or to lock a whole table.
     #[must_use]
     pub fn redefines(&self) -> bool {
-        let Work::Statements(statements) = &self.work else { return false };
-        statements.iter().any(Statement::redefines)
+        self.statements().iter().any(Statement::redefines)
     }
 
     /// Whether it needs its own transaction. Servers group requests into transactions differently, so no
@@ -116,7 +139,7 @@ impl Request {
     pub fn needs_own_transaction(&self) -> bool {
         match &self.work {
             Work::Nothing => false,
-            Work::Compare | Work::Audit => true,
+            Work::Compare | Work::Audit | Work::Turn(_) | Work::Script(_) => true,
             Work::Statements(statements) => statements.iter().any(|statement| {
                 begins_with(&statement.sql, NEED_OWN_TRANSACTION) || statement.sql.contains("pg_notify")
             }),
@@ -125,6 +148,13 @@ impl Request {
 }
 
 impl Statement {
+    /// Its approximate encoded size.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let values = self.values.iter().map(|value| value.as_ref().map_or(0, Vec::len) + 8);
+        self.sql.len() + 8 * self.types.len() + values.sum::<usize>() + 16
+    }
+
     /// Whether it is likely to change the schema, or to lock a whole table.
     #[must_use]
     pub fn redefines(&self) -> bool {
@@ -136,7 +166,16 @@ impl Batch {
     /// Whether it has a write of a client, and so a recorded outcome.
     #[must_use]
     pub fn has_writes(&self) -> bool {
-        self.requests.iter().any(|request| matches!(request.work, Work::Statements(_)))
+        self.requests.iter().any(|request| request.is_write())
+    }
+
+    /// The description of its client, if it is a turn.
+    #[must_use]
+    pub fn turn(&self) -> Option<&str> {
+        match &self.requests.first()?.work {
+            Work::Turn(client) => Some(client),
+            _ => None,
+        }
     }
 
     /// Encodes it for a znode.
@@ -147,7 +186,7 @@ impl Batch {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        bytes.push(FORMAT);
+        bytes.push(if self.turn().is_some() { FORMAT_WITH_TURNS } else { FORMAT });
         postcard::to_extend(self, bytes).expect("encoding to memory cannot fail")
     }
 
@@ -159,7 +198,7 @@ impl Batch {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (&format, rest) =
             bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(DecodeError::Foreign)?;
-        if format > FORMAT {
+        if format > FORMAT_WITH_TURNS {
             return Err(DecodeError::Newer(format));
         }
         postcard::from_bytes(rest).map_err(|_| DecodeError::Foreign)
@@ -191,6 +230,16 @@ mod tests {
         assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Foreign));
         assert_eq!(Batch::decode(b""), Err(DecodeError::Foreign));
         assert_eq!(Batch::decode(b"sequel"), Err(DecodeError::Foreign));
-        assert_eq!(Batch::decode(b"sequel\x03..."), Err(DecodeError::Newer(3)));
+        assert_eq!(Batch::decode(b"sequel\x04..."), Err(DecodeError::Newer(4)));
+    }
+
+    #[test]
+    fn only_a_turn_has_the_format_that_stops_older_versions() {
+        for (work, format) in [(Work::Statements(Vec::new()), 2), (Work::Turn("ann".to_owned()), 3)] {
+            let requests = vec![Arc::new(Request { work, ..Request::default() })];
+            let batch = Batch { sender: 1, number: 1, time: 0, seed: 0, requests };
+            assert_eq!(batch.encode()[MAGIC.len()], format);
+            assert_eq!(Batch::decode(&batch.encode()), Ok(batch));
+        }
     }
 }

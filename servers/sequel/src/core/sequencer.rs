@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 
 use super::{Answer, OWN, Output, Ticket};
-use crate::core::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request};
+use crate::core::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request, Work};
 
 /// The maximum number of unexecuted batches. At the limit, requests wait and form larger batches.
 const MAX_SENT: usize = 64;
@@ -34,6 +34,10 @@ pub(super) struct Sequencer {
     waiting: VecDeque<Waiting>,
     /// Batches that this server has not executed yet. Their numbers have no gaps.
     sent: VecDeque<Sent>,
+    /// Timeouts count from this time at the earliest.
+    excused_until: i64,
+    /// Whether turns are held back, because this server is catching up.
+    pub(super) defers_turns: bool,
 }
 
 #[derive(Debug)]
@@ -84,7 +88,15 @@ pub(super) enum AppendResult {
 
 impl Sequencer {
     pub(super) const fn new(sender: u64) -> Self {
-        Self { sender, next: 1, connected: false, waiting: VecDeque::new(), sent: VecDeque::new() }
+        Self {
+            sender,
+            next: 1,
+            connected: false,
+            waiting: VecDeque::new(),
+            sent: VecDeque::new(),
+            excused_until: i64::MIN,
+            defers_turns: false,
+        }
     }
 
     pub(super) const fn sender(&self) -> u64 {
@@ -146,6 +158,9 @@ impl Sequencer {
     fn next_batch(&mut self, (now, wall): (i64, i64)) -> Option<Sent> {
         let (mut requests, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.waiting.front() {
+            if self.defers_turns && matches!(next.request.work, Work::Turn(_)) {
+                break;
+            }
             size += next.request.size();
             let alone = next.request.needs_own_transaction();
             if !requests.is_empty() && (size > MAX_BATCH || requests.len() == MAX_REQUESTS || alone) {
@@ -219,6 +234,35 @@ impl Sequencer {
         self.sent.iter().any(|sent| sent.batch.has_writes())
     }
 
+    /// The ticket of one of this server's turns, while its client waits.
+    pub(super) fn ticket(&mut self, turn: &Batch) -> Option<Ticket> {
+        *self.sent(turn.number)?.tickets.first()?
+    }
+
+    /// Answers a request ahead of its execution, unless it is answered already. Returns its position, if known.
+    pub(super) fn withdraw(
+        &mut self,
+        ticket: Ticket,
+        answer: Answer,
+        outputs: &mut Vec<Output>,
+    ) -> Option<u64> {
+        if let Some(at) = self.waiting.iter().position(|waiting| waiting.ticket == ticket) {
+            self.waiting.remove(at);
+            outputs.push(Output::Answer(ticket, answer));
+            return None;
+        }
+        let sent = self.sent.iter_mut().find(|sent| sent.tickets == [Some(ticket)])?;
+        sent.tickets[0] = None;
+        outputs.push(Output::Answer(ticket, answer));
+        let AppendState::At(position) = sent.place else { return None };
+        Some(position)
+    }
+
+    /// Restarts all timeouts. Waiting for a turn is like waiting for a lock, and its holder has time limits.
+    pub(super) const fn excuse(&mut self, now: i64) {
+        self.excused_until = now;
+    }
+
     /// Handles an executed batch. Returns its tickets, if it is one of this server's.
     pub(super) fn executed(&mut self, batch: &Batch) -> Vec<Option<Ticket>> {
         let is_first = self.sent.front().is_some_and(|first| first.batch.number == batch.number);
@@ -255,7 +299,9 @@ impl Sequencer {
         for sent in self.sent.iter_mut().filter(|sent| sent.place == AppendState::Refused) {
             sent.place = AppendState::None;
         }
-        while let Some(next) = self.waiting.pop_front_if(|next| now - next.since > QUEUE_TIMEOUT) {
+        let excused_until = self.excused_until;
+        let age = |since: i64| now - since.max(excused_until);
+        while let Some(next) = self.waiting.pop_front_if(|next| age(next.since) > QUEUE_TIMEOUT) {
             let reason = if self.connected {
                 "this server is not making progress"
             } else {
@@ -263,7 +309,7 @@ impl Sequencer {
             };
             outputs.push(Output::Answer(next.ticket, Answer::NotOrdered(reason.to_owned())));
         }
-        for sent in self.sent.iter_mut().filter(|sent| now - sent.since > RESULT_TIMEOUT) {
+        for sent in self.sent.iter_mut().filter(|sent| age(sent.since) > RESULT_TIMEOUT) {
             for ticket in sent.tickets.iter_mut().filter_map(Option::take) {
                 let reason = match sent.place {
                     AppendState::At(_) => "it is in the log, but this server did not finish it within 30 s",

@@ -38,11 +38,14 @@ pub enum Step {
     Begin {
         /// Whether the commit has to be synced before it is reported.
         durable: bool,
-        /// Whether sequences may have advanced without a commit, and have to be restored first.
+        /// Whether sequences may have advanced without a commit, and have to be restored first. That also evicts a
+        /// session that is still in its turn.
         restore: bool,
         /// Whether a failed request can be rolled back on its own. Savepoints have a cost.
         savepoints: bool,
     },
+    /// Restore these sequences, by their OIDs. A session has advanced them in its turn.
+    SetBack(Vec<u32>),
     /// Look up the result of a request that a client has named.
     Recall {
         /// The name.

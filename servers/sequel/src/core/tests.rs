@@ -101,6 +101,7 @@ fn steps(outputs: &[Output]) -> String {
             Work::Statements(statements) => statements[0].sql.clone(),
             work => format!("{work:?}"),
         },
+        Step::SetBack(sequences) => format!("set back {sequences:?}"),
         Step::Undo => "undo".to_owned(),
         Step::Finish { previous, standing, named } => {
             format!("finish {previous}-{} with {} names", standing.position, named.len())

@@ -11,7 +11,7 @@ use super::outcomes::{self, Executed, REPEATED};
 use super::ownership::marked;
 use super::reader::Entry;
 use super::{DEDUPLICATION_WINDOW, Done, Moment, Named, Reply, Standing, Step};
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 
 /// A position that is not checked. Only a deliberate bug uses it.
 pub const ANYWHERE: u64 = u64::MAX;
@@ -28,6 +28,12 @@ pub(super) struct Transaction {
     pub(super) savepoints: bool,
     /// Its start time.
     pub(super) since: i64,
+    /// Whether it executes the script of a turn that was undecided when it began.
+    pub(super) is_rehearsal: bool,
+    /// Whether it passes an aborted turn.
+    pub(super) is_aborted_turn: bool,
+    /// The sequences that it sets back first.
+    pub(super) set_back: Vec<u32>,
     jobs: Vec<Job>,
     /// The jobs before this one have their results.
     done: usize,
@@ -95,6 +101,9 @@ impl Transaction {
                 restore: sets_back,
                 savepoints: self.savepoints,
             });
+            if !self.set_back.is_empty() {
+                steps.push(Step::SetBack(std::mem::take(&mut self.set_back)));
+            }
             for (index, job) in self.jobs.iter().enumerate() {
                 if let Some(name) = &job.request.name {
                     let since = job.moment.position.saturating_sub(DEDUPLICATION_WINDOW);
@@ -153,7 +162,7 @@ impl Transaction {
             standing: self.end.clone(),
             named: self.named.clone(),
         });
-        if !self.jobs.iter().any(|job| matches!(job.request.work, Work::Statements(_))) {
+        if !self.jobs.iter().any(|job| job.request.is_write()) {
             steps.extend(self.commit());
         }
     }
@@ -171,8 +180,7 @@ impl Transaction {
 
     /// The batches that have writes, with their outcomes.
     pub(super) fn executed(&self) -> Vec<Executed<'_>> {
-        let mut jobs =
-            self.jobs.iter().filter(|job| matches!(job.request.work, Work::Statements(_))).peekable();
+        let mut jobs = self.jobs.iter().filter(|job| job.request.is_write()).peekable();
         let batches = self.entries.iter().filter_map(|(Entry { position, batch }, _)| {
             let own = std::iter::from_fn(|| jobs.next_if(|job| job.moment.position == *position));
             let writes: Vec<_> =
@@ -241,6 +249,11 @@ impl Transaction {
     pub(super) fn fail(&mut self, code: &str, reply: Reply) {
         self.complete(reply, |_, reply| outcomes::of_failure(code, reply));
         self.failed = true;
+    }
+
+    /// The result of its first request, if that was executed.
+    pub(super) fn first_reply(&self) -> Option<&Reply> {
+        self.jobs.first()?.reply.as_ref()
     }
 
     /// The results, in the order of the requests.

@@ -62,6 +62,11 @@ impl Collector for Admin {
                 "1 while the write at the server's position has a different outcome from the recorded one",
                 u64::from(status.diverged.is_some()),
             ),
+            (
+                "turn_seconds",
+                "For how long all writes have been waiting for one open transaction",
+                status.turn.map_or(0, |turn| turn.seconds),
+            ),
             ("compared_position", "The position of the last comparison", status.finding.compared),
             ("connections", "Open client connections", clients as u64),
         ];

@@ -7,6 +7,8 @@
 //! | `log` | the log's metadata: created once |
 //! | `requests/r-<number>` | a batch of requests |
 //! | `outcomes/<folder>/<position>` | the outcomes of a batch's writes: created once |
+//! | `outcomes/<folder>/<position>.turn` | the decision of a turn: created once |
+//! | `parts/<position>-<n>` | a part of a turn's script |
 //! | `exhausted` | ZooKeeper's counter is exhausted, so the servers number the batches |
 //! | `trimmed` | the position up to which requests are deleted |
 //! | `skipped/<number>` | a foreign znode has consumed this number |
@@ -28,9 +30,11 @@ use tracing::{debug, info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::append::Appender;
+use super::decisions::{self, DecisionError};
 use super::{Event, records};
 use crate::core::outcomes::Record;
 use crate::core::request::Batch;
+use crate::core::turn::Decision;
 use crate::core::{Hold, Input};
 
 /// All znodes directly below the root. Those that were created without an ACL are made private.
@@ -38,6 +42,7 @@ pub(super) const CHILDREN: &[&str] = &[
     "log",
     REQUESTS,
     "outcomes",
+    "parts",
     "exhausted",
     "trimmed",
     "skipped",
@@ -65,6 +70,9 @@ pub(super) enum Command {
     ReadRecord(u64),
     CancelRecordReads(u64),
     Propose(Vec<(u64, Record)>),
+    ReadDecision(u64),
+    Decide { position: u64, decision: Decision, record: Option<Record> },
+    Inquire { position: u64, sender: u64 },
 }
 
 /// The task that maintains a session, and executes commands on it.
@@ -247,12 +255,44 @@ async fn dispatch(
                 Err(error) => return Err(error),
             }
         }
+        Command::ReadDecision(position) => {
+            let found = decisions::wait_for(session, root, reads, position).await.transpose();
+            return found.map(|found| decided(position, found)).transpose();
+        }
+        Command::Decide { position, decision, record } => {
+            match decisions::propose(session, root, &appender.fence, position, decision, record).await {
+                Err(DecisionError::Operation(error @ OperationError::Refused { .. })) => {
+                    warn!(position, %error, "ZooKeeper refuses to store the decision of a turn");
+                    Input::DecisionRefused(position)
+                }
+                found => return decided(position, found).map(Some),
+            }
+        }
+        Command::Inquire { position, sender } => {
+            Input::Inquired(position, decisions::inquire(session, root, position, sender).await?)
+        }
     };
     let seen = match &input {
         Input::Found { number, data } => Some(Seen { number: *number, hash: xxh3_64(data) }),
         _ => None,
     };
     Ok(Some((Event::Input(input), seen)))
+}
+
+fn decided(
+    position: u64,
+    found: Result<Decision, DecisionError>,
+) -> Result<(Event, Option<Seen>), OperationError> {
+    let event = match found {
+        Ok(decision) => Event::Input(Input::Decided(position, decision)),
+        Err(DecisionError::Operation(error)) => return Err(error),
+        Err(DecisionError::Trimmed) => Event::Stop(TRIMMED.to_owned()),
+        Err(DecisionError::Unreadable) => Event::Stop(format!(
+            "the transaction at position {position} has an unknown format; install the version of sequeld that \
+             the other servers have"
+        )),
+    };
+    Ok((event, None))
 }
 
 /// Waits for a znode, and returns its data.

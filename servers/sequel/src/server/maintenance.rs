@@ -10,7 +10,7 @@ use tracing::debug;
 use super::admission::{trimmed, trimmed_with_version};
 use super::log::{hold, number, request_path};
 use super::servers::{ServerInfo, list};
-use super::{Event, Orderer, Status, ballots, records};
+use super::{Event, Orderer, Status, ballots, decisions, records};
 use crate::core::Input;
 use crate::core::trim::deletable;
 use crate::storage::{Installation, Instance};
@@ -68,6 +68,8 @@ impl Maintenance {
                 instance,
                 verifies_outcomes: true,
                 diverged: now.diverged,
+                knows_turns: true,
+                turn: now.turn.clone(),
             };
             let done = async {
                 if registered != Some(session.id()) {
@@ -160,6 +162,7 @@ async fn trim(session: &Session, root: &str, status: &Status) -> Result<(), Oper
     }
     if from > trimmed {
         ballots::trim(session, root, from).await?;
+        decisions::trim(session, root, from).await?;
         debug!(up_to = from, "deleted requests that every server has executed");
     }
     Ok(())

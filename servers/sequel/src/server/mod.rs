@@ -8,15 +8,18 @@ mod audit;
 mod ballots;
 pub(crate) mod checksums;
 mod database;
+pub(crate) mod decisions;
 pub mod front;
 mod listener;
 pub(crate) mod log;
 mod maintenance;
+mod migration;
 mod orderer;
 mod owner;
 pub(crate) mod records;
 mod roles;
 pub mod servers;
+mod sizes;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -33,8 +36,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::request::Request;
+use crate::core::turn::{Fill, Grant, OpenTurn};
 use crate::core::{Answer, Hold, Input};
-use crate::server::front::{Backend, Front, Readers};
+use crate::server::front::{Backend, Front, Readers, TurnLimits};
 use crate::storage::Installation;
 use crate::storage::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
 use crate::storage::sqlite::{self, Sessions};
@@ -94,6 +98,8 @@ pub struct Config {
     pub strict: bool,
     /// The maximum estimated cost of a write.
     pub max_cost: Option<u64>,
+    /// The time limits of transactions that write while they are held open; `None` refuses such writes.
+    pub turn_limits: Option<TurnLimits>,
 }
 
 /// The location of a database.
@@ -143,6 +149,8 @@ pub struct Status {
     pub held: Option<Hold>,
     /// The position of a batch whose local outcome differs from the recorded one.
     pub diverged: Option<u64>,
+    /// The turn that it holds or waits for.
+    pub turn: Option<OpenTurn>,
 }
 
 impl Status {
@@ -156,6 +164,13 @@ enum Event {
     AuditResult(AuditResult),
     Input(Input),
     Order(Request, oneshot::Sender<Answer>),
+    /// A session orders a turn. It withdraws it by dropping the sender of `fill`.
+    Turn {
+        request: Request,
+        reply: oneshot::Sender<Answer>,
+        grant: oneshot::Sender<Grant>,
+        fill: oneshot::Receiver<Fill>,
+    },
     Stop(String),
 }
 
@@ -197,6 +212,7 @@ impl Server {
             status,
             session: session.clone(),
             root: config.zookeeper.root().into(),
+            all_know_turns: Arc::default(),
         };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),
@@ -372,6 +388,7 @@ fn serve(
         security: config.security.clone(),
         readers: config.readers,
         strict: config.strict,
+        turn_limits: config.turn_limits,
         budget,
         catalog,
         draining: drain.begun.clone(),

@@ -1,15 +1,20 @@
 //! The front end's handle to the owner: it orders requests, and tells whether the server serves.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorumkv_zookeeper::Session;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use super::{Event, Status, admission, roles, servers};
-use crate::core::request::Request;
+use super::servers::{self, ServerInfo};
+use super::{Event, Status, admission, roles};
+use crate::core::request::{Request, Work};
+use crate::core::turn::{Fill, Grant};
 use crate::core::{Answer, Reply};
+use crate::wire::Message;
 
 /// How long a client waits for a faulty server before it is told to try another.
 const FAULT_WAIT: Duration = Duration::from_secs(3);
@@ -22,35 +27,105 @@ pub struct Orderer {
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
     pub(super) root: Arc<str>,
+    /// Whether all servers were seen to know turns. An older one that joins later stops at the first turn.
+    pub(super) all_know_turns: Arc<AtomicBool>,
+}
+
+/// A granted turn. Dropping it aborts the turn.
+#[derive(Debug)]
+pub(super) struct Turn {
+    fill: oneshot::Sender<Fill>,
+    answer: oneshot::Receiver<Answer>,
+}
+
+impl Turn {
+    /// Returns when the server has ended the turn without its session. This is cancel-safe.
+    pub(super) async fn revoked(&mut self) -> Answer {
+        (&mut self.answer).await.unwrap_or_else(|_| stopping())
+    }
+}
+
+fn stopping() -> Answer {
+    Answer::Unknown("this server is stopping".to_owned())
+}
+
+fn refused(error: &Message) -> Answer {
+    Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })
 }
 
 impl Orderer {
-    /// The answer to a request that changes roles, unless it may be ordered.
-    async fn check_roles(&self) -> Option<Answer> {
+    async fn servers(&self) -> Result<BTreeMap<String, (ServerInfo, bool)>, Answer> {
         let listed = async {
             let session =
                 admission::connected(&mut self.session.clone()).await.map_err(|error| error.to_string())?;
             servers::list(&session, &self.root).await.map_err(|error| error.to_string())
         };
-        match listed.await {
-            Ok(servers) => roles::refusal(&servers)
-                .map(|error| Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })),
-            Err(reason) => Some(Answer::NotOrdered(reason)),
+        listed.await.map_err(Answer::NotOrdered)
+    }
+
+    /// Refuses a request that changes roles, unless it may be ordered.
+    async fn check_roles(&self, request: &Request) -> Result<(), Answer> {
+        if !roles::changes_roles(request) {
+            return Ok(());
         }
+        roles::refusal(&self.servers().await?).map_or(Ok(()), |error| Err(refused(&error)))
+    }
+
+    /// Refuses a turn while a server could not apply it. Offline servers count too.
+    async fn check_versions(&self) -> Result<(), Answer> {
+        if self.all_know_turns.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        if let Some((name, _)) = self.servers().await?.iter().find(|(_, (about, _))| !about.knows_turns) {
+            let message = format!(
+                "a transaction that is held open can write only when all servers are upgraded, and {name} is not"
+            );
+            let hint = "Upgrade that server, or remove it with sequeld forget.";
+            return Err(refused(&Message::error("0A000", message).hint(hint)));
+        }
+        self.all_know_turns.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Replicates a request, and returns its local result.
     pub async fn order(&self, request: Request) -> Answer {
-        if roles::changes_roles(&request)
-            && let Some(refusal) = self.check_roles().await
-        {
+        if let Err(refusal) = self.check_roles(&request).await {
             return refusal;
         }
         let (reply, answer) = oneshot::channel();
-        let stopping = || Answer::Unknown("this server is stopping".to_owned());
         if self.events.send(Event::Order(request, reply)).await.is_err() {
             return stopping();
         }
+        self.answer(answer).await
+    }
+
+    /// Orders a turn for the client with this description, and waits until it is granted.
+    pub(super) async fn take_turn(&self, client: String) -> Result<(Grant, Turn), Answer> {
+        self.check_versions().await?;
+        let request = Request { work: Work::Turn(client), ..Request::default() };
+        let ((reply, answer), (grant, granted)) = (oneshot::channel(), oneshot::channel());
+        let (fill, filled) = oneshot::channel();
+        self.events
+            .send(Event::Turn { request, reply, grant, fill: filled })
+            .await
+            .map_err(|_| stopping())?;
+        match granted.await {
+            Ok(grant) => Ok((grant, Turn { fill, answer })),
+            Err(_) => Err(self.answer(answer).await),
+        }
+    }
+
+    /// Replicates the writes of a turn, and returns their local result.
+    pub(super) async fn fill(&self, turn: Turn, fill: Fill) -> Answer {
+        if let Err(refusal) = self.check_roles(&fill.request).await {
+            return refusal;
+        }
+        // If the owner has stopped, the answer says so.
+        let _ = turn.fill.send(fill);
+        self.answer(turn.answer).await
+    }
+
+    async fn answer(&self, answer: oneshot::Receiver<Answer>) -> Answer {
         let mut answer = answer.await.unwrap_or_else(|_| stopping());
         if let Answer::Unknown(reason) | Answer::NotOrdered(reason) = &mut answer
             && let Some(trouble) = &self.status.borrow().trouble
@@ -64,6 +139,11 @@ impl Orderer {
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.status.borrow().serving
+    }
+
+    /// Whether it also has a ZooKeeper session.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.is_serving() && self.session.borrow().is_some()
     }
 
     /// Waits until the server serves clients.

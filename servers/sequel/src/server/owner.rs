@@ -1,23 +1,26 @@
 //! The task that owns the core: it feeds it inputs, and dispatches its outputs.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{error, info, warn};
 
 use super::log::Command;
+use super::sizes::RequestSizes;
 use super::{AuditResult, Event, Status};
 use crate::core::ballot::Question;
+use crate::core::request::Request;
+use crate::core::turn::{Decision, Grant};
 use crate::core::{Answer, Core, Input, Output, Step, Ticket};
 
 /// The interval of the core's timer.
 const TICK: Duration = Duration::from_millis(100);
-
-/// The maximum size of the requests that ZooKeeper retains in memory.
-const MAX_BYTES: usize = 256 << 20;
 
 /// A command to the database.
 #[derive(Debug)]
@@ -35,6 +38,10 @@ pub(super) struct Owner {
     interrupts: Arc<Notify>,
     status: watch::Sender<Status>,
     clients: HashMap<Ticket, oneshot::Sender<Answer>>,
+    /// The sessions that wait for their turns.
+    grants: HashMap<Ticket, oneshot::Sender<Grant>>,
+    /// For each turn, the input by which its session ends it.
+    endings: FuturesUnordered<BoxFuture<'static, Input>>,
     tickets: Ticket,
     admitted: bool,
     finding: AuditResult,
@@ -62,6 +69,8 @@ impl Owner {
             admitted: false,
             finding: AuditResult::default(),
             clients: HashMap::new(),
+            grants: HashMap::new(),
+            endings: FuturesUnordered::new(),
             tickets: 0,
             request_sizes: RequestSizes::default(),
             answered: 0,
@@ -77,10 +86,16 @@ impl Owner {
             let input = tokio::select! {
                 event = self.events.recv() => match event {
                     Some(Event::Input(input)) => input,
-                    Some(Event::Order(request, reply)) => {
-                        self.tickets += 1;
-                        self.clients.insert(self.tickets, reply);
-                        Input::Order(self.tickets, request)
+                    Some(Event::Order(request, reply)) => self.order(request, reply),
+                    Some(Event::Turn { request, reply, grant, fill }) => {
+                        let (input, ticket) = (self.order(request, reply), self.tickets);
+                        self.grants.insert(ticket, grant);
+                        let ending = move |fill| match fill {
+                            Ok(fill) => Input::Fill(ticket, fill),
+                            Err(_) => Input::Withdraw(ticket),
+                        };
+                        self.endings.push(fill.map(ending).boxed());
+                        input
                     }
                     Some(Event::AuditResult(finding)) => {
                         self.on_finding(finding);
@@ -89,10 +104,15 @@ impl Owner {
                     Some(Event::Stop(reason)) => return reason,
                     None => return "the server has stopped".to_owned(),
                 },
+                Some(ending) = self.endings.next() => ending,
                 _ = ticks.tick() => Input::Tick,
             };
-            if let Input::Found { data, .. } = &input {
-                self.request_sizes.add(data.len());
+            match &input {
+                Input::Found { data, .. } => self.request_sizes.add(data.len()),
+                Input::Decided(position, Decision::Commit(request)) => {
+                    self.request_sizes.add_script(*position, request.size());
+                }
+                _ => {}
             }
             self.admitted |= matches!(input, Input::Opened(_));
             let outputs = self.core.handle(now(), input);
@@ -103,6 +123,12 @@ impl Owner {
             }
             self.report();
         }
+    }
+
+    fn order(&mut self, request: Request, reply: oneshot::Sender<Answer>) -> Input {
+        self.tickets += 1;
+        self.clients.insert(self.tickets, reply);
+        Input::Order(self.tickets, request)
     }
 
     /// Dispatches an output of the core. Returns the error if it is fatal.
@@ -117,6 +143,14 @@ impl Owner {
             Output::ReadRecord(position) => Command::ReadRecord(position),
             Output::CancelRecordReads(position) => Command::CancelRecordReads(position),
             Output::Propose(records) => Command::Propose(records),
+            Output::ReadDecision(position) => Command::ReadDecision(position),
+            Output::Decide { position, decision, record } => Command::Decide { position, decision, record },
+            Output::Inquire { position, sender } => Command::Inquire { position, sender },
+            Output::Grant(ticket, grant) => {
+                // A session that has gone withdraws the turn.
+                let _ = self.grants.remove(&ticket)?.send(grant);
+                return None;
+            }
             Output::Open => return self.send_to_database(Run::Open).await,
             Output::Run(steps) => return self.send_to_database(Run::Steps(steps)).await,
             Output::Consult(question) => return self.send_to_database(Run::Consult(question)).await,
@@ -126,6 +160,7 @@ impl Owner {
             }
             Output::Answer(ticket, answer) => {
                 self.answered += u64::from(matches!(answer, Answer::Reply(_)));
+                self.grants.remove(&ticket);
                 if let Some(client) = self.clients.remove(&ticket) {
                     // The client may have disconnected.
                     let _ = client.send(answer);
@@ -145,7 +180,7 @@ impl Owner {
         self.log.send(command).await.is_err().then(|| "the server has stopped".to_owned())
     }
 
-    async fn send_to_database(&self, run: Run) -> Option<String> {
+    async fn send_to_database(&mut self, run: Run) -> Option<String> {
         self.database.send(run).await.is_err().then(|| "the server has stopped".to_owned())
     }
 
@@ -180,13 +215,14 @@ impl Owner {
             sender: self.core.sender(),
             held: self.core.held(),
             diverged: self.core.diverged(),
+            turn: self.core.open_turn(),
             caught_up: self.core.is_serving(),
             serving: self.core.is_serving() && !self.finding.outvoted,
             finding: self.finding.clone(),
             position,
             durable: self.core.durable(),
             answered: self.answered,
-            trim_before: position.saturating_sub(self.request_sizes.retainable()),
+            trim_before: self.request_sizes.trim_before(position),
             trouble,
         };
         self.status.send_if_modified(|known| {
@@ -201,31 +237,4 @@ impl Owner {
 fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
-}
-
-/// The sizes of the newest requests, for size-based retention.
-#[derive(Debug, Default)]
-struct RequestSizes {
-    sizes: VecDeque<usize>,
-    total: usize,
-}
-
-impl RequestSizes {
-    fn add(&mut self, size: usize) {
-        self.sizes.push_back(size);
-        self.total += size;
-        while self.total > MAX_BYTES
-            && let Some(oldest) = self.sizes.pop_front()
-        {
-            self.total -= oldest;
-        }
-        if self.sizes.len() > 2 * usize::try_from(crate::core::trim::MAX_RETAINED).unwrap_or(usize::MAX) {
-            self.total -= self.sizes.pop_front().unwrap_or(0);
-        }
-    }
-
-    /// The number of newest requests that fit within the size limit.
-    fn retainable(&self) -> u64 {
-        if self.total < MAX_BYTES / 2 { u64::MAX } else { self.sizes.len() as u64 }
-    }
 }

@@ -13,13 +13,18 @@ use crate::core::outcomes::Record;
 /// The positions of one folder. A folder is deleted in one operation when all of its batches are trimmed.
 pub(super) const FOLDER_SIZE: u64 = 500;
 
-fn folder(root: &str, position: u64) -> String {
+pub(super) fn folder(root: &str, position: u64) -> String {
     format!("{root}/outcomes/{}", position / FOLDER_SIZE)
 }
 
 /// The path of a batch's record.
 pub(crate) fn path(root: &str, position: u64) -> String {
     format!("{}/{position}", folder(root, position))
+}
+
+/// The path and the content of a batch's record.
+pub(super) fn znode(root: &str, position: u64, record: &Record) -> (String, Vec<u8>) {
+    (path(root, position), record.join("\n").into())
 }
 
 fn decode(data: &[u8]) -> Record {
@@ -44,11 +49,21 @@ impl Reads {
         root: &str,
         position: u64,
     ) -> Result<Option<Record>, OperationError> {
-        let (path, mut cancelled) = (path(root, position), self.cancelled.subscribe());
+        Ok(self.read_znode(session, &path(root, position), position).await?.map(|data| decode(&data)))
+    }
+
+    /// The same for any znode that belongs to this position.
+    pub(super) async fn read_znode(
+        &self,
+        session: &Session,
+        path: &str,
+        position: u64,
+    ) -> Result<Option<Vec<u8>>, OperationError> {
+        let mut cancelled = self.cancelled.subscribe();
         let is_cancelled =
             async { while cancelled.changed().await.is_ok() && *cancelled.borrow() <= position {} };
         tokio::select! {
-            data = self.wait_for(session, &path) => Ok(Some(decode(&data?))),
+            data = self.wait_for(session, path) => data.map(Some),
             () = is_cancelled => Ok(None),
         }
     }
@@ -117,7 +132,7 @@ pub(super) async fn propose(
     records: Vec<(u64, Record)>,
 ) -> Result<Option<Vec<(u64, Record)>>, OperationError> {
     let Some(&(first, _)) = records.first() else { return Ok(Some(records)) };
-    let znodes = records.iter().map(|(position, record)| (path(root, *position), record.join("\n").into()));
+    let znodes = records.iter().map(|(position, record)| znode(root, *position, record));
     match fence.create(session, root, first, znodes.collect()).await? {
         Err(_) => Ok(None),
         Ok(Creation::Created) => Ok(Some(records)),

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use squawk_lexer::TokenKind;
 
 use super::servers::ServerInfo;
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 use crate::sql::{Tokens, begins_with, block_body};
 use crate::wire::Message;
 
 /// Whether a request creates, alters or drops a role, or changes a membership.
 pub(super) fn changes_roles(request: &Request) -> bool {
-    let Work::Statements(statements) = &request.work else { return false };
-    statements.iter().any(|statement| {
+    request.statements().iter().any(|statement| {
         if begins_with(&statement.sql, &["do"]) {
             return executable_text(&statement.sql)
                 .split(';')
@@ -74,6 +73,7 @@ fn share_postgres((a, a_runs): &(ServerInfo, bool), (b, b_runs): &(ServerInfo, b
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::request::Work;
     use crate::sql::Statement;
     use crate::storage::Instance;
 

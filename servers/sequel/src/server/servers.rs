@@ -6,6 +6,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
 use crate::core::Hold;
+use crate::core::turn::OpenTurn;
 use crate::storage::{Installation, Instance};
 
 /// The state that a server publishes.
@@ -36,6 +37,11 @@ pub struct ServerInfo {
     /// The position of a batch whose outcome on it differs from the recorded one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged: Option<u64>,
+    /// Whether it can apply transactions that clients hold open. Older versions cannot.
+    pub knows_turns: bool,
+    /// The turn that it holds or waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub turn: Option<OpenTurn>,
     /// Its PostgreSQL instance, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<Instance>,

@@ -158,6 +158,13 @@ impl Catalog {
         (0..tokens.len()).any(|at| tokens.text(at + 1) == "(" && self.hiding.contains(&name(tokens.text(at))))
     }
 
+    /// Whether a statement calls a function that the database defines.
+    #[must_use]
+    pub fn is_called_by(&self, tokens: &Tokens<'_>) -> bool {
+        (0..tokens.len())
+            .any(|at| tokens.text(at + 1) == "(" && self.functions.contains_key(&name(tokens.text(at))))
+    }
+
     /// The side effects of executing a statement, with those of its functions, defaults and triggers.
     #[must_use]
     pub fn side_effects(&self, tokens: &Tokens<'_>) -> SideEffects {

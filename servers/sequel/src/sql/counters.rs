@@ -21,27 +21,42 @@ pub fn unknown_counter(function: &str) -> Message {
 ///
 /// # Errors
 /// A call would return 0 whatever the session has written before.
-pub fn check_counters<'a>(statements: impl Iterator<Item = Tokens<'a>>) -> Result<(), Message> {
-    let (mut has_inserted, mut has_changed) = (false, false);
-    // A trigger or a view calls its functions later. A default does so before its own row is inserted.
-    for tokens in statements.filter(|tokens| !tokens.is(0, "create") || tokens.is(1, "table")) {
+pub fn check_counters<'a>(mut statements: impl Iterator<Item = Tokens<'a>>) -> Result<(), Message> {
+    let mut counters = Counters::default();
+    statements.try_for_each(|tokens| counters.check(&tokens))
+}
+
+/// What the statements so far have done that the functions can report on.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    has_inserted: bool,
+    has_changed: bool,
+}
+
+impl Counters {
+    /// Checks the next statement.
+    pub(crate) fn check(&mut self, tokens: &Tokens<'_>) -> Result<(), Message> {
+        // A trigger or a view calls its functions later. A default does so before its own row is inserted.
+        if tokens.is(0, "create") && !tokens.is(1, "table") {
+            return Ok(());
+        }
         let inserts = (0..tokens.len()).any(|at| tokens.is(at, "into"));
         for at in 0..tokens.len() {
-            has_inserted |= inserts && tokens.is(at, "returning");
+            self.has_inserted |= inserts && tokens.is(at, "returning");
             // SQLite ignores the case of a name in quotes, too.
             let is_called =
                 |name: &&&str| tokens.text(at + 1) == "(" && tokens.unquoted(at).eq_ignore_ascii_case(name);
             if let Some(name) = COUNTERS.iter().find(is_called)
                 && tokens.text(at + 2) == ")"
-                && !(if *name == COUNTERS[0] { has_inserted } else { has_changed })
+                && !(if *name == COUNTERS[0] { self.has_inserted } else { self.has_changed })
             {
                 return Err(unknown_counter(name));
             }
         }
-        has_inserted |= inserts;
-        has_changed |= inserts || tokens.have(&["update", "delete"]);
+        self.has_inserted |= inserts;
+        self.has_changed |= inserts || tokens.have(&["update", "delete"]);
+        Ok(())
     }
-    Ok(())
 }
 
 #[cfg(test)]

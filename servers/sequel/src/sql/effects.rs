@@ -58,6 +58,9 @@ struct Source {
 impl Verb {
     /// The write that begins at this token, and the index of its table's name.
     pub(super) fn at(tokens: &Tokens<'_>, at: usize) -> Option<(Self, usize)> {
+        if at == 0 && copies_in(tokens) {
+            return Some((Self::Insert, tokens.last_part(1 + usize::from(tokens.is(1, "binary")))));
+        }
         let verbs = [
             (Self::Insert, "insert", Some("into")),
             (Self::Update, "update", None),
@@ -76,6 +79,13 @@ impl Verb {
         }
         Some((verb, tokens.last_part(at + 1 + usize::from(next.is_some()))))
     }
+}
+
+/// Whether it is a `COPY … FROM STDIN`.
+pub(super) fn copies_in(tokens: &Tokens<'_>) -> bool {
+    tokens.is(0, "copy")
+        && tokens.is_name(1)
+        && (2..tokens.len()).any(|at| tokens.is(at, "from") && tokens.is(at + 1, "stdin"))
 }
 
 /// Whether a statement whose tag is `SELECT` stores its rows, or has a `WITH` that writes. Recorded outcomes

@@ -46,7 +46,7 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
         "with" if tokens.have(&["insert", "update", "delete", "merge"]) => Kind::Write,
         "create" | "drop" => definition(dialect, tokens),
         "alter" if tokens.is(1, "system") => not_replicated("ALTER SYSTEM"),
-        "copy" => copy(tokens),
+        "copy" => copy(dialect, tokens),
         "explain" | "with" if bypasses_read_only(tokens) => Kind::Write,
         "set"
             if (1..3).any(|at| tokens.is(at, "session") && tokens.is(at + 1, "authorization"))
@@ -177,8 +177,8 @@ fn two_phase_commit() -> Kind {
     refused("two-phase commit is not supported", "Use COMMIT.")
 }
 
-/// `COPY … TO` is a read. The direction follows the table or the query.
-fn copy(tokens: &Tokens<'_>) -> Kind {
+/// `COPY … TO` is a read, and `COPY … FROM STDIN` a write. The direction follows the table or the query.
+fn copy(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
     let mut parentheses = 0_usize;
     for at in 1..tokens.len() {
         match tokens.kind(at) {
@@ -186,10 +186,14 @@ fn copy(tokens: &Tokens<'_>) -> Kind {
             TokenKind::CloseParen => parentheses = parentheses.saturating_sub(1),
             _ if parentheses > 0 => {}
             _ if tokens.is(at, "to") => return Kind::Copy,
+            _ if tokens.is(at, "from") && dialect == Dialect::Sqlite => {
+                return refused("COPY … FROM is not supported with SQLite", "Use INSERT with many rows.");
+            }
+            _ if tokens.is(at, "from") && tokens.is(at + 1, "stdin") => return Kind::Write,
             _ if tokens.is(at, "from") => {
                 return refused(
-                    "COPY … FROM is not supported",
-                    "Use INSERT with many rows; pg_dump generates it with --rows-per-insert=1000.",
+                    "COPY … FROM a file or a program is not supported, because each server would read its own",
+                    "Use COPY … FROM STDIN, or \\copy in psql.",
                 );
             }
             _ => {}
@@ -244,7 +248,9 @@ mod tests {
             ("DISCARD ALL", "session"),
             ("COPY t TO STDOUT", "copy"),
             ("COPY (SELECT a FROM t) TO STDOUT", "copy"),
-            ("COPY t (a, b) FROM STDIN", "refused"),
+            ("COPY t (a, b) FROM STDIN", "write"),
+            ("COPY t FROM 'stdin'", "refused"),
+            ("COPY t FROM PROGRAM 'cat'", "refused"),
             ("CREATE TABLE temp_values (a int)", "write"),
             ("CREATE TEMPORARY TABLE a (a int)", "refused"),
             ("CREATE OR REPLACE LOCAL TEMP VIEW a AS SELECT 1", "refused"),

@@ -7,7 +7,7 @@ use super::{Catalog, Dialect, Tokens};
 use crate::sql::Statement;
 
 /// The first OID of user-defined types, whose OIDs differ between databases.
-const FIRST_USER_OID: u32 = 16_384;
+pub(crate) const FIRST_USER_OID: u32 = 16_384;
 
 /// Pins the types of a statement's parameters. `described` holds those that were described to the client when
 /// it prepared the statement: they apply even if a column's type has changed since.

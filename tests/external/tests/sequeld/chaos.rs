@@ -54,6 +54,15 @@ async fn connect(port: u16) -> Option<Client> {
     Some(client)
 }
 
+/// Executes a write by itself, or in a transaction that is held open and has rolled back the same write.
+async fn execute(client: &Client, sql: &str, is_open: bool) -> Result<(), tokio_postgres::Error> {
+    let open = ["BEGIN", "SAVEPOINT a", sql, "ROLLBACK TO a", sql, "COMMIT"];
+    for message in if is_open { &open } else { std::slice::from_ref(&sql) } {
+        client.batch_execute(message).await?;
+    }
+    Ok(())
+}
+
 /// Writes one row after the other, each through some server.
 async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
     let mut rng = Rng::with_seed(name.into());
@@ -73,15 +82,16 @@ async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
         // A few have an error that needs a ballot.
         let table = if rng.u32(0..500) == 0 { "missing" } else { "events" };
         let sql = format!("INSERT INTO {table} (client, number) VALUES ({name}, {sign}{number})");
-        let fate = match timeout(CLIENT_TIMEOUT, connected.simple_query(&sql)).await {
-            Ok(Ok(_)) => Fate::Done,
+        let is_open = rng.u32(0..10) == 0;
+        let fate = match timeout(CLIENT_TIMEOUT, execute(connected, &sql, is_open)).await {
+            Ok(Ok(())) => Fate::Done,
             Ok(Err(error)) => match error.code().map(|code| code.code()) {
-                Some("57P03" | "23514" | "42P01") => Fate::Refused,
+                Some("57P03" | "40001" | "23514" | "42P01") => Fate::Refused,
                 _ => Fate::Unknown,
             },
             Err(_) => Fate::Unknown,
         };
-        if fate == Fate::Unknown {
+        if fate == Fate::Unknown || fate == Fate::Refused && is_open {
             client = None;
         }
         fates.insert((name, number), fate);

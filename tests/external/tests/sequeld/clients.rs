@@ -73,7 +73,11 @@ fn compare(name: &str, directly: &str, through: &str) -> Result<()> {
 
 /// Compares a client's output through sequeld with that against PostgreSQL. `client` builds its command from
 /// port and database.
-fn see_the_same(name: &str, ports: [(u16, &str); 2], client: impl Fn(&str) -> Command) -> Result<()> {
+pub(super) fn see_the_same(
+    name: &str,
+    ports: [(u16, &str); 2],
+    client: impl Fn(&str) -> Command,
+) -> Result<()> {
     let [directly, through] = ports.map(|(port, database)| format!("127.0.0.1:{port}/{database}"));
     compare(name, &run(&mut client(&directly))?, &run(&mut client(&through))?)
 }

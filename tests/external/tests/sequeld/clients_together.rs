@@ -76,8 +76,8 @@ async fn notifications_and_writes_reach_clients_of_another_server() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unsupported_features_return_errors() -> Result<()> {
-    let servers = Servers::start(1, Kind::Postgres)?;
+async fn without_turns_a_write_has_to_be_one_small_message() -> Result<()> {
+    let servers = Servers::start_with(1, Kind::Postgres, &["--turn-timeout", "0s"])?;
     let (one, _) = connect(&servers.url(0)).await?;
     one.batch_execute("CREATE TABLE t (id serial PRIMARY KEY, name text)").await?;
     // A transaction that is held open reads, and its first write ends it.

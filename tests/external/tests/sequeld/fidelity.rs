@@ -50,10 +50,11 @@ fn a_function_that_catches_all_errors_still_writes() -> Result<()> {
         assert_eq!(value(&log, &client, &[sql])?, "1", "{sql}");
     }
     for sql in ["BEGIN; SELECT earlier()", "BEGIN; SELECT later()"] {
-        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
+        assert_eq!(value(&log, &client, &[sql])?, "1", "{sql}");
+        log.runtime.block_on(client.batch_execute("COMMIT"))?;
     }
     assert_eq!(value(&log, &client, &["PREPARE p AS SELECT earlier()", "EXECUTE p"])?, "1");
-    assert_eq!(log.rows(&servers, 0)?, 4);
+    assert_eq!(log.rows(&servers, 0)?, 6);
     let found = text(&sequeld(&["check", "--database", &servers.database(0)])?);
     ensure!(found.contains("earlier()") && !found.contains("later()"), "{found}");
     Ok(())

@@ -13,6 +13,7 @@ mod edges;
 mod fidelity;
 mod log;
 mod long_writes;
+mod open;
 #[path = "../../../../servers/sequel/tests/sqlite/operator.rs"]
 mod operator;
 mod security;

@@ -60,9 +60,7 @@ fn the_transactions_of_one_message_commit_one_by_one_in_sqlite() -> Result<()> {
     let servers = Servers::start(1, Kind::Sqlite)?;
     let printed =
         MESSAGES.chunks(1).map(|message| psql(&servers.url(0), message)).collect::<Result<Vec<_>>>()?;
-    assert_eq!(printed.last().context("rows")?.0, "1\n3\n5\n6\n", "a write has no savepoints here");
-    let refused = Log::open(&servers)?.error(&servers, 0, "DELETE FROM t; ROLLBACK")?;
-    ensure!(refused.message().contains("ROLLBACK"), "{refused}");
+    assert_eq!(printed.last().context("rows")?.0, "1\n3\n5\n6\n8\n");
     let refused = Log::open(&servers)?.error(&servers, 0, "INSERT INTO t VALUES (?)")?;
     assert_eq!(refused.code().code(), "08P01");
     Ok(())
@@ -84,11 +82,6 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     // The first failure gives the next transactions savepoints, so this comes before any.
     log.execute(&servers, 0, "INSERT INTO t VALUES (1); SELECT protect()")?;
     for (sql, code, words) in [
-        ("INSERT INTO t VALUES (0); ROLLBACK", "0A000", "ROLLBACK"),
-        ("BEGIN; INSERT INTO t VALUES (0); ABORT", "0A000", "ROLLBACK"),
-        ("SELECT add(); ROLLBACK", "0A000", "ROLLBACK"),
-        ("BEGIN; SELECT add(); ROLLBACK", "0A000", "ROLLBACK"),
-        ("BEGIN; INSERT INTO t VALUES (0); COMMIT AND CHAIN", "0A000", "held open"),
         ("INSERT INTO t VALUES ($1)", "08P01", "parameters"),
         (
             "CREATE TABLE d (n int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO d VALUES (1), (1)",
@@ -110,6 +103,15 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     ] {
         let refused = log.error(&servers, 0, sql)?;
         ensure!(refused.code().code() == code && refused.message().contains(words), "{sql}: {refused:?}");
+    }
+
+    for undone in [
+        "INSERT INTO t VALUES (0); ROLLBACK",
+        "BEGIN; INSERT INTO t VALUES (0); ABORT",
+        "SELECT add(); ROLLBACK",
+        "BEGIN; SELECT add(); ROLLBACK",
+    ] {
+        log.execute(&servers, 0, undone)?;
     }
 
     let limited = "SELECT set_config('statement_timeout', '50', true); DELETE FROM t WHERE n = (SELECT 7 FROM pg_sleep(0.2))";
@@ -142,10 +144,16 @@ fn no_write_reaches_one_database_only() -> Result<()> {
         &["BEGIN", "SET \"transaction_read_only\" = off", insert],
         &["BEGIN READ ONLY, READ WRITE", insert],
         &["BEGIN", "DO $$BEGIN RESET transaction_read_only; INSERT INTO t VALUES (0); END$$"],
-        &["CREATE FUNCTION store() RETURNS oid LANGUAGE sql AS $$SELECT lo_from_bytea(0, 'a')$$"],
     ] {
-        ensure!(!psql(&servers.url(0), messages)?.1, "{messages:?} was executed");
+        psql(&servers.url(0), &[messages, &["COMMIT"]].concat())?;
+        let state =
+            "SELECT count(*), to_regclass('u'), (SELECT count(*) FROM pg_largeobject_metadata) FROM t";
+        let state = |at| psql(&servers.url(at), &["SET sequel.reads = 'sync'", state]);
+        assert_eq!(state(0)?, state(1)?, "{messages:?}");
+        log.execute(&servers, 0, "DELETE FROM t WHERE n = 0")?;
     }
+    let store = "CREATE FUNCTION store() RETURNS oid LANGUAGE sql AS $$SELECT lo_from_bytea(0, 'a')$$";
+    assert_eq!(log.error(&servers, 0, store)?.code().code(), "0A000");
     // A write has its name from the same message, and the next one has none.
     let named = "SET sequel.request = 'once'; INSERT INTO t VALUES (2)";
     psql(&servers.url(0), &[named, named, "INSERT INTO t VALUES (3)"])?;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorumkv_sequel::core::request::{Request, Work};
-use quorumkv_sequel::core::{Answer, Input, Ticket};
+use quorumkv_sequel::core::{Answer, Input, Reply, Ticket};
 use quorumkv_sequel::sql::Statement;
 
 use super::content::COUNTERS;
+use super::servers::Scope;
 use super::world::{Event, World};
 
 /// How long a client waits before it tries another server.
@@ -20,6 +21,8 @@ const SERVED_WITHIN: u64 = 1_000_000;
 pub(super) enum Operation {
     /// A write with this id. A named one is retried until it has a result.
     Write { id: u64, sql: String, name: Option<String> },
+    /// A transaction that is held open. Its writes have the ids from this one on.
+    Transaction { id: u64, writes: u64, commits: bool },
     /// A linearizable read, which must see everything before this position.
     ReadLatest(u64),
     /// A local read.
@@ -84,6 +87,11 @@ impl World {
 
     fn operation(&mut self) -> Operation {
         let id = self.name();
+        if self.has_turns && self.rng.u32(0..8) == 0 {
+            let writes = self.rng.u64(1..4);
+            (1..writes).for_each(|_| _ = self.name());
+            return Operation::Transaction { id, writes, commits: self.rng.u32(0..5) > 0 };
+        }
         let sql = match self.rng.u32(0..12) {
             0 => return Operation::ReadLatest(self.history.seen),
             1..=3 => return Operation::Read,
@@ -122,6 +130,9 @@ impl World {
                 return self.respond(call, true);
             }
             Operation::ReadLatest(_) => Request::barrier(),
+            Operation::Transaction { id, .. } => {
+                Request { work: Work::Turn(id.to_string()), ..Request::default() }
+            }
             Operation::Write { sql, name, .. } => {
                 let statement = Statement { sql: sql.clone(), ..Statement::default() };
                 let work = Work::Statements(vec![statement]);
@@ -130,8 +141,14 @@ impl World {
         };
         process.asked += 1;
         let ticket = process.asked;
+        let is_turn = matches!(call.operation, Operation::Transaction { .. });
         process.calls.insert(ticket, call);
         self.feed_core(id, Input::Order(ticket, request));
+        if is_turn && self.rng.u32(0..15) == 0 {
+            // The client leaves, at any step.
+            let (delay, scope) = (self.rng.u64(0..30_000), Scope::Process(self.servers[id].incarnation));
+            self.schedule(delay, Event::Tell(id, scope, Box::new(Input::Withdraw(ticket))));
+        }
     }
 
     /// A client reads this server's database.
@@ -163,6 +180,19 @@ impl World {
                 self.history.refused(*request);
             }
             (Operation::Write { id: request, .. }, Answer::ResultLost) => self.history.expect(*request),
+            (&Operation::Transaction { id: first, writes, commits }, answer) => match answer {
+                Answer::Reply(Reply { failed: false, .. }) | Answer::ResultLost if commits => {
+                    (first..first + writes).for_each(|write| self.history.committed_in_turn(write));
+                    self.summary.turns += 1;
+                }
+                Answer::Unknown(_) if commits => {}
+                _ => {
+                    if let Answer::Reply(reply) = answer {
+                        self.history.commit_failed(first, reply);
+                    }
+                    (first..first + writes).for_each(|write| self.history.refused(write));
+                }
+            },
             _ => {}
         }
         self.respond(call, matches!(answer, Answer::Reply(_)));

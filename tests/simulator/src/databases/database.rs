@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
 use quorumkv_sequel::core::request::{Request, Work};
 use quorumkv_sequel::core::{ANYWHERE, Done, Failure, Moment, Outcome, Reply, Step};
+use quorumkv_sequel::sql::Statement;
 use quorumkv_sequel::wire::command_complete;
 
 use super::content::{Changes, CommitMetadata, Content, Ran};
@@ -36,6 +37,10 @@ pub(super) struct Database {
     transaction: Option<Transaction>,
     /// A transaction whose client has disconnected, and which may still commit.
     orphan: Option<Transaction>,
+    /// The transaction whose session is writing in its turn.
+    session: Option<u64>,
+    /// Counts its crashes.
+    pub(super) epoch: u64,
     /// Whether it runs.
     pub(super) is_up: bool,
     /// Commits that were lost in crashes.
@@ -54,6 +59,8 @@ struct Transaction {
     savepoint: usize,
     /// Whether a request can be rolled back alone.
     savepoints: bool,
+    /// Whether it has locked out the sessions of turns.
+    has_evicted: bool,
 }
 
 impl Database {
@@ -66,6 +73,8 @@ impl Database {
             sequence: 0,
             transaction: None,
             orphan: None,
+            session: None,
+            epoch: 0,
             is_up: true,
             lost: 0,
             deviations: BTreeSet::new(),
@@ -75,6 +84,28 @@ impl Database {
     /// The position that is sure to survive a crash.
     pub(super) const fn durable(&self) -> u64 {
         self.synced.standing.position
+    }
+
+    /// Whether the session of this transaction may write: it is not evicted, and the database is still before its turn.
+    pub(super) fn fence(&mut self, id: u64, time: i64, is_first: bool) -> bool {
+        let is_locked =
+            |transaction: &Transaction| transaction.has_evicted || transaction.changes.noted.is_some();
+        let is_free = !self.transaction.iter().chain(&self.orphan).any(is_locked);
+        if is_first && is_free && self.is_up && self.content.standing.time == time {
+            self.session = Some(id);
+        }
+        self.session == Some(id)
+    }
+
+    /// That session draws a number.
+    pub(super) const fn draw(&mut self) -> i64 {
+        self.sequence += 1;
+        self.sequence
+    }
+
+    /// That session rolls back.
+    pub(super) const fn end_session(&mut self) {
+        self.session = None;
     }
 
     /// Drops the connection and rolls back its transaction. With `commit_in_flight`, a commit is in flight and may
@@ -95,7 +126,7 @@ impl Database {
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         self.transaction = None;
         self.orphan = None;
-        self.is_up = false;
+        (self.is_up, self.session, self.epoch) = (false, None, self.epoch + 1);
         let survivors = rng.usize(0..=self.unsynced.len());
         self.lost += u64::try_from(self.unsynced.len() - survivors).expect("there are few");
         for changes in self.unsynced.drain(..).take(survivors) {
@@ -168,9 +199,10 @@ impl Database {
         if let Step::Begin { durable, restore, savepoints } = step {
             assert!(self.transaction.is_none(), "a transaction begins within another");
             if restore {
-                self.sequence = self.content.sequence;
+                (self.sequence, self.session) = (self.content.sequence, None);
             }
-            self.transaction = Some(Transaction { durable, savepoints, ..Transaction::default() });
+            self.transaction =
+                Some(Transaction { durable, savepoints, has_evicted: restore, ..Transaction::default() });
             return Ok(());
         }
         if step == Step::Rollback {
@@ -183,10 +215,28 @@ impl Database {
             Step::Recall { name, .. } => {
                 results.push(Done::Recalled(self.content.names.get(&name).cloned()));
             }
+            Step::SetBack(_) => self.sequence = self.content.sequence,
+            Step::Execute { request, moment, .. } if request_id(&request).is_none() => {
+                let mut frames = Vec::new();
+                for statement in request.statements() {
+                    let ran = execute(
+                        statement,
+                        moment,
+                        &self.deviations,
+                        &self.content,
+                        &mut self.sequence,
+                        transaction,
+                    );
+                    let mut out = BytesMut::new();
+                    command_complete(&mut out, &tag(ran.id, true, ran.value));
+                    frames.push(out.freeze());
+                }
+                results.push(Done::Executed(Reply { failed: false, frames }));
+            }
             Step::Execute { request, moment, wanted } => {
                 transaction.savepoint = transaction.changes.added.len();
                 let ran = execute(
-                    &request,
+                    &request.statements()[0],
                     moment,
                     &self.deviations,
                     &self.content,
@@ -197,9 +247,9 @@ impl Database {
                 let mut frames = if wanted || ran.failed { vec![Bytes::from(text)] } else { Vec::new() };
                 if !ran.failed {
                     // With the value, an outcome also shows the effect of earlier writes that have deviated.
-                    let (rows, mut tag) = (u8::from(!self.deviations.contains(&ran.id)), BytesMut::new());
-                    command_complete(&mut tag, &format!("ROWS {} {rows} {}", ran.id, ran.value));
-                    frames.push(tag.freeze());
+                    let mut out = BytesMut::new();
+                    command_complete(&mut out, &tag(ran.id, !self.deviations.contains(&ran.id), ran.value));
+                    frames.push(out.freeze());
                 }
                 let reply = Reply { failed: ran.failed, frames };
                 if ran.failed {
@@ -245,25 +295,27 @@ fn error(code: &str) -> Failure {
     Failure::Error { code: code.to_owned(), message, reply }
 }
 
-/// The number of a client's write.
-pub(super) fn request_id(request: &Request) -> u64 {
-    let Work::Statements(statements) = &request.work else { panic!("{request:?} is no write") };
-    statements[0].sql.split(' ').nth(1).and_then(|id| id.parse().ok()).expect("there is an id")
+/// The command tag of a write.
+pub(super) fn tag(id: u64, has_row: bool, value: i64) -> String {
+    format!("ROWS {id} {} {value}", u8::from(has_row))
 }
 
-/// Executes `insert ID`, `add ID COUNTER AMOUNT` or `fail ID`.
+/// The number of a write that a client has sent in one message.
+pub(super) fn request_id(request: &Request) -> Option<u64> {
+    let Work::Statements(statements) = &request.work else { return None };
+    Some(statements[0].sql.split(' ').nth(1).and_then(|id| id.parse().ok()).expect("there is an id"))
+}
+
+/// Executes `insert ID`, `add ID COUNTER AMOUNT`, `set ID SEQUENCE` or `fail ID`.
 fn execute(
-    request: &Request,
+    statement: &Statement,
     moment: Moment,
     deviations: &BTreeSet<u64>,
     content: &Content,
     sequence: &mut i64,
     transaction: &mut Transaction,
 ) -> Ran {
-    let Work::Statements(statements) = &request.work else {
-        panic!("the database has nothing to do for {request:?}");
-    };
-    let mut words = statements[0].sql.split(' ');
+    let mut words = statement.sql.split(' ');
     let verb = words.next().expect("there is a verb");
     let mut next = || words.next().and_then(|word| word.parse::<i64>().ok());
     let id = next().and_then(|id| u64::try_from(id).ok()).expect("there is an id");
@@ -274,6 +326,8 @@ fn execute(
         transaction.changes.added.push((counter, if deviations.contains(&id) { 0 } else { amount }));
         let added = transaction.changes.added.iter().filter(|(added, _)| *added == counter);
         value = content.counters[counter] + added.map(|(_, amount)| amount).sum::<i64>();
+    } else if verb == "set" {
+        *sequence = next().expect("there is a value");
     } else {
         *sequence += 1;
         value += *sequence;

@@ -12,6 +12,12 @@ pub(super) struct History {
     prints: BTreeMap<u64, Fingerprint>,
     acknowledged: BTreeSet<u64>,
     refused: BTreeSet<u64>,
+    /// The transactions that have got their turns.
+    pub(super) granted: BTreeSet<u64>,
+    /// The results of the writes of open transactions, as their clients have seen them.
+    pub(super) shown: BTreeMap<u64, i64>,
+    /// The transactions with a write whose result cannot be reproduced.
+    pub(super) nondeterministic: BTreeSet<u64>,
     /// The positions of batches that an operator has removed.
     pub(super) taken_out: BTreeSet<u64>,
     /// After the last request that any client has seen the effect of.
@@ -30,6 +36,10 @@ impl History {
             let first = self.results.entry(id).or_insert(*ran);
             assert_eq!(first, ran, "request {id} has another result on server {server}");
             assert!(!self.refused.contains(&id), "request {id} was refused, and is executed");
+            assert!(
+                self.shown.get(&id).is_none_or(|shown| *shown == ran.value),
+                "write {id} commits with another result than its client has seen"
+            );
         }
         let (position, print) = (content.standing.position, content.print());
         let first = self.prints.entry(position).or_insert_with(|| print.clone());
@@ -50,6 +60,24 @@ impl History {
         }
         self.acknowledged.insert(id);
         self.seen = self.seen.max(ran.moment.position + 1);
+    }
+
+    /// Records an acknowledged write of an open transaction.
+    pub(super) fn committed_in_turn(&mut self, id: u64) {
+        let ran = self.results.get(&id);
+        let ran = ran
+            .unwrap_or_else(|| panic!("write {id} of a transaction is acknowledged, and was not executed"));
+        self.seen = self.seen.max(ran.moment.position + 1);
+        self.acknowledged.insert(id);
+    }
+
+    /// Checks the error with which the commit of an open transaction has failed.
+    pub(super) fn commit_failed(&self, id: u64, reply: &Reply) {
+        let is_blamed = String::from_utf8_lossy(&reply.frames.concat()).contains("had another result");
+        assert!(
+            !is_blamed || self.nondeterministic.contains(&id),
+            "transaction {id} is deterministic, and its results are not reproduced"
+        );
     }
 
     /// A client was told that its request was executed.

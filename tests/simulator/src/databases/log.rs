@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumkv_sequel::core::outcomes::Record;
 use quorumkv_sequel::core::trim;
+use quorumkv_sequel::core::turn::Decision;
 
 /// A connection of a server to ZooKeeper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +32,8 @@ pub(super) struct Log {
     watches: BTreeMap<u64, Vec<Session>>,
     pub(super) records: BTreeMap<u64, Record>,
     pub(super) record_watches: BTreeMap<u64, Vec<Session>>,
+    pub(super) decisions: BTreeMap<u64, Decision>,
+    pub(super) decision_watches: BTreeMap<u64, Vec<Session>>,
     /// The first position that ZooKeeper cannot number.
     pub(super) counter_end: u64,
     /// Whether a server has marked the counter as exhausted.
@@ -52,6 +55,8 @@ impl Log {
             watches: BTreeMap::new(),
             records: BTreeMap::new(),
             record_watches: BTreeMap::new(),
+            decisions: BTreeMap::new(),
+            decision_watches: BTreeMap::new(),
             counter_end,
             has_marker: false,
         }
@@ -105,6 +110,7 @@ impl Log {
         let deleted = trimmed - self.trimmed;
         self.trimmed = trimmed;
         self.nodes = self.nodes.split_off(&trimmed);
+        self.decisions = self.decisions.split_off(&trimmed);
         self.records = self.records.split_off(&trimmed);
         deleted
     }

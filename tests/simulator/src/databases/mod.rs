@@ -2,9 +2,10 @@
 //!
 //! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break
 //! while requests are being ordered, databases lose unsynced commits, and servers are killed in the middle of
-//! a transaction. Some databases temporarily produce different outcomes. The guarantees are checked
-//! throughout: all databases are equal at equal positions, acknowledged writes are present exactly once,
-//! rejected writes are absent, each server's reads are monotonic, and synced reads are linearizable.
+//! a transaction. Clients hold transactions open, and pause in them. Some databases temporarily produce
+//! different outcomes. The guarantees are checked throughout: all databases are equal at equal positions,
+//! acknowledged writes are present exactly once, rejected writes are absent, each server's reads are
+//! monotonic, and synced reads are linearizable.
 
 mod agreements;
 mod clients;
@@ -15,6 +16,7 @@ mod log;
 mod numbering;
 mod records;
 mod servers;
+mod turns;
 mod world;
 
 use std::fmt;
@@ -29,6 +31,10 @@ pub struct Summary {
     pub acknowledged: u64,
     /// Requests that their clients have named and sent again.
     pub repeated: u64,
+    /// Open transactions that were committed and acknowledged.
+    pub turns: u64,
+    /// Turns that were aborted.
+    pub aborted_turns: u64,
     /// Reads of clients.
     pub reads: u64,
     /// Transactions of all databases.
@@ -54,6 +60,8 @@ pub struct Summary {
 simulation!(
     acknowledged,
     repeated,
+    turns,
+    aborted_turns,
     reads,
     commits,
     kills,
@@ -69,11 +77,14 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} requests acknowledged, {} sent again by name, {} reads, {} transactions, {} kills, {} databases crashed, \
+            "{} requests acknowledged, {} sent again by name, {} open transactions committed, {} turns aborted, \
+             {} reads, {} transactions, {} kills, {} databases crashed, \
              {} commits lost in them, {} connections to ZooKeeper lost, {} znodes deleted, {} batches skipped, \
              {} divergences",
             self.acknowledged,
             self.repeated,
+            self.turns,
+            self.aborted_turns,
             self.reads,
             self.commits,
             self.kills,

@@ -47,12 +47,7 @@ impl World {
                     "server {} records an error that may be its own, without a ballot",
                     session.server
                 );
-                self.log.records.insert(*position, record.clone());
-                self.note(|| format!("the outcomes of {position} are {record:?}"));
-                for waiting in self.log.record_watches.remove(position).unwrap_or_default() {
-                    let delay = self.rng.u64(100..3_000);
-                    self.schedule(delay, Event::ReadRecord(waiting, *position));
-                }
+                self.store_record(*position, record.clone());
             }
         }
         let stored =
@@ -60,6 +55,15 @@ impl World {
         let (input, delay) =
             (Input::Proposed(proposal.iter().filter_map(stored).collect()), self.rng.u64(100..3_000));
         self.deliver(session, delay, input);
+    }
+
+    pub(super) fn store_record(&mut self, position: u64, record: Record) {
+        self.note(|| format!("the outcomes of {position} are {record:?}"));
+        self.log.records.insert(position, record);
+        for waiting in self.log.record_watches.remove(&position).unwrap_or_default() {
+            let delay = self.rng.u64(100..3_000);
+            self.schedule(delay, Event::ReadRecord(waiting, position));
+        }
     }
 
     /// The plans of a database change for a while.
@@ -73,7 +77,7 @@ impl World {
     pub(super) fn deviations(&self, id: usize, steps: &[Step]) -> BTreeSet<u64> {
         let deviates = self.now < self.servers[id].deviates_until;
         let writes = steps.iter().filter_map(|step| match step {
-            Step::Execute { request, moment, .. } => Some((request_id(request), moment.position)),
+            Step::Execute { request, moment, .. } => Some((request_id(request)?, moment.position)),
             _ => None,
         });
         let is_unusual = |&(request, position): &(u64, u64)| {

@@ -61,6 +61,12 @@ pub(super) enum Scope {
     Connection(u64),
 }
 
+impl Process {
+    pub(super) const fn is_connected(&self) -> bool {
+        self.session.is_some()
+    }
+}
+
 impl Server {
     pub(super) fn new(first: u64, ahead: i64) -> Self {
         let (database, process) = (Database::new(first), None);
@@ -252,29 +258,34 @@ impl World {
                 );
             }
             Output::ReadRecord(position) => {
-                if let Some(session) = process.session {
-                    self.schedule(delay, Event::ReadRecord(session, position));
-                }
+                self.call(id, delay, |session| Event::ReadRecord(session, position));
             }
             Output::CancelRecordReads(position) => {
-                for (_, watches) in self.log.record_watches.range_mut(..position) {
+                let records = self.log.record_watches.range_mut(..position);
+                for (_, watches) in records.chain(self.log.decision_watches.range_mut(..position)) {
                     watches.retain(|session| Some(*session) != process.session);
                 }
             }
-            Output::Propose(proposal) => {
-                if let Some(session) = process.session {
-                    self.schedule(delay, Event::Propose(session, proposal));
-                }
-            }
+            Output::Propose(proposal) => self.call(id, delay, |session| Event::Propose(session, proposal)),
             Output::Read(number) => {
-                if let Some(session) = process.session {
-                    self.schedule(delay, Event::Look(session, self.log.position(number)));
-                }
+                let position = self.log.position(number);
+                self.call(id, delay, |session| Event::Look(session, position));
             }
             Output::Explain(number) => {
-                if let Some(session) = process.session {
-                    self.schedule(delay, Event::Explain(session, self.log.position(number)));
-                }
+                let position = self.log.position(number);
+                self.call(id, delay, |session| Event::Explain(session, position));
+            }
+            Output::Grant(ticket, grant) => self.granted(id, ticket, grant),
+            Output::ReadDecision(position) => {
+                self.call(id, delay, |session| Event::ReadDecision(session, position));
+            }
+            Output::Decide { position, decision, record } => {
+                // A large script takes long to store.
+                let delay = if !self.healed && self.rng.u32(0..20) == 0 { delay * 300 } else { delay };
+                self.call(id, delay, |session| Event::Decide(session, position, decision, record));
+            }
+            Output::Inquire { position, sender } => {
+                self.call(id, delay, |session| Event::Inquire { session, position, sender });
             }
             Output::Open => self.schedule(delay, Event::Open(id, incarnation)),
             Output::Run(steps) => {
@@ -293,6 +304,13 @@ impl World {
             // Steps take no time here, so an interruption always comes too late.
             Output::Serve(_) | Output::Interrupt => {}
             Output::Stop(reason) => panic!("server {id} stops for no reason: {reason}"),
+        }
+    }
+
+    /// Sends an operation to ZooKeeper, if the server is connected.
+    fn call(&mut self, id: usize, delay: u64, operation: impl FnOnce(Session) -> Event) {
+        if let Some(session) = self.servers[id].process.as_ref().and_then(|process| process.session) {
+            self.schedule(delay, operation(session));
         }
     }
 
@@ -376,8 +394,9 @@ impl World {
             4 | 5 if !self.healed => Some(Mishap::Error(at, "40P01")),
             6 | 7 if !self.healed => Some(Mishap::Unheard),
             8..40 if !self.healed => {
-                let Step::Execute { moment, .. } = &steps[at] else { return None };
-                let is_own = self.another_has_passed(id, moment.position)
+                let Step::Execute { moment, request, .. } = &steps[at] else { return None };
+                let is_own = request.is_write()
+                    && self.another_has_passed(id, moment.position)
                     && !self.ballots.contains_key(&(moment.position, moment.time));
                 is_own.then_some(Mishap::Error(at, "42501"))
             }

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use quorumkv_sequel::core::ballot::{Ballot, Question};
 use quorumkv_sequel::core::numbering::Attempt;
 use quorumkv_sequel::core::outcomes::Record;
+use quorumkv_sequel::core::turn::Decision;
 use quorumkv_sequel::core::{Hold, Input, Step};
 
 use super::Summary;
@@ -15,14 +16,15 @@ use super::history::History;
 use super::log::{Log, Node, Session};
 use super::numbering::Append;
 use super::servers::{Scope, Server};
+use super::turns::Turn;
 use crate::queue::Queue;
 
 /// The duration of the fault phase, in microseconds.
 const CHAOS: u64 = 12_000_000;
 
 /// The duration of the recovery phase, in which clients have to be served again. A server may back off for 5
-/// s after a fault.
-const RECOVERY: u64 = 8_000_000;
+/// s after a fault, and then has to replay all that it has missed, with a transaction for each turn.
+const RECOVERY: u64 = 11_000_000;
 
 /// The time after the last request within which all databases converge. A gap in the log takes 2 s to
 /// resolve.
@@ -42,6 +44,10 @@ pub(super) enum Event {
     Create(Append, Attempt),
     ReadRecord(Session, u64),
     Propose(Session, Vec<(u64, Record)>),
+    ReadDecision(Session, u64),
+    Decide(Session, u64, Decision, Option<Record>),
+    Inquire { session: Session, position: u64, sender: u64 },
+    Turn(Box<Turn>),
     Look(Session, u64),
     Explain(Session, u64),
     Open(usize, u64),
@@ -73,6 +79,8 @@ pub(super) struct World {
     pub(super) last_batches: BTreeMap<(usize, u64), u64>,
     /// Whether clients have stopped sending requests.
     pub(super) clients_stopped: bool,
+    /// Whether they also hold transactions open. Without those, transactions have more batches.
+    pub(super) has_turns: bool,
     pub(super) healed: bool,
     pub(super) is_told: bool,
     /// Counts connections and requests.
@@ -91,6 +99,7 @@ impl World {
         let servers = (0..count).map(|_| Server::new(first, rng.i64(0..100_000_000))).collect();
         let clients = (0..rng.usize(2..7)).map(|_| Client::new(rng.usize(0..count))).collect();
         Self {
+            has_turns: rng.u32(0..3) > 0,
             rng,
             now: 0,
             summary: Summary::default(),
@@ -158,6 +167,12 @@ impl World {
             Event::Create(append, attempt) => self.attempt(append, attempt),
             Event::ReadRecord(session, position) => self.read_record(session, position),
             Event::Propose(session, proposal) => self.propose(session, &proposal),
+            Event::ReadDecision(session, position) => self.read_decision(session, position),
+            Event::Decide(session, position, decision, record) => {
+                self.decide(session, position, decision, record);
+            }
+            Event::Inquire { session, position, sender } => self.inquire(session, position, sender),
+            Event::Turn(turn) => self.turn_step(*turn),
             Event::Look(session, position) => self.read(session, position),
             Event::Explain(session, position) => self.explain(session, position),
             Event::Open(id, incarnation) => {

@@ -24,6 +24,9 @@ impl Applier {
         failure: Failure,
         outputs: &mut Vec<Output>,
     ) {
+        if self.rehearsal_failed(&transaction, &failure) {
+            return self.undo(now, *transaction, outputs);
+        }
         match failure {
             Failure::Error { code, .. }
                 if may_depend_on_earlier_request(&code) && transaction.has_several_batches() =>

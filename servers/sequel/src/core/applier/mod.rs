@@ -4,11 +4,13 @@
 //! database that lost commits in a crash or that another server writes to. So nothing is executed twice or
 //! skipped.
 //!
-//! `failures` handles failed steps, `overdue` long-running writes, and `verification` decides when a
-//! transaction may commit.
+//! `failures` handles failed steps, `overdue` long-running writes, `turns` and `holding` the transactions that
+//! clients hold open, and `verification` decides when a transaction may commit.
 
 mod failures;
+mod holding;
 mod overdue;
+mod turns;
 mod verification;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +23,8 @@ use super::sequencer::Sequencer;
 use super::transaction::Transaction;
 use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
 use crate::core::request::{Batch, MAX_REQUESTS};
+use holding::Held;
+use turns::Turns;
 
 /// The capacity of the apply queue. Further entries wait in the reader, which applies backpressure.
 const MAX_QUEUED_ENTRIES: usize = 256;
@@ -70,6 +74,7 @@ pub(super) struct Applier {
     /// Whether a queued batch may have been removed from the log.
     is_stale: bool,
     pub(super) records: Records,
+    pub(super) turns: Turns,
     /// The position of a batch whose local outcome differs from the recorded one.
     diverged: Option<u64>,
 }
@@ -243,11 +248,13 @@ impl Applier {
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
         let is_behind = durable && self.durable < self.standing.position;
+        let has_requests = !self.queue.is_empty() && !self.is_blocked_by_turn();
         if !matches!(self.state, State::Idle)
-            || (self.queue.is_empty() && !is_behind)
+            || !(has_requests || is_behind || self.must_restore())
             || self.holds(self.standing.position)
+            || self.turns.held.as_ref().is_some_and(Held::is_granted)
             // Without ZooKeeper, a write could not commit.
-            || (!self.queue.is_empty() && !sequencer.is_connected())
+            || (has_requests && !sequencer.is_connected())
         {
             return;
         }
@@ -264,8 +271,10 @@ impl Applier {
             durable,
             self.savepoint_transactions > 0,
         );
+        // A session whose turn was withdrawn can still draw numbers, which this commit must not store.
+        self.restore |= self.undecided_turn().is_some();
         let most = if self.stored < self.isolate_until.max(self.slow_until) { 1 } else { MAX_REQUESTS };
-        while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)) {
+        while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)).cloned() {
             let batch = entry.batch.as_ref().filter(|batch| {
                 let last = transaction.end.senders.get(&batch.sender);
                 Self::is_next(last.or_else(|| self.standing.senders.get(&batch.sender)), batch)
@@ -277,11 +286,16 @@ impl Applier {
                 if requests > 0 && (requests + batch.requests.len() > most || alone) {
                     break;
                 }
-                Self::add(batch, entry.position, &mut transaction, sequencer);
+                if batch.turn().is_none() {
+                    Self::add(batch, entry.position, &mut transaction, sequencer);
+                } else if !self.add_turn(batch, entry.position, &mut transaction) {
+                    break;
+                }
             }
             let is_executed = batch.is_some();
             transaction.end.position = entry.position + 1;
-            transaction.entries.push((self.queue.pop_front().expect("the queue is not empty"), is_executed));
+            self.queue.pop_front();
+            transaction.entries.push((entry, is_executed));
             if alone {
                 break;
             }
@@ -378,6 +392,7 @@ impl Applier {
 
     /// Sends the results to the waiting clients.
     fn answer(mut transaction: Transaction, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
+        let is_aborted_turn = transaction.is_aborted_turn;
         let mut replies = transaction.replies();
         for (entry, is_executed) in transaction.entries {
             let Some(batch) = entry.batch else { continue };
@@ -388,8 +403,12 @@ impl Applier {
             for request in &batch.requests {
                 let reply = if request.is_barrier() { None } else { replies.next() };
                 if let Some(ticket) = tickets.next().flatten() {
-                    let reply = reply.unwrap_or_default();
-                    outputs.push(Output::Answer(ticket, Answer::Reply(reply)));
+                    let answer = if is_aborted_turn {
+                        Answer::NotOrdered("this server has reached the turn too late".to_owned())
+                    } else {
+                        Answer::Reply(reply.unwrap_or_default())
+                    };
+                    outputs.push(Output::Answer(ticket, answer));
                 }
             }
         }

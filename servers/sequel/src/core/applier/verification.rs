@@ -2,6 +2,7 @@
 
 use quorumkv_mutants::mutant;
 
+use super::holding::Rehearsal;
 use super::{Applier, FAILURES_UNTIL_STUCK, State};
 use crate::core::Output;
 use crate::core::outcomes::Check;
@@ -26,6 +27,9 @@ impl Applier {
             && batch.has_writes()
         {
             self.records.fetch(entry.position, outputs);
+            if batch.turn().is_some() {
+                self.turns.fetch(entry.position, outputs);
+            }
         }
     }
 
@@ -35,6 +39,15 @@ impl Applier {
             State::Verifying { transaction, since } => (transaction, since),
             state => return self.state = state,
         };
+        match transaction.is_rehearsal.then(|| self.judge(&transaction)) {
+            Some(Rehearsal::Aborts) => return self.undo(now, *transaction, outputs),
+            // A large script takes long to store, so only a lost connection ends the wait.
+            Some(Rehearsal::Undecided) if sequencer.is_connected() || now - since < RECORD_TIMEOUT => {
+                return self.state = State::Verifying { transaction, since };
+            }
+            Some(Rehearsal::Undecided) => return self.undo(now, *transaction, outputs),
+            Some(Rehearsal::Commits) | None => {}
+        }
         let check = if mutant!(ReplayIgnoresOutcomes => self.queue.len() > 8, else false) {
             Check::Matches
         } else if sequencer.is_connected() {

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::core::Answer;
-use crate::wire::{Frame, Message, WireError};
+use crate::wire::{Frame, Message, WireError, error_field};
 
 /// The error for a malformed message.
 pub(super) fn malformed_message(error: WireError) -> Message {
@@ -21,12 +21,25 @@ pub(super) fn warning(message: String) -> Message {
     Message { severity: "WARNING", code: "01000".to_owned(), message, ..Message::default() }
 }
 
-/// The error for a write in an interactive transaction.
+/// The error for a write that needs a turn, in a session that cannot take one.
 pub(super) fn interactive_write() -> Message {
     Message::error("0A000", "a transaction that is held open between messages can only read").hint(
-        "Use autocommit, send the whole transaction as one message (BEGIN; …; COMMIT), or call a function \
-         that does all of it.",
+        "This server has --turn-timeout 0s, which also refuses COPY FROM. Use autocommit, send the whole \
+         transaction as one message (BEGIN; …; COMMIT), or call a function that does all of it.",
     )
+}
+
+/// The error for a query that turns out to write when it can no longer be repeated.
+pub(super) fn rows_before_write() -> Message {
+    Message::error("0A000", "statement returned rows before its first write").hint(
+        "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), CALL or DO.",
+    )
+}
+
+/// The warning for an error in the statements that a session repeats after its write.
+pub(super) fn repetition_failed(error: &Frame) -> Message {
+    let reason = error_field(error.body(), b'M').unwrap_or_default();
+    warning(format!("the write was committed, but its session-level statements failed: {reason}"))
 }
 
 /// The error for a call that is neither ordered nor safe to try as a read.

@@ -63,12 +63,16 @@ impl Backend {
                     debug!(%error, "cannot forward a cancel request");
                 }
             }
-            Self::Sqlite(sessions) => {
-                let mut body = Body(request.get(8..).unwrap_or_default());
-                if let (Ok(process), Ok(secret)) = (body.i32(), body.i32()) {
-                    sessions.cancel(process, secret);
-                }
-            }
+            Self::Sqlite(_) => self.evict(request.get(8..).unwrap_or_default()),
+        }
+    }
+
+    /// Interrupts the session with this key, which was disconnected in its turn and holds the write lock. In
+    /// PostgreSQL, the applier evicts it.
+    pub(super) fn evict(&self, key: &[u8]) {
+        let mut body = Body(key);
+        if let (Self::Sqlite(sessions), Ok(process), Ok(secret)) = (self, body.i32(), body.i32()) {
+            sessions.cancel(process, secret);
         }
     }
 }

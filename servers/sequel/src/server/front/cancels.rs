@@ -1,9 +1,9 @@
 //! Decides which cancel requests reach the database. They need no login, and each costs a connection there.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::rights::Rights;
 
@@ -14,7 +14,7 @@ const HEADER: usize = 8;
 #[derive(Debug)]
 pub struct Cancels {
     /// The hash is keyed at random, so the time of a lookup does not help to guess a key.
-    sessions: Mutex<HashMap<Key, Rights>>,
+    sessions: Mutex<HashMap<Key, (Rights, Arc<Notify>)>>,
     turns: Semaphore,
 }
 
@@ -41,18 +41,20 @@ impl Cancels {
     /// Accepts requests with this key until the result is dropped.
     pub(super) fn register(&self, key: &[u8], rights: Rights) -> Registration<'_> {
         let key = Key(key.to_vec());
-        self.sessions().insert(key.clone(), rights);
-        Registration { cancels: self, key }
+        let cancelled = Arc::default();
+        self.sessions().insert(key.clone(), (rights, Arc::clone(&cancelled)));
+        Registration { cancels: self, key, cancelled }
     }
 
     /// Waits for the turn of a request, and returns the rights of its session. `None` at once if it names no
     /// open session.
     pub(super) async fn admit(&self, request: &[u8]) -> Option<(Rights, SemaphorePermit<'_>)> {
-        let rights = *self.sessions().get(&Key(request.get(HEADER..)?.to_vec()))?;
+        let (rights, cancelled) = self.sessions().get(&Key(request.get(HEADER..)?.to_vec()))?.clone();
+        cancelled.notify_waiters();
         Some((rights, self.turns.acquire().await.ok()?))
     }
 
-    fn sessions(&self) -> MutexGuard<'_, HashMap<Key, Rights>> {
+    fn sessions(&self) -> MutexGuard<'_, HashMap<Key, (Rights, Arc<Notify>)>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -61,6 +63,14 @@ impl Cancels {
 pub(super) struct Registration<'a> {
     cancels: &'a Cancels,
     key: Key,
+    cancelled: Arc<Notify>,
+}
+
+impl Registration<'_> {
+    /// Notifies a session that waits for something other than its database.
+    pub(super) fn cancelled(&self) -> Arc<Notify> {
+        Arc::clone(&self.cancelled)
+    }
 }
 
 impl Drop for Registration<'_> {

@@ -46,6 +46,9 @@ pub(super) struct Group {
     needs_description: bool,
     /// Why the log cannot execute its portals.
     portal_error: Option<Message>,
+    /// The indexes of the frames that execute an unknown portal, and of those that execute one again.
+    pub(super) unknown_portals: Vec<usize>,
+    pub(super) resumed_portals: Vec<usize>,
     /// The number of leading statements that are re-executed, and whose results the client already has.
     pub(super) repeated: usize,
     /// The number of the next statement's notices that the client has already.
@@ -81,6 +84,8 @@ impl Group {
             pending_parses: Vec::new(),
             needs_description: false,
             portal_error: None,
+            unknown_portals: Vec::new(),
+            resumed_portals: Vec::new(),
             naming: None,
             repeated: 0,
             notices: 0,
@@ -102,8 +107,10 @@ impl Group {
         group.executed = statements.simple(sql);
         group.items = vec![Item::Result; group.executed.len()];
         // A statement may have been rewritten, so that it cannot write locally.
-        let changed = group.executed.iter().any(|bound| !sql.contains(&bound.statement.sql));
-        group.frames = if changed {
+        let rest = group.executed.iter().try_fold(sql, |rest, Bound { statement, .. }| {
+            Some(rest.split_once(&statement.sql).filter(|_| statement.original.is_none())?.1)
+        });
+        group.frames = if rest.is_none() {
             let texts: Vec<&str> = group.executed.iter().map(|bound| bound.statement.sql.as_str()).collect();
             vec![query(&texts.join(";"))]
         } else {
@@ -148,6 +155,7 @@ impl Group {
                         group.items.push(Item::Result);
                         // The log executes a portal to completion, so only the database can resume one.
                         if was_executed {
+                            group.resumed_portals.push(group.frames.len());
                             let error = Message::error(
                                 "0A000",
                                 "a batch that writes cannot resume a suspended portal; nothing was executed",
@@ -155,6 +163,7 @@ impl Group {
                             group.portal_error = Some(error.hint("Execute each portal once."));
                         }
                     } else {
+                        group.unknown_portals.push(group.frames.len());
                         group.portal_error = Some(Message::error(
                             "34000",
                             format!("portal {portal:?} does not exist, or its statement does not"),
@@ -193,7 +202,7 @@ impl Group {
     pub(super) fn is_orderable(&self) -> bool {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
         let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
-        self.open() == 0 && !self.needs_description && writes && !self.copies()
+        self.open() == 0 && !self.needs_description && writes && !self.copies() && !self.copies_in()
     }
 
     /// Its statements that are classified as reads, and call functions.
@@ -252,6 +261,17 @@ impl Group {
     /// Whether a statement of it sends rows as `COPY` does.
     pub(super) fn copies(&self) -> bool {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Copy))
+    }
+
+    /// Whether a statement of it is a `COPY … FROM STDIN`.
+    pub(super) fn copies_in(&self) -> bool {
+        self.executed.iter().any(|bound| bound.statement.copies_in)
+    }
+
+    /// The size of its statements and their values.
+    pub(super) fn size(&self) -> usize {
+        let values = |bound: &Bound| bound.bind.as_ref().map_or(0, |bind| bind.body().len());
+        self.executed.iter().map(|bound| bound.statement.sql.len() + values(bound) + 16).sum()
     }
 
     /// The error for a group that cannot be executed at all.

@@ -8,11 +8,14 @@ mod cancels;
 mod connection;
 #[cfg(test)]
 mod driver_tests;
+mod functions;
 #[cfg(test)]
 mod fuzz;
 mod group;
 mod handover;
+mod open;
 mod ordering;
+mod pump;
 mod relay;
 mod resets;
 mod rights;
@@ -24,8 +27,10 @@ mod session_tests;
 mod settings;
 mod startup;
 mod statements;
+mod turns;
 
 pub use backend::Backend;
 pub use cancels::Cancels;
 pub use connection::Front;
 pub use rights::Readers;
+pub use turns::TurnLimits;

@@ -20,7 +20,7 @@ use crate::sql::{
     Catalog, Dialect, Kind, SideEffects, Statement, Write, boundary_checks, check_boundaries, check_counters,
     check_escaped_quotes, parameter_warning,
 };
-use crate::wire::{Message, empty, frame, put_text};
+use crate::wire::{Message, empty, frontend};
 
 /// The longest name of a request.
 const MAX_NAME: usize = 200;
@@ -48,7 +48,7 @@ impl Session {
                 self.state = State::AwaitingCatalog(group);
                 return;
             }
-            self.learn_settings(&group, &catalog);
+            self.learn_settings(&group.executed, &catalog);
             if !std::mem::replace(&mut group.is_revalidated, true) && self.revalidate(&group, &catalog) {
                 self.state = State::Querying(group, None);
                 return;
@@ -56,7 +56,7 @@ impl Session {
         }
         let after_reset = !std::mem::replace(&mut group.has_reset_values, true) && self.learn_resets(&group);
         if (after_reset || self.settings.non_default.is_none()) && self.dialect == Dialect::Postgres {
-            self.settings.settings_query(after_reset, &mut self.to_database);
+            self.to_database.put_slice(query(&self.settings.settings_query(after_reset)).bytes());
             self.statements.mark_unnamed_unprepared();
             self.state = State::Querying(group, None);
             return;
@@ -65,9 +65,9 @@ impl Session {
     }
 
     /// Registers with the session all settings that a write may read.
-    fn learn_settings(&mut self, group: &Group, catalog: &Arc<Catalog>) {
+    pub(super) fn learn_settings(&mut self, executed: &[Bound], catalog: &Arc<Catalog>) {
         self.settings.learn_from(catalog);
-        for Bound { statement, .. } in &group.executed {
+        for Bound { statement, .. } in executed {
             if ["current_setting", "CURRENT_SETTING"].iter().any(|name| statement.sql.contains(name)) {
                 let read = catalog.side_effects(&statement.tokens()).read_settings;
                 read.iter().for_each(|name| self.settings.learn(name, catalog));
@@ -100,10 +100,7 @@ impl Session {
         let stale: BTreeSet<&str> =
             stale.filter_map(|bound| self.statements.stale(&bound.statement, catalog)).collect();
         for name in &stale {
-            frame(&mut self.to_database, b'D', |out| {
-                out.put_u8(b'S');
-                put_text(out, name);
-            });
+            frontend::describe(&mut self.to_database, b'S', name);
         }
         if !stale.is_empty() {
             empty(&mut self.to_database, b'S');
@@ -112,8 +109,8 @@ impl Session {
     }
 
     /// Whether a message waits for [`Self::on_catalog`].
-    pub(super) const fn awaits_catalog(&self) -> bool {
-        matches!(self.state, State::AwaitingCatalog(_) | State::Classifying(_))
+    pub(super) fn awaits_catalog(&self) -> bool {
+        matches!(self.state, State::AwaitingCatalog(_) | State::Classifying(_)) || self.write_awaits_catalog()
     }
 
     /// Whether that message is classified as a read so far.
@@ -135,7 +132,10 @@ impl Session {
                 group.has_catalog = true;
                 self.prepare(group);
             }
-            other => self.state = other,
+            other => {
+                self.state = other;
+                self.on_write_catalog();
+            }
         }
     }
 
@@ -161,24 +161,32 @@ impl Session {
         let mut statements = Vec::with_capacity(group.executed.len());
         let mut effects = SideEffects::default();
         for bound in &group.executed {
-            let (statement, Write { warning, effects: own, .. }) = bound.order(catalog)?;
+            let (statement, own) = self.check_statement(bound, catalog)?;
             effects.add(&own);
-            let is_refused = warning.is_some() && self.settings.is_strict();
-            // A parameter value is never rejected, since it may be arbitrary user input.
-            let of_value = parameter_warning(&statement.types, &statement.values)
-                .filter(|_| self.dialect == Dialect::Postgres);
-            if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
-                if is_refused {
-                    return Err(Message::error("0A000", message).hint(
-                        "If it is deterministic, send SET \
-                        sequel.strict = off before it, in a message of its own.",
-                    ));
-                }
-                answers::warning(message).put(&mut self.to_client);
-            }
             statements.push(statement);
         }
         Ok((statements, effects))
+    }
+
+    /// The same for one statement.
+    pub(super) fn check_statement(
+        &mut self,
+        bound: &Bound,
+        catalog: &Arc<Catalog>,
+    ) -> Result<(Statement, SideEffects), Message> {
+        let (statement, Write { warning, effects, .. }) = bound.order(catalog)?;
+        let is_refused = warning.is_some() && self.settings.is_strict();
+        // A parameter value is never rejected, since it may be arbitrary user input.
+        let of_value = parameter_warning(&statement.types, &statement.values)
+            .filter(|_| self.dialect == Dialect::Postgres);
+        if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
+            if is_refused {
+                let hint = "If it is deterministic, send SET sequel.strict = off before it, in a message of its own.";
+                return Err(Message::error("0A000", message).hint(hint));
+            }
+            answers::warning(message).put(&mut self.to_client);
+        }
+        Ok((statement, effects))
     }
 
     fn request(&mut self, group: &mut Group) -> Result<Request, Message> {
@@ -205,11 +213,18 @@ impl Session {
             group.handover = Handover::plan(&effects, &settings, &mut statements)?;
         }
         group.naming.iter().for_each(|bound| self.changes(bound));
-        let name = self.settings.request.take();
-        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
+        let mut request = Request { name: None, settings, work: Work::Statements(statements) };
+        self.complete_request(&mut request)?;
+        check_size(request.size())?;
+        Ok(request)
+    }
+
+    /// Gives a request its name, and the settings of sequeld.
+    pub(super) fn complete_request(&mut self, request: &mut Request) -> Result<(), Message> {
+        request.name = self.settings.request.take();
+        if request.name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request is longer than {MAX_NAME} bytes")));
         }
-        let mut request = Request { name, settings, work: Work::Statements(statements) };
         if self.settings.is_strict() && request.redefines() {
             request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));
         }
@@ -217,8 +232,7 @@ impl Session {
             request.settings.push((LOGIN.to_owned(), login.clone()));
             self.is_named = true;
         }
-        check_size(request.size())?;
-        Ok(request)
+        Ok(())
     }
 
     /// Handles the log's answer.
@@ -246,6 +260,7 @@ impl Session {
                 other => self.fail(&group, &refusal(other).bytes()),
             },
             State::Syncing(group) => match answer {
+                Answer::Reply(_) if self.may_step(&group) => self.step(group),
                 Answer::Reply(_) => self.relay(group),
                 other => self.fail(&group, &refusal(other).bytes()),
             },
@@ -292,6 +307,9 @@ impl Session {
             group.handover.as_ref().and_then(|handover| handover.query(reply, !group.after.is_empty()))
         {
             group.after.extend(self.statements.simple(&sql));
+        }
+        if std::mem::take(&mut self.has_drawn) {
+            group.after.extend(self.statements.simple("DISCARD SEQUENCES"));
         }
         self.has_flushed_write = true;
         group.after.iter().for_each(|bound| self.changes(bound));

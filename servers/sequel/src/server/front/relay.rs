@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::answers::{interactive_write, rolled_back, warning};
+use super::answers::{interactive_write, repetition_failed, rolled_back, rows_before_write};
 use super::group::{End, Group};
 use super::rights::Action;
 use super::session::{Session, State};
@@ -44,7 +44,7 @@ impl Relay {
     pub(super) fn new(group: Group, outside: bool, read_only: bool) -> Self {
         Self {
             awaited: group.answers(),
-            orderable: outside && !read_only && !group.begins() && !group.copies(),
+            orderable: outside && !read_only && !group.begins() && !group.copies() && !group.copies_in(),
             read_only,
             group,
             parsed: 0,
@@ -102,12 +102,7 @@ impl Relay {
                 Message::error("0A000", "COPY … TO cannot write, or share a message with a write")
                     .hint("Write first, or use INSERT, UPDATE or DELETE with RETURNING."),
             ),
-            READ_ONLY if self.orderable => {
-                Some(Message::error("0A000", "statement returned rows before its first write").hint(
-                    "Let it write first, or put it into a statement that begins with WITH … AS (INSERT …), \
-                     CALL or DO.",
-                ))
-            }
+            READ_ONLY if self.orderable => Some(rows_before_write()),
             READ_ONLY if self.group.rolls_back() => Some(rolled_back()),
             READ_ONLY => Some(interactive_write()),
             _ => None,
@@ -118,7 +113,7 @@ impl Relay {
 impl Session {
     /// Handles a message from the database.
     pub(super) fn on_database(&mut self, message: &Frame) {
-        if message.tag() == b'Z' {
+        if message.tag() == b'Z' && !matches!(self.state, State::Stepping(_)) {
             self.transaction = message.body().first().copied().unwrap_or(b'I');
             (self.unsynced, self.skipping) = (false, false);
             if self.transaction == b'I' {
@@ -132,14 +127,12 @@ impl Session {
         }
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Relaying(relay) => self.on_relayed(relay, message),
+            State::Stepping(steps) => self.on_stepped(steps, message),
             State::Closing(group) if message.tag() == b'Z' => self.prepare(group),
             State::Querying(group, error) => self.on_settings(group, error, message),
             State::Repeating(group) if message.tag() == b'Z' => self.finish(group.end),
             State::Repeating(group) if message.tag() == b'E' => {
-                let reason = error_field(message.body(), b'M').unwrap_or_default();
-                let text =
-                    format!("the write was committed, but its session-level statements failed: {reason}");
-                warning(text).put(&mut self.to_client);
+                repetition_failed(message).put(&mut self.to_client);
                 self.statements.not_executed(&group.after);
                 self.state = State::Repeating(group);
             }

@@ -1,7 +1,8 @@
 //! The sans-IO state of a client session, which routes each message to the local database or to the log.
 //!
 //! Local transactions are read-only. A statement that is likely to write is ordered immediately. One that the
-//! database rejects as a write is ordered then, transparently to the client.
+//! database rejects as a write is ordered then, transparently to the client. Transactions that are held open,
+//! and other groups that are no single request, are executed by `open`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,10 +11,12 @@ use bytes::{BufMut, BytesMut};
 
 use super::answers::{hidden_write, interactive_write, malformed_message, warning};
 use super::group::{End, Group, query};
+use super::open::{Open, Steps};
 use super::relay::Relay;
 use super::rights::{Action, Rights, permission_denied};
 use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
+use super::turns::Command;
 use crate::core::request::Request;
 use crate::sql::{Catalog, Dialect, Kind, transactions};
 use crate::wire::{Bind, Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
@@ -47,13 +50,21 @@ pub(super) struct Session {
     /// Whether the database skips everything up to the next `Sync`, because of an error.
     pub(super) skipping: bool,
     /// Whether this session does the same, because the log returned an error.
-    discarding: bool,
+    pub(super) discarding: bool,
     /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next
     /// `Sync`.
     pub(super) has_flushed_write: bool,
     pub(super) order: Option<Request>,
     /// Whether the request in the log has a name and a login.
     pub(super) is_named: bool,
+    pub(super) open: Open,
+    pub(super) turn_command: Option<Command>,
+    /// Whether the next transaction takes its turn before it reads.
+    pub(super) takes_turn_early: bool,
+    /// Whether the local session may have a `lastval()` from a turn, which a later write would not update.
+    pub(super) has_drawn: bool,
+    /// The description of the client, for its turns.
+    pub(super) client: String,
     ended: bool,
     pub(super) to_client: BytesMut,
     pub(super) to_database: BytesMut,
@@ -80,6 +91,8 @@ pub(super) enum State {
     Syncing(Group),
     /// The database runs the session-level statements, after the log has executed the rest.
     Repeating(Group),
+    /// A group is executed unit by unit.
+    Stepping(Box<Steps>),
 }
 
 impl Session {
@@ -104,6 +117,11 @@ impl Session {
             has_flushed_write: false,
             order: None,
             is_named: false,
+            open: Open::default(),
+            turn_command: None,
+            takes_turn_early: false,
+            has_drawn: false,
+            client: String::new(),
             ended: false,
             to_client: BytesMut::new(),
             to_database: BytesMut::new(),
@@ -150,6 +168,9 @@ impl Session {
 
     /// Takes a client message that was waiting for its predecessors to finish.
     pub(super) fn take_held(&mut self) -> Option<Frame> {
+        if self.is_copying() {
+            return None;
+        }
         self.held.take().or_else(|| self.later_transactions.pop_front())
     }
 
@@ -161,6 +182,9 @@ impl Session {
 
     /// Handles a message from the client.
     pub(super) fn on_client(&mut self, message: Frame) {
+        if self.is_copying() {
+            return self.on_copy_message(&message);
+        }
         if self.discarding && !matches!(message.tag(), b'S' | b'X') {
             return;
         }
@@ -190,6 +214,7 @@ impl Session {
             b'd' | b'c' | b'f' => {}
             _ => {
                 Message::error("0A000", "unsupported frontend message type").put(&mut self.to_client);
+                self.fail_block();
                 ready(&mut self.to_client, self.transaction);
             }
         }
@@ -211,6 +236,11 @@ impl Session {
             return;
         }
         malformed_message(error).put(&mut self.to_client);
+        if self.is_copying() {
+            // The data has a gap.
+            return self.end();
+        }
+        self.fail_block();
         if tag == b'Q' {
             ready(&mut self.to_client, self.transaction);
         } else {
@@ -240,8 +270,16 @@ impl Session {
         let outside = self.transaction == b'I' && !self.skipping;
         let may_hide_write = self.catalog.is_some() && !self.skipping && group.calls().next().is_some();
         let read_only = || group.read_only(self.read_only.unwrap_or(self.settings.read_only));
-        if may_hide_write && group.hides_write.is_none() && !read_only() {
+        // During a turn, the catalog stays the same.
+        if may_hide_write && group.hides_write.is_none() && !read_only() && !self.open.has_turn() {
             self.state = State::Classifying(group);
+        } else if self.open.is_open() {
+            self.step(group);
+        } else if outside && self.may_step(&group) && self.settings.reads == Reads::Synced {
+            self.order = Some(Request::barrier());
+            self.state = State::Syncing(group);
+        } else if outside && self.may_step(&group) {
+            self.step(group);
         } else if let Some(message) = group.refusal().filter(|_| outside) {
             let error = message.bytes();
             self.statements.mark_unprepared(&group.pending_parses);
@@ -275,6 +313,11 @@ impl Session {
         }
     }
 
+    /// Whether a group begins a transaction in which this session may take a turn.
+    pub(super) fn may_step(&self, group: &Group) -> bool {
+        self.settings.turn_limits.is_some() && self.needs_steps(group)
+    }
+
     /// Sends a group to the local database.
     pub(super) fn relay(&mut self, group: Group) {
         group.executed.iter().for_each(|bound| self.changes(bound));
@@ -303,6 +346,9 @@ impl Session {
                 &bound.statement.executed_tokens(),
                 &bind.map(|bind| bind.values).unwrap_or_default(),
             );
+            if let Some(complaint) = self.settings.complaint.take() {
+                warning(complaint).put(&mut self.to_client);
+            }
         }
         if let Some(access_mode) = bound.statement.access_mode {
             let place = if access_mode.of_session {

@@ -1,13 +1,14 @@
 //! The settings of a client session: those that a write carries, and sequeld's own.
 
 use std::sync::{Arc, Weak};
-
-use bytes::BytesMut;
+use std::time::Duration;
 
 use super::access_mode::is_on;
+use super::open::is_repeatable;
+use super::turns::TurnLimits;
 use crate::sql::{Catalog, DEFAULT_SETTINGS, Tokens, name};
 use crate::storage::postgres::search_path;
-use crate::wire::{Body, Frame, frame, put_text};
+use crate::wire::{Body, Frame};
 
 /// Settings that affect results, and whose default depends on the installation. A write carries one if its
 /// session or a definition names it.
@@ -54,6 +55,13 @@ pub(super) struct Settings {
     /// Whether warnings about writes become errors: the client's choice, and the server's default.
     strict: Option<bool>,
     pub(super) strict_by_default: bool,
+    /// Whether transactions keep one snapshot by default.
+    pub(super) is_repeatable: bool,
+    /// The time limits of the session's turns, now and after a `RESET`; `None` if it cannot take any.
+    pub(super) turn_limits: Option<TurnLimits>,
+    pub(super) default_turn_limits: Option<TurnLimits>,
+    /// A warning about the last value, which the database accepts since it does not know the setting.
+    pub(super) complaint: Option<String>,
     /// The values of `reads`, `read_only` and `strict` with which the client connected.
     initial: (Reads, bool, Option<bool>),
     /// Names with a dot, which PostgreSQL lists nowhere, and those of [`ON_DEMAND`].
@@ -84,6 +92,7 @@ impl Settings {
             }
         }
         self.initial = (self.reads, self.read_only, self.strict);
+        self.default_turn_limits = self.turn_limits;
     }
 
     /// Tracks a statement that may change settings.
@@ -91,7 +100,11 @@ impl Settings {
         match tokens.text(0).to_ascii_lowercase().as_str() {
             "reset" | "discard" if tokens.is(1, "all") => {
                 (self.reads, self.read_only, self.strict) = self.initial;
-                self.request = None;
+                (self.request, self.is_repeatable, self.turn_limits) =
+                    (None, false, self.default_turn_limits);
+            }
+            "set" if tokens.is(2, "characteristics") => {
+                self.is_repeatable = is_repeatable(tokens).unwrap_or(self.is_repeatable);
             }
             "set" | "reset" => {
                 let first = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
@@ -124,6 +137,8 @@ impl Settings {
                 self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
             }
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
+            "sequel.turn_timeout" => self.set_limit(&name, &value, |limits| &mut limits.total),
+            "sequel.turn_idle_timeout" => self.set_limit(&name, &value, |limits| &mut limits.idle),
             "default_transaction_read_only" => self.read_only = is_on(&value),
             _ if name.starts_with("sequel.") => {}
             _ if (name.contains('.') || ON_DEMAND.contains(&name.as_str()))
@@ -132,6 +147,24 @@ impl Settings {
                 self.custom.push(name);
             }
             _ => {}
+        }
+    }
+
+    /// As in PostgreSQL's timeouts, a bare number counts milliseconds, and 0 is no limit.
+    fn set_limit(&mut self, name: &str, value: &str, field: fn(&mut TurnLimits) -> &mut Duration) {
+        let (Some(limits), Some(mut default)) = (&mut self.turn_limits, self.default_turn_limits) else {
+            return;
+        };
+        let parsed = value.parse().map(Duration::from_millis).or_else(|_| humantime::parse_duration(value));
+        match parsed {
+            Ok(limit) => *field(limits) = limit,
+            Err(_) if value.is_empty() || value.eq_ignore_ascii_case("default") => {
+                *field(limits) = *field(&mut default);
+            }
+            Err(_) => {
+                self.complaint =
+                    Some(format!("{name} is unchanged: give a duration such as '30s' or '10min'"));
+            }
         }
     }
 
@@ -161,8 +194,8 @@ impl Settings {
         self.strict.unwrap_or(self.strict_by_default)
     }
 
-    /// Writes the query for the settings that a write has to carry, now or after a `RESET`.
-    pub(super) fn settings_query(&mut self, after_reset: bool, out: &mut BytesMut) {
+    /// The query for the settings that a write has to carry, now or after a `RESET`.
+    pub(super) fn settings_query(&mut self, after_reset: bool) -> String {
         self.queries_reset_values = after_reset;
         let names =
             DEFAULT_SETTINGS.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
@@ -170,8 +203,7 @@ impl Settings {
             .map(|name| format!("coalesce(current_setting('{}', true), '')", name.replace('\'', "''")))
             .collect();
         let query = format!("SELECT {}", asked.join(", "));
-        let query = if after_reset { format!("RESET ROLE; RESET ALL; {query}; ROLLBACK") } else { query };
-        frame(out, b'Q', |out| put_text(out, &query));
+        if after_reset { format!("RESET ROLE; RESET ALL; {query}; ROLLBACK") } else { query }
     }
 
     /// Handles the result of that query.

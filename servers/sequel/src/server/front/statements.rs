@@ -5,29 +5,35 @@ use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
 use crate::sql::{
     COMPUTED, Catalog, Dialect, Kind, Statement, Template, Tokens, Write, bypasses_read_only, kind, name,
     needs_catalog, pin_types, split, unescaped, with_bound_setting_names, write,
 };
-use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frame, put_text};
+use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frontend};
 
 use super::access_mode::{AccessMode, without_writing};
+use super::functions::calls_unknown;
+use super::open::Class;
 use super::settings::with_own_functions;
 
 /// A statement that a client has sent.
 #[derive(Debug)]
 pub(super) struct Prepared {
     dialect: Dialect,
-    name: String,
+    pub(super) name: String,
     pub(super) sql: String,
+    /// The client's text, if `sql` differs because that would make the local session writable.
+    pub(super) original: Option<String>,
     pub(super) types: Vec<u32>,
     /// The types of all parameters, if the database has described them to the client.
     described: OnceLock<Vec<u32>>,
     /// Whether the database has described its columns to the client.
     has_columns: AtomicBool,
     pub(super) kind: Kind,
+    class: OnceLock<Class>,
+    pub(super) copies_in: bool,
     pub(super) access_mode: Option<AccessMode>,
     /// Whether it calls a function that may change settings of the session.
     pub(super) may_set: bool,
@@ -87,12 +93,7 @@ pub(super) struct Statements {
 impl Prepared {
     fn new(dialect: Dialect, kind: Kind, name: &str, sql: String, types: Vec<u32>) -> Self {
         let mut out = BytesMut::new();
-        frame(&mut out, b'P', |out| {
-            put_text(out, name);
-            put_text(out, &sql);
-            out.put_u16(u16::try_from(types.len()).unwrap_or(u16::MAX));
-            types.iter().for_each(|&kind| out.put_u32(kind));
-        });
+        frontend::parse(&mut out, name, &sql, &types);
         let parse =
             Frame::take(&mut out).ok().flatten().unwrap_or_else(|| unreachable!("it was just written"));
         Self {
@@ -103,6 +104,9 @@ impl Prepared {
             described: OnceLock::new(),
             has_columns: AtomicBool::new(false),
             kind,
+            class: OnceLock::new(),
+            original: None,
+            copies_in: false,
             access_mode: None,
             may_set: false,
             needs_catalog: false,
@@ -121,6 +125,12 @@ impl Prepared {
     /// The same, with the statement that an `EXECUTE` names in its place.
     pub(super) fn executed_tokens(&self) -> Tokens<'_> {
         Tokens::in_dialect(self.dialect, self.filled.as_ref().unwrap_or(&self.sql))
+    }
+
+    /// What it does to an open transaction.
+    pub(super) fn class(&self) -> &Class {
+        let sets_mode = self.access_mode.is_some_and(|mode| !mode.of_session);
+        self.class.get_or_init(|| Class::of(&self.kind, sets_mode, &self.executed_tokens()))
     }
 
     fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
@@ -180,63 +190,6 @@ impl Prepared {
             _ => first,
         }
     }
-}
-
-/// Functions that are called often, and change no settings.
-const HARMLESS_FUNCTIONS: &[&str] = &[
-    "abs",
-    "array_agg",
-    "avg",
-    "cast",
-    "coalesce",
-    "concat",
-    "count",
-    "current_database",
-    "current_schema",
-    "current_setting",
-    "date_part",
-    "date_trunc",
-    "exists",
-    "extract",
-    "filter",
-    "format",
-    "greatest",
-    "in",
-    "json_agg",
-    "jsonb_agg",
-    "jsonb_build_object",
-    "least",
-    "left",
-    "length",
-    "lower",
-    "max",
-    "min",
-    "now",
-    "nullif",
-    "over",
-    "pg_sleep",
-    "position",
-    "replace",
-    "right",
-    "round",
-    "row_number",
-    "string_agg",
-    "substring",
-    "sum",
-    "to_char",
-    "trim",
-    "unnest",
-    "upper",
-    "values",
-    "version",
-];
-
-/// Whether any other function may be called. A word before a parenthesis is not always a function, which
-/// costs only an extra query.
-fn calls_unknown(tokens: &Tokens<'_>) -> bool {
-    (0..tokens.len()).any(|at| {
-        tokens.text(at + 1) == "(" && tokens.is_name(at) && !tokens.is_one_of(at, HARMLESS_FUNCTIONS)
-    })
 }
 
 impl Bound {
@@ -303,12 +256,22 @@ impl Statements {
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
         let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
         let tokens = Tokens::in_dialect(self.dialect, sql);
+        if tokens.text(0) == ";" {
+            // The database skips empty statements, also in a `Parse`.
+            let first = (0..tokens.len()).find(|&at| tokens.text(at) != ";");
+            return self.define(called, first.map_or("", |at| &sql[tokens.range(at).start..]), types);
+        }
         let its_kind = kind(self.dialect, &tokens);
         let access_mode = AccessMode::of(&its_kind, &tokens);
-        let changed = without_writing(&its_kind, sql, &tokens, self.read_only);
+        // The command `SEQUEL` makes a session of SQLite writable. In quotes, it is a syntax error.
+        let quoted = tokens.is(0, "sequel").then(|| "\"sequel\"".to_owned());
+        let changed = quoted.or_else(|| without_writing(&its_kind, sql, &tokens, self.read_only));
+        let original = changed.is_some().then(|| sql.to_owned());
         let text = changed.unwrap_or_else(|| sql.to_owned());
         let mut prepared = Prepared {
             access_mode,
+            original,
+            copies_in: its_kind == Kind::Write && tokens.is(0, "copy"),
             may_set: calls_unknown(&tokens),
             needs_catalog: needs_catalog(&tokens),
             bypasses_read_only: its_kind == Kind::Write && bypasses_read_only(&tokens),
@@ -370,6 +333,11 @@ impl Statements {
             None => drop(self.portals.remove(portal)),
         }
         Ok(())
+    }
+
+    /// Forgets the portal of a `Bind` that the database has not executed.
+    pub(super) fn unbind(&mut self, frame: &Frame) {
+        self.portals.remove(Body(frame.body()).text().unwrap_or_default());
     }
 
     /// A `Close`.

@@ -1,5 +1,6 @@
 //! The connection that executes requests.
 
+mod requests;
 mod results;
 
 use bytes::Bytes;
@@ -11,14 +12,11 @@ use super::connect::cancel;
 use super::history::History;
 use super::lock;
 use super::pipeline::{Answers, Capture, Link, Pipeline, PipelineError};
-use super::plans::plan_cache_mode;
 use super::prepared::Prepared;
 use super::schema::{EDITION, SCHEMA, edition, functions};
 use super::session::{open, prepare_own};
-use super::values::{array, explain, hex, time_text};
-use crate::core::request::{Request, Work};
-use crate::core::{DEDUPLICATION_WINDOW, Failure, Moment, Named, Outcome, Reply, Standing, Step};
-use crate::sql::begins_with;
+use super::values::{explain, hex};
+use crate::core::{DEDUPLICATION_WINDOW, Failure, Named, Outcome, Reply, Standing, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Instance, Interrupter, remember};
 
 const HAS_DEFERRED: &str = "SELECT sequel.has_deferred()";
@@ -129,6 +127,10 @@ impl Applier {
                     pipeline.execute("restore", &[], Capture::Nothing);
                 }
             }
+            Step::SetBack(sequences) => {
+                let oids: Vec<String> = sequences.iter().map(ToString::to_string).collect();
+                pipeline.execute("set back", &[Some(&format!("{{{}}}", oids.join(",")))], Capture::Nothing);
+            }
             Step::Recall { name, since } => {
                 pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Capture::Rows);
             }
@@ -179,64 +181,6 @@ impl Applier {
     fn replan(&self, pipeline: &mut Pipeline) {
         if self.prepared.redefined {
             pipeline.execute("replan", &[], Capture::Nothing);
-        }
-    }
-
-    fn execute(&mut self, pipeline: &mut Pipeline, request: &Request, moment: Moment, wanted: bool) {
-        if self.savepoints {
-            pipeline.execute("savepoint", &[], Capture::Nothing);
-        }
-        let time = time_text(moment.time);
-        // A number from 0 to 1, taken from the upper bits.
-        let seed = ((moment.seed >> 11) as f64 / (1_u64 << 53) as f64).to_string();
-        let settings = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let settings = plan_cache_mode(request).into_iter().chain(settings);
-        let names = array(settings.clone().map(|(name, _)| name));
-        let values = array(settings.map(|(_, value)| value));
-        self.history.execute(request, moment.position);
-        // Only such a transaction can make deferrable constraints that are not known yet.
-        let has_deferred = self.deferred || self.history.began_fresh();
-        pipeline.execute(
-            "request",
-            &[Some(&time), Some(&seed), Some(&names), Some(&values)],
-            Capture::Nothing,
-        );
-        if has_deferred {
-            pipeline.execute("defer", &[], Capture::Nothing);
-        }
-        let capture = if wanted || request.name.is_some() { Capture::Rows } else { Capture::Tag };
-        match &request.work {
-            Work::Nothing | Work::Compare | Work::Audit => {}
-            Work::Statements(statements) => {
-                let redefines = request.redefines();
-                if redefines {
-                    pipeline.execute("note", &[], Capture::Nothing);
-                }
-                for statement in statements {
-                    self.prepared.execute(pipeline, statement, &request.settings, capture);
-                    if statement.redefines() {
-                        // PL/pgSQL keeps the types of NEW's fields in its plans, on servers that have run it.
-                        pipeline.execute("replan", &[], Capture::Nothing);
-                    }
-                    if begins_with(&statement.sql, &["reset"]) {
-                        pipeline.execute("clock", &[Some(&time)], Capture::Nothing);
-                    }
-                    if self.was_cancelled {
-                        pipeline.execute("unlimited", &[], Capture::Nothing);
-                    }
-                }
-                if redefines {
-                    pipeline.execute("warn", &[], Capture::Notices);
-                }
-            }
-        }
-        if has_deferred || self.has_failed_late {
-            pipeline.execute("immediate", &[], Capture::Nothing);
-        }
-        if self.savepoints {
-            // If the next request fails, the session waits with the settings of this one.
-            pipeline.execute("no idle limit", &[], Capture::Nothing);
-            pipeline.execute("release", &[], Capture::Nothing);
         }
     }
 }

@@ -161,7 +161,12 @@ BEGIN
     RESET idle_in_transaction_session_timeout;
     RESET idle_session_timeout;
     PERFORM sequel.save_sequences();
-    UPDATE sequel.applied SET position = next, time = at WHERE position = previous;
+    IF next = previous THEN
+        -- A lock makes the commit durable too. A new version of the row would fail the next turn of a session with an older snapshot.
+        PERFORM FROM sequel.applied WHERE position = previous FOR UPDATE;
+    ELSE
+        UPDATE sequel.applied SET position = next, time = at WHERE position = previous;
+    END IF;
     IF NOT FOUND THEN RAISE EXCEPTION 'this database is not at position %', previous USING ERRCODE = 'XXSEQ'; END IF;
     INSERT INTO sequel.senders SELECT * FROM unnest(who, numbers)
         ON CONFLICT ON CONSTRAINT senders_pkey DO UPDATE SET number = excluded.number;

@@ -9,7 +9,7 @@
 //! (`sequel.has_redefined`), and they are repeated.
 
 use crate::core::Step;
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 use crate::sql::begins_with;
 
 /// What the current session has executed.
@@ -79,6 +79,8 @@ impl History {
 }
 
 fn is_definition(request: &Request) -> bool {
-    let Work::Statements(statements) = &request.work else { return false };
-    statements.iter().any(|statement| begins_with(&statement.sql, &["alter", "create", "drop", "import"]))
+    request
+        .statements()
+        .iter()
+        .any(|statement| begins_with(&statement.sql, &["alter", "create", "drop", "import"]))
 }

@@ -30,3 +30,4 @@ pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};
 pub use connect::{ConnectError, Connected, cancel, connect};
 pub(crate) use session::{column, search_path};
+pub(crate) use values::seed_text;

@@ -10,10 +10,13 @@ use super::values::{explain, first_column};
 use crate::sql::Statement;
 use crate::storage::DatabaseError;
 use crate::storage::stream::Stream;
-use crate::wire::{Frame, Message, WireError, empty, error_field, frame, put_text};
+use crate::wire::{Frame, Message, WireError, empty, error_field, frame, frontend, put_text};
 
 /// The maximum number of bytes of rows that are kept for a client until the commit.
 const MAX_ROWS: usize = 64 << 20;
+
+/// The size of a `CopyData` message. It need not end with a row.
+const COPY_CHUNK: usize = 64 * 1024;
 
 /// The length and the code of a `CancelRequest`. The key of the session follows.
 const CANCEL: &[u8] = &[0, 0, 0, 16, 0x04, 0xd2, 0x16, 0x2e];
@@ -92,24 +95,12 @@ impl Pipeline {
 
     /// Prepares an internal statement under a name.
     pub(super) fn prepare(&mut self, name: &str, sql: &str) {
-        self.parse(name, sql, &[]);
+        frontend::parse(&mut self.out, name, sql, &[]);
     }
 
     /// Closes a prepared statement.
     pub(super) fn forget(&mut self, name: &str) {
-        frame(&mut self.out, b'C', |out| {
-            out.put_u8(b'S');
-            put_text(out, name);
-        });
-    }
-
-    fn parse(&mut self, name: &str, sql: &str, types: &[u32]) {
-        frame(&mut self.out, b'P', |out| {
-            put_text(out, name);
-            put_text(out, sql);
-            put_count(out, types.len());
-            types.iter().for_each(|&kind| out.put_u32(kind));
-        });
+        frontend::close(&mut self.out, b'S', name);
     }
 
     /// Executes an internal statement with values in text form. Rows come back in binary form.
@@ -130,7 +121,7 @@ impl Pipeline {
         capture: Capture,
     ) {
         let values = values.iter().map(|value| value.map(str::as_bytes));
-        self.bind(name, &[], values, results);
+        frontend::bind(&mut self.out, ("", name), &[], values, results);
         self.finish(false, capture);
     }
 
@@ -139,12 +130,13 @@ impl Pipeline {
         let name = match source {
             Source::Prepared(name) => name,
             Source::New(name) => {
-                self.parse(name, &statement.sql, &statement.types);
+                frontend::parse(&mut self.out, name, &statement.sql, &statement.types);
                 name
             }
         };
-        self.bind(
-            name,
+        frontend::bind(
+            &mut self.out,
+            ("", name),
             &statement.formats,
             statement.values.iter().map(Option::as_deref),
             &statement.results,
@@ -152,52 +144,21 @@ impl Pipeline {
         self.finish(statement.describe, capture);
     }
 
-    fn bind<'a>(
-        &mut self,
-        name: &str,
-        formats: &[i16],
-        values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
-        results: &[i16],
-    ) {
-        frame(&mut self.out, b'B', |out| {
-            put_text(out, "");
-            put_text(out, name);
-            put_count(out, formats.len());
-            formats.iter().for_each(|&format| out.put_i16(format));
-            put_count(out, values.len());
-            for value in values {
-                match value {
-                    Some(value) => {
-                        // A request is far below 2 GiB.
-                        out.put_i32(i32::try_from(value.len()).unwrap_or(i32::MAX));
-                        out.put_slice(value);
-                    }
-                    None => out.put_i32(-1),
-                }
-            }
-            put_count(out, results.len());
-            results.iter().for_each(|&format| out.put_i16(format));
-        });
+    /// Sends the data of the `COPY … FROM STDIN` that was added last. PostgreSQL ignores it after an error.
+    pub(super) fn copy(&mut self, data: &[u8]) {
+        for chunk in data.chunks(COPY_CHUNK) {
+            frame(&mut self.out, b'd', |out| out.put_slice(chunk));
+        }
+        empty(&mut self.out, b'c');
     }
 
     fn finish(&mut self, describe: bool, capture: Capture) {
         if describe {
-            frame(&mut self.out, b'D', |out| {
-                out.put_u8(b'P');
-                put_text(out, "");
-            });
+            frontend::describe(&mut self.out, b'P', "");
         }
-        frame(&mut self.out, b'E', |out| {
-            put_text(out, "");
-            out.put_i32(0);
-        });
+        frontend::execute(&mut self.out, "");
         self.capture.push(capture);
     }
-}
-
-/// PostgreSQL permits 65535 parameters.
-fn put_count(out: &mut BytesMut, count: usize) {
-    out.put_u16(u16::try_from(count).unwrap_or(u16::MAX));
 }
 
 /// The connection of the applier.

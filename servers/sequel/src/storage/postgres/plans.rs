@@ -6,7 +6,7 @@
 
 use squawk_lexer::TokenKind;
 
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 use crate::sql::{Statement, Tokens, begins_with};
 
 /// The setting for a request, unless it takes generic plans, which are the session's default.
@@ -14,8 +14,7 @@ use crate::sql::{Statement, Tokens, begins_with};
 /// Custom plans are what a new session has. Generic ones save the planning of keyed updates, and of the
 /// triggers and foreign keys that run for each row of a large write.
 pub(super) fn plan_cache_mode(request: &Request) -> Option<(&'static str, &'static str)> {
-    let Work::Statements(statements) = &request.work else { return None };
-    (!statements.iter().all(takes_generic_plan)).then_some(("plan_cache_mode", "force_custom_plan"))
+    (!request.statements().iter().all(takes_generic_plan)).then_some(("plan_cache_mode", "force_custom_plan"))
 }
 
 fn takes_generic_plan(statement: &Statement) -> bool {

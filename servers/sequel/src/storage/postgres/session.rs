@@ -9,7 +9,9 @@ use crate::storage::DatabaseError;
 /// Internal statements, by their prepared names.
 const OWN: &[(&str, &str)] = &[
     ("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
-    ("restore", "SELECT sequel.restore_sequences()"),
+    ("restore", "SELECT sequel.evict(), sequel.restore_sequences()"),
+    ("set back", "SELECT sequel.set_back($1)"),
+    ("context", "SELECT sequel.context($1, $2, $3, $4)"),
     ("forget", "SELECT sequel.forget_sequences()"),
     ("savepoint", "SAVEPOINT sequel"),
     ("nest", "SAVEPOINT sequel_enum"),

@@ -22,6 +22,11 @@ pub(super) fn time_text(micros: i64) -> String {
     humantime::format_rfc3339_micros(std::time::UNIX_EPOCH + since).to_string()
 }
 
+/// The argument of `setseed()`: a number from 0 to 1, taken from the upper bits.
+pub(crate) fn seed_text(seed: u64) -> String {
+    ((seed >> 11) as f64 / (1_u64 << 53) as f64).to_string()
+}
+
 /// An array of texts in PostgreSQL's notation.
 pub(super) fn array<'a>(texts: impl Iterator<Item = &'a str>) -> String {
     let quoted: Vec<String> =

@@ -219,9 +219,7 @@ fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, RequestContext)> {
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     // A quoted unknown column would be treated as a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-    connection.execute_batch(
-        "PRAGMA temp_store = MEMORY; CREATE TEMP TABLE _sequel_none (id INTEGER PRIMARY KEY)",
-    )?;
+    connection.execute_batch(super::writer::CREATE_SCRATCH)?;
     let guard = Guard::install(&mut connection, Purpose::Ordered)?;
     let present = RequestContext::default();
     functions::add(&connection, &present)?;

@@ -6,6 +6,7 @@ use squawk_lexer::TokenKind;
 
 use super::casts;
 use super::tags::Tag;
+use super::turns::Resume;
 use crate::sql::{Dialect, Tokens};
 
 /// A session's way to execute a statement.
@@ -55,6 +56,10 @@ pub(super) enum Command {
     Refused(&'static str, &'static str),
     /// Sends a copy of the database.
     Backup,
+    /// Lets the session write in its turn. Only the front end sends this.
+    Resume(Resume),
+    /// Makes it read-only again.
+    Pause,
     /// Does nothing, with this tag.
     Nothing(&'static str),
 }
@@ -96,6 +101,7 @@ impl Command {
                 let at = if tokens.is(1, "prepare") { 2 } else { 1 };
                 Self::Deallocate((!tokens.is(at, "all")).then(|| name(&tokens, at)))
             }
+            "sequel" => Resume::of(&tokens).map_or(Self::Pause, Self::Resume),
             "unlisten" => Self::Nothing("UNLISTEN"),
             "copy" if tokens.is(1, "sequel") && tokens.is(3, "backup") && tokens.is(4, "to") => Self::Backup,
             "copy" => Self::Refused(
@@ -193,7 +199,7 @@ fn set(tokens: &Tokens<'_>) -> Command {
 }
 
 /// The text between the quotes.
-fn literal(text: &str) -> String {
+pub(super) fn literal(text: &str) -> String {
     let within = |quote| text.strip_prefix(quote).and_then(|text: &str| text.strip_suffix(quote));
     within('\'')
         .map(|text| text.replace("''", "'"))

@@ -102,7 +102,13 @@ impl Guard {
     /// Installs the authorizer, which SQLite calls while it prepares a statement.
     pub(super) fn install(connection: &mut Connection, purpose: Purpose) -> rusqlite::Result<Self> {
         let guard = Self::default();
-        let Self { on, reason } = guard.clone();
+        guard.extend_to(connection, purpose)?;
+        Ok(guard)
+    }
+
+    /// Guards a further connection of the same thread.
+    pub(super) fn extend_to(&self, connection: &mut Connection, purpose: Purpose) -> rusqlite::Result<()> {
+        let Self { on, reason } = self.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             if !on.load(Ordering::Relaxed) {
                 return Authorization::Allow;
@@ -120,8 +126,7 @@ impl Guard {
                     Authorization::Deny
                 }
             }
-        }))?;
-        Ok(guard)
+        }))
     }
 
     /// Whether the next statements are those of clients.

@@ -8,25 +8,32 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, InterruptHandle, OpenFlags};
 
 use super::functions::{self, RequestContext, VOLATILE};
 use super::guard::{Guard, Purpose, Reason};
 use super::settings::{Settings, server_version};
+use super::writer::CREATE_SCRATCH;
 use crate::sql::{COUNTERS, unknown_counter};
 use crate::wire::Message;
 
 /// The number of SQLite instructions between two checks of a trial run's budget.
 const INSTRUCTIONS: i32 = 1_000;
 
+pub(super) type Interrupts = Arc<Mutex<Vec<InterruptHandle>>>;
+
 /// The state that a session shares with its functions.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Shared {
     settings: Arc<Mutex<Settings>>,
     pub(super) present: RequestContext,
     pub(super) guard: Guard,
     /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
     pub(super) effort: Arc<AtomicI64>,
+    /// The id of the session.
+    process: i32,
+    /// Interrupts each of its connections.
+    pub(super) interrupts: Interrupts,
 }
 
 impl Shared {
@@ -37,27 +44,45 @@ impl Shared {
 
 /// Opens a database for reading.
 pub(super) fn open(path: &Path, process: i32) -> rusqlite::Result<(Connection, Shared)> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let mut connection = Connection::open_with_flags(path, flags)?;
+    let shared = Shared {
+        settings: Arc::new(Mutex::new(Settings::new())),
+        present: RequestContext::default(),
+        guard: Guard::default(),
+        effort: Arc::new(AtomicI64::new(i64::MAX)),
+        process,
+        interrupts: Interrupts::default(),
+    };
+    let connection = connect(path, OpenFlags::SQLITE_OPEN_READ_ONLY, &shared)?;
+    refuse_counters(&connection, &shared)?;
+    Ok((connection, shared))
+}
+
+/// Opens a database for the writes of a turn. Every commit on this connection becomes a rollback.
+pub(super) fn open_writable(path: &Path, shared: &Shared) -> rusqlite::Result<Connection> {
+    let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, shared)?;
+    connection.execute_batch(CREATE_SCRATCH)?;
+    connection.commit_hook(Some(|| true))?;
+    connection.pragma_update(None, "foreign_keys", true)?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    functions::replace(&connection, &shared.present, &shared.guard.reason())?;
+    Ok(connection)
+}
+
+fn connect(path: &Path, mode: OpenFlags, shared: &Shared) -> rusqlite::Result<Connection> {
+    let mut connection = Connection::open_with_flags(path, mode | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
     connection.busy_timeout(Duration::from_secs(5))?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-    let guard = Guard::install(&mut connection, Purpose::Local)?;
-    let effort = Arc::new(AtomicI64::new(i64::MAX));
-    let left = Arc::clone(&effort);
+    shared.guard.extend_to(&mut connection, Purpose::Local)?;
+    let left = Arc::clone(&shared.effort);
     let is_spent = move || {
         let before = left.load(Ordering::Relaxed);
         before != i64::MAX && left.fetch_sub(1, Ordering::Relaxed) <= 0
     };
     connection.progress_handler(INSTRUCTIONS, Some(is_spent))?;
-    let shared = Shared {
-        settings: Arc::new(Mutex::new(Settings::new())),
-        present: RequestContext::default(),
-        guard,
-        effort,
-    };
     functions::add(&connection, &shared.present)?;
-    add(&connection, path, process, &shared)?;
-    Ok((connection, shared))
+    add(&connection, path, shared.process, shared)?;
+    shared.interrupts.lock().unwrap_or_else(PoisonError::into_inner).push(connection.get_interrupt_handle());
+    Ok(connection)
 }
 
 /// Adds the functions.
@@ -83,6 +108,10 @@ fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> r
     connection.create_scalar_function("pg_is_in_recovery", 0, VOLATILE, |_| Ok(false))?;
     // asyncpg's pool calls it each time that it takes a connection back.
     connection.create_scalar_function("pg_advisory_unlock_all", 0, VOLATILE, |_| Ok(Value::Null))?;
+    settings(connection, shared)
+}
+
+fn refuse_counters(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
     for &name in COUNTERS {
         let (reason, effort) = (shared.guard.reason(), Arc::clone(&shared.effort));
         connection.create_scalar_function(name, 0, VOLATILE, move |_| {
@@ -91,7 +120,7 @@ fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> r
             if is_trial { Ok(0_i64) } else { Err(refuse(&reason, unknown_counter(name))) }
         })?;
     }
-    settings(connection, shared)
+    Ok(())
 }
 
 fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {

@@ -30,6 +30,7 @@ mod settings;
 mod tags;
 mod times;
 mod transactions;
+mod turns;
 mod types;
 mod values;
 mod writer;

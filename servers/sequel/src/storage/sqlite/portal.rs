@@ -15,6 +15,7 @@ use super::parameters::Parameters;
 use super::rows::{Columns, Known, size, values};
 use super::session::{Output, Stop};
 use super::tags::Tag;
+use super::turns::Connections;
 use super::types::PgType;
 use crate::wire::Message;
 
@@ -34,9 +35,9 @@ pub(super) struct Prepared<'c> {
     known: Known,
     /// The columns, once they were described to the client. They never change afterwards.
     columns: OnceCell<Columns>,
-    /// The statement, unless a portal has it.
-    idle: RefCell<Option<Statement<'c>>>,
-    connection: &'c Connection,
+    /// The statement and its connection, unless a portal has it.
+    idle: RefCell<Option<(Statement<'c>, &'c Connection)>>,
+    connections: &'c Connections,
 }
 
 impl<'c> Prepared<'c> {
@@ -45,7 +46,7 @@ impl<'c> Prepared<'c> {
     /// # Errors
     /// SQLite does not understand it.
     pub(super) fn new(
-        connection: &'c Connection,
+        connections: &'c Connections,
         shared: &Shared,
         command: Command,
         named: &[u32],
@@ -56,11 +57,12 @@ impl<'c> Prepared<'c> {
             known: Known::default(),
             columns: OnceCell::new(),
             idle: RefCell::new(None),
-            connection,
+            connections,
         };
+        let connection = connections.active();
         if let (Some(statement), Some(sql)) = (prepared.take(shared)?, prepared.sql()) {
             prepared.parameters = Parameters::of(connection, &statement, sql, named)?;
-            prepared.idle = RefCell::new(Some(statement));
+            prepared.idle = RefCell::new(Some((statement, connection)));
         }
         Ok(prepared)
     }
@@ -68,10 +70,11 @@ impl<'c> Prepared<'c> {
     /// Takes the statement for one use. `None` if SQLite does not execute the command.
     fn take(&self, shared: &Shared) -> Result<Option<Statement<'c>>, Message> {
         let Some(sql) = self.sql() else { return Ok(None) };
-        if let Some(idle) = self.idle.take() {
+        let connection = self.connections.active();
+        if let Some((idle, _)) = self.idle.take().filter(|(_, own)| std::ptr::eq(*own, connection)) {
             return Ok(Some(idle));
         }
-        self.connection.prepare(sql).map(Some).map_err(|error| explain(shared, sql, &error))
+        connection.prepare(sql).map(Some).map_err(|error| explain(shared, sql, &error))
     }
 
     /// The text that SQLite executes.
@@ -88,7 +91,7 @@ impl<'c> Prepared<'c> {
     }
 
     fn known(&self, statement: &Statement<'_>) -> Vec<Option<PgType>> {
-        self.known.of(self.connection, statement, self.sql().unwrap_or_default())
+        self.known.of(self.connections.active(), statement, self.sql().unwrap_or_default())
     }
 
     /// Answers `Describe`: the types of parameters, and the columns.
@@ -99,7 +102,7 @@ impl<'c> Prepared<'c> {
             statement.as_mut().map_or_else(Columns::default, |statement| self.trial_run(statement, shared))
         });
         columns.describe(out, &[]);
-        *self.idle.borrow_mut() = statement;
+        *self.idle.borrow_mut() = statement.map(|statement| (statement, self.connections.active()));
         Ok(())
     }
 
@@ -134,6 +137,9 @@ fn explain(shared: &Shared, sql: &str, error: &rusqlite::Error) -> Message {
 pub(super) struct Portal<'c> {
     pub(super) prepared: Rc<Prepared<'c>>,
     statement: Option<Statement<'c>>,
+    connection: &'c Connection,
+    /// The number of rows that the connection had changed before.
+    changed_before: u64,
     columns: Option<Columns>,
     /// The formats of the columns.
     pub(super) formats: Vec<i16>,
@@ -147,10 +153,11 @@ impl<'c> Portal<'c> {
     ///
     /// # Errors
     ///
-    /// They are invalid, or the statement would write.
+    /// They are invalid, or the statement would write although the session may not.
     pub(super) fn bind<V: AsRef<[u8]>>(
         prepared: Rc<Prepared<'c>>,
         shared: &Shared,
+        may_write: bool,
         formats: &[i16],
         given: &[Option<V>],
         results: Vec<i16>,
@@ -158,14 +165,17 @@ impl<'c> Portal<'c> {
         let mut statement = prepared.take(shared)?;
         if let Some(statement) = &mut statement {
             // PostgreSQL reports this at the same point.
-            if !reads(statement) {
+            if !may_write && !reads(statement) {
                 let tag = Tag::of(prepared.sql().unwrap_or_default());
                 let message = format!("cannot execute {} in a read-only transaction", tag.verb());
                 return Err(Message::error("25006", message));
             }
             prepared.parameters.bind(statement, formats, given)?;
         }
+        let connection = prepared.connections.active();
         Ok(Self {
+            connection,
+            changed_before: connection.total_changes(),
             columns: prepared.columns.get().cloned(),
             prepared,
             statement,
@@ -173,6 +183,11 @@ impl<'c> Portal<'c> {
             ahead: VecDeque::new(),
             ended: Cell::new(false),
         })
+    }
+
+    /// The number of rows that it has changed, right after its execution.
+    pub(super) fn changes(&self) -> u64 {
+        if self.connection.total_changes() > self.changed_before { self.connection.changes() } else { 0 }
     }
 
     /// Answers `Describe`.
@@ -258,7 +273,7 @@ impl Drop for Portal<'_> {
         if let Some(mut statement) = self.statement.take() {
             // This resets it, so that it holds no snapshot.
             drop(statement.raw_query());
-            *self.prepared.idle.borrow_mut() = Some(statement);
+            *self.prepared.idle.borrow_mut() = Some((statement, self.connection));
         }
     }
 }

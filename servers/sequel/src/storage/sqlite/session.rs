@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use bytes::BytesMut;
-use rusqlite::Connection;
 
 use super::backup;
 use super::commands::Command;
 use super::local::Shared;
 use super::portal::{Portal, Prepared};
+use super::turns::Connections;
 use crate::core::Moment;
 use crate::sql::{Dialect, split};
 use crate::wire::{
@@ -74,9 +74,11 @@ impl Output {
 }
 
 pub(super) struct Session<'c> {
-    pub(super) connection: &'c Connection,
+    pub(super) connections: &'c Connections,
+    /// Whether statements may write.
+    pub(super) is_writable: bool,
     pub(super) shared: Shared,
-    path: PathBuf,
+    pub(super) path: PathBuf,
     statements: HashMap<String, Rc<Prepared<'c>>>,
     pub(super) portals: HashMap<String, Portal<'c>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
@@ -90,9 +92,15 @@ pub(super) struct Session<'c> {
 }
 
 impl<'c> Session<'c> {
-    pub(super) fn new(connection: &'c Connection, shared: Shared, path: PathBuf, stream: UnixStream) -> Self {
+    pub(super) fn new(
+        connections: &'c Connections,
+        shared: Shared,
+        path: PathBuf,
+        stream: UnixStream,
+    ) -> Self {
         Self {
-            connection,
+            connections,
+            is_writable: false,
             shared,
             path,
             statements: HashMap::new(),
@@ -133,6 +141,7 @@ impl<'c> Session<'c> {
 
     fn refuse(&mut self, frame: &Frame, message: &Message) {
         message.put(&mut self.out.buffer);
+        self.is_writable = false;
         if self.transaction == b'T' {
             self.transaction = b'E';
         }
@@ -210,8 +219,8 @@ impl<'c> Session<'c> {
         for sql in statements {
             let command = Command::of(sql);
             self.check_transaction(&command)?;
-            let prepared = Rc::new(Prepared::new(self.connection, &self.shared, command, &[])?);
-            let mut portal = Portal::bind::<&[u8]>(prepared, &self.shared, &[], &[], Vec::new())?;
+            let prepared = Rc::new(Prepared::new(self.connections, &self.shared, command, &[])?);
+            let mut portal = Portal::bind::<&[u8]>(prepared, &self.shared, false, &[], &[], Vec::new())?;
             let start = self.out.buffer.len();
             self.describe_portal(&mut portal)?;
             if self.out.buffer.get(start) == Some(&b'n') {
@@ -235,7 +244,7 @@ impl<'c> Session<'c> {
         }
         let command = Command::of(sql);
         self.check_transaction(&command)?;
-        let prepared = Prepared::new(self.connection, &self.shared, command, &parse.types)?;
+        let prepared = Prepared::new(self.connections, &self.shared, command, &parse.types)?;
         self.statements.insert(parse.statement.to_owned(), Rc::new(prepared));
         empty(&mut self.out.buffer, b'1');
         Ok(())
@@ -250,7 +259,14 @@ impl<'c> Session<'c> {
         // The replaced portal releases its statement first.
         self.portals.remove(bind.portal);
         let prepared = Rc::clone(self.statement(bind.statement)?);
-        let portal = Portal::bind(prepared, &self.shared, &bind.formats, &bind.values, bind.results)?;
+        let portal = Portal::bind(
+            prepared,
+            &self.shared,
+            self.is_writable,
+            &bind.formats,
+            &bind.values,
+            bind.results,
+        )?;
         self.portals.insert(bind.portal.to_owned(), portal);
         empty(&mut self.out.buffer, b'2');
         Ok(())
@@ -306,7 +322,7 @@ impl<'c> Session<'c> {
                 if has_more {
                     empty(&mut self.out.buffer, b's');
                 } else {
-                    command_complete(&mut self.out.buffer, &tag.text(count, 0));
+                    command_complete(&mut self.out.buffer, &tag.text(count, portal.changes()));
                 }
                 return Ok(Some(portal));
             }
@@ -365,6 +381,11 @@ impl<'c> Session<'c> {
             Command::Deallocate(None) => {
                 self.statements.clear();
                 "DEALLOCATE ALL"
+            }
+            Command::Resume(resume) => self.resume(resume)?,
+            Command::Pause => {
+                self.is_writable = false;
+                "SET"
             }
             Command::Nothing(tag) => tag,
         };

@@ -1,4 +1,4 @@
-//! Sessions for clients that read.
+//! The sessions of clients.
 
 use std::collections::HashMap;
 use std::os::unix::net::UnixStream;
@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io, thread};
 
-use rusqlite::InterruptHandle;
-
-use super::local;
+use super::local::{self, Interrupts};
 use super::session::Session;
+use super::turns::Connections;
 use crate::wire::Message;
 
 /// The stack size, which SQLite needs for deep expressions. Only touched pages are allocated.
@@ -20,7 +19,7 @@ const STACK: usize = 1 << 20;
 static PROCESS: AtomicI32 = AtomicI32::new(1);
 
 /// The cancellable sessions, by process id and secret key.
-type Running = Arc<Mutex<HashMap<(i32, i32), InterruptHandle>>>;
+type Running = Arc<Mutex<HashMap<(i32, i32), Interrupts>>>;
 
 /// Gives clients sessions with a SQLite database.
 #[derive(Clone)]
@@ -43,7 +42,7 @@ impl Sessions {
     }
 
     /// Begins a session. It speaks PostgreSQL's protocol from the end of the authentication on, and its
-    /// transactions can only read. It ends when the stream is closed.
+    /// transactions never commit a write. It ends when the stream is closed.
     ///
     /// # Errors
     /// The system has no more sockets or threads.
@@ -61,13 +60,17 @@ impl Sessions {
 
     /// Cancels a session's running query, if any. `process` and `secret` come from its `BackendKeyData`.
     pub fn cancel(&self, process: i32, secret: i32) {
-        if let Some(handle) = lock(&self.running).get(&(process, secret)) {
-            handle.interrupt();
+        if let Some(handles) = lock(&self.running).get(&(process, secret)) {
+            handles
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .for_each(|handle| handle.interrupt());
         }
     }
 }
 
-fn lock(running: &Running) -> MutexGuard<'_, HashMap<(i32, i32), InterruptHandle>> {
+fn lock(running: &Running) -> MutexGuard<'_, HashMap<(i32, i32), Interrupts>> {
     running.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -75,8 +78,9 @@ fn serve(path: &Path, running: &Running, mut stream: UnixStream) -> io::Result<(
     let key = (PROCESS.fetch_add(1, Ordering::Relaxed), rand::random());
     match local::open(path, key.0) {
         Ok((connection, shared)) => {
-            lock(running).insert(key, connection.get_interrupt_handle());
-            let ended = Session::new(&connection, shared, path.to_owned(), stream).serve(key.0, key.1);
+            lock(running).insert(key, Arc::clone(&shared.interrupts));
+            let connections = Connections::new(connection);
+            let ended = Session::new(&connections, shared, path.to_owned(), stream).serve(key.0, key.1);
             lock(running).remove(&key);
             ended
         }

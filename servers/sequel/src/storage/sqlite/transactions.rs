@@ -1,5 +1,6 @@
-//! The transactions of a session. They are read-only, so there is nothing to roll back, but clients still
-//! expect each state.
+//! The transactions of a session. Outside of a turn they only read, but clients still expect each state.
+
+use rusqlite::Connection;
 
 use super::commands::Command;
 use super::session::Session;
@@ -18,11 +19,20 @@ impl Session<'_> {
     }
 
     /// Executes an internal command.
-    fn own(&self, sql: &str) -> Result<(), Message> {
+    fn own(&self, connection: &Connection, sql: &str) -> Result<(), Message> {
+        self.unguarded(|| connection.execute_batch(sql))
+    }
+
+    fn unguarded(&self, work: impl FnOnce() -> rusqlite::Result<()>) -> Result<(), Message> {
         self.shared.guard.watch(false);
-        let done = self.connection.execute_batch(sql).map_err(|error| super::errors::message(&error));
+        let done = work().map_err(|error| super::errors::message(&error));
         self.shared.guard.watch(true);
         done
+    }
+
+    /// Applies a savepoint command to the writes of a turn. There, savepoints are named by their depth.
+    fn in_turn(&self, verb: &str, depth: usize) -> Result<(), Message> {
+        self.connections.in_turn().map_or(Ok(()), |writer| self.own(writer, &format!("{verb} s{depth}")))
     }
 
     fn notice(&mut self, code: &str, message: &str) {
@@ -31,7 +41,7 @@ impl Session<'_> {
 
     pub(super) fn begin(&mut self) -> Result<&'static str, Message> {
         if self.transaction == b'I' {
-            self.own("BEGIN")?;
+            self.own(&self.connections.reader, "BEGIN")?;
             self.shared.settings().begin();
             self.transaction = b'T';
         } else {
@@ -47,15 +57,16 @@ impl Session<'_> {
         } else {
             self.portals.clear();
             self.savepoints.clear();
-            // There is nothing to commit, so both are the same for SQLite.
-            self.own("ROLLBACK")?;
+            self.is_writable = false;
+            // Only the applier commits, so both are the same for SQLite.
+            self.unguarded(|| self.connections.end_turn())?;
+            self.own(&self.connections.reader, "ROLLBACK")?;
             self.shared.settings().end(committed);
             self.transaction = b'I';
         }
         Ok(if committed { "COMMIT" } else { "ROLLBACK" })
     }
 
-    /// In a read-only transaction, savepoints only allow recovery from an error.
     pub(super) fn savepoint(&mut self, command: &Command) -> Result<&'static str, Message> {
         if self.transaction == b'I' {
             return Err(Message::error("25P01", "savepoints can only be used in transaction blocks"));
@@ -67,16 +78,19 @@ impl Session<'_> {
         Ok(match command {
             Command::Release(name) => {
                 let at = find(name)?;
+                self.in_turn("RELEASE", at)?;
                 self.savepoints.truncate(at);
                 "RELEASE"
             }
             Command::RollbackTo(name) => {
                 let at = find(name)?;
+                self.in_turn("ROLLBACK TO", at)?;
                 self.savepoints.truncate(at + 1);
                 self.transaction = b'T';
                 "ROLLBACK"
             }
             Command::Savepoint(name) => {
+                self.in_turn("SAVEPOINT", self.savepoints.len())?;
                 self.savepoints.push(name.clone());
                 "SAVEPOINT"
             }

@@ -22,6 +22,16 @@ use crate::sql;
 use crate::storage::{recall, remember};
 use crate::wire::{Message, command_complete, empty};
 
+/// Creates the table of [`FORGET_CHANGES`].
+pub(super) const CREATE_SCRATCH: &str =
+    "PRAGMA temp_store = MEMORY; CREATE TEMP TABLE _sequel_none (id INTEGER PRIMARY KEY)";
+
+/// The statements after which `last_insert_rowid()` and `changes()` are 0.
+pub(super) const FORGET_CHANGES: [&str; 2] = [
+    "INSERT OR REPLACE INTO temp._sequel_none VALUES (0)",
+    "UPDATE temp._sequel_none SET id = 0 WHERE id = 1",
+];
+
 /// The maximum number of bytes of rows that a client gets back from a write.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 
@@ -102,6 +112,8 @@ impl<'c> Writer<'c> {
     fn step(&mut self, step: Step) -> Result<Option<Done>, Failure> {
         let done = match step {
             Step::Begin { durable, .. } => self.begin(durable),
+            // SQLite's counters are transactional.
+            Step::SetBack(_) => Ok(()),
             Step::Recall { name, since } => {
                 return self
                     .recall(&name, since)
@@ -207,20 +219,19 @@ impl<'c> Writer<'c> {
         let explain = |error| super::errors::message(&error);
         self.own(SAVEPOINT, []).map_err(explain)?;
         self.forget_changes().map_err(explain)?;
+        let script = if let Work::Script(script) = &request.work { Some(script) } else { None };
+        let moment = Moment { time: script.map_or(moment.time, |script| script.time), ..moment };
         self.present.begin(moment);
-        let frames = match &request.work {
-            Work::Nothing | Work::Compare | Work::Audit => Vec::new(),
-            Work::Statements(statements) => {
-                let before = self.connection.total_changes();
-                let mut frames = Vec::with_capacity(statements.len());
-                for statement in statements {
-                    let changes = self.connection.total_changes() - before;
-                    self.present.lock().changes = changes.cast_signed();
-                    frames.push(self.statement(statement, keep)?);
-                }
-                frames
+        let before = self.connection.total_changes();
+        let mut frames = Vec::with_capacity(request.statements().len());
+        for (at, statement) in request.statements().iter().enumerate() {
+            if let Some(context) = script.and_then(|script| script.contexts.get(&at)) {
+                self.present.begin(Moment { seed: context.seed, ..moment });
             }
-        };
+            let changes = self.connection.total_changes() - before;
+            self.present.lock().changes = changes.cast_signed();
+            frames.push(self.statement(statement, keep)?);
+        }
         self.guard.watch(false);
         if self.deferred {
             self.connection.busy_timeout(Duration::ZERO).map_err(explain)?;
@@ -234,8 +245,7 @@ impl<'c> Writer<'c> {
     /// Resets `last_insert_rowid()` and `changes()` to 0, as on a new connection, which other servers may
     /// have.
     fn forget_changes(&mut self) -> rusqlite::Result<()> {
-        self.own("INSERT OR REPLACE INTO temp._sequel_none VALUES (0)", [])?;
-        self.own("UPDATE temp._sequel_none SET id = 0 WHERE id = 1", []).map(drop)
+        FORGET_CHANGES.into_iter().try_for_each(|sql| self.own(sql, []).map(drop))
     }
 
     /// Executes a statement of a client.

@@ -266,6 +266,9 @@ impl Level {
             if matches!(verb, Verb::Update | Verb::Delete) {
                 self.rows.sources.insert(0, Source::at(tokens, table));
             }
+        } else if tokens.is(at + 1, "stdin") && crate::sql::effects::copies_in(tokens) {
+            // All servers get its rows in the same order.
+            self.clause = Clause::Rest;
         } else if tokens.is_one_of(at, &["from", "join"]) && !tokens.follows(at, &["delete", "distinct"])
             || tokens.is(at, "using") && matches!(verb, Some(Verb::Merge | Verb::Delete))
         {

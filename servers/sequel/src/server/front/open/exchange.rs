@@ -1,0 +1,251 @@
+//! One round trip to the local database: a client's messages between statements of sequeld's own.
+//!
+//! Everything is sent in the extended protocol, so that an error skips the rest. Each message has exactly one final
+//! response, and its role decides whether the client gets that.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+
+use super::unit::{Execution, Unit};
+use crate::core::turn::Digest;
+use crate::server::front::statements::{Bound, PendingParse, Prepared};
+use crate::sql::Statement;
+use crate::wire::{Body, Frame, empty, frontend};
+
+/// The name of sequeld's own statement and portal. The unnamed ones belong to the client.
+const OWN: &str = "sequeld";
+
+/// What becomes of the responses to a message.
+#[derive(Clone, Debug)]
+pub(super) enum Role {
+    /// They are forwarded.
+    Client,
+    /// The same, unless the `Parse` is injected.
+    Parse(PendingParse),
+    /// They describe this statement to the client.
+    Description(Option<Arc<Prepared>>),
+    /// They describe the result of a statement of a `Query`.
+    Columns,
+    /// They are the result of the client's statement.
+    Result,
+    /// Only notices are forwarded.
+    Own,
+    /// The same, and its rows are kept.
+    Value(Value),
+    /// Nothing is forwarded.
+    Quiet,
+}
+
+/// The purpose of a query of sequeld's own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Value {
+    Settings,
+    Time,
+    Sequences,
+    Touched,
+    Handover,
+}
+
+impl Role {
+    pub(super) fn parses_other(&self, bound: &Bound) -> bool {
+        matches!(self, Self::Parse(parse) if parse.name != bound.statement.name)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Exchange {
+    /// The messages that are not handed to the session yet.
+    pub(super) out: BytesMut,
+    /// The roles of the unanswered messages.
+    pending: VecDeque<Role>,
+    /// The number of `ReadyForQuery` messages that precede its responses.
+    pub(super) ignored: usize,
+    /// The number of the client's messages that are answered.
+    pub(super) answered: usize,
+    /// What the client has received of the result.
+    pub(super) has_columns: bool,
+    pub(super) has_rows: bool,
+    pub(super) digest: Option<Digest>,
+    /// Whether the `CommandComplete` of the result waits for the commit, and then that message.
+    pub(super) holds_tag: bool,
+    pub(super) tag: Option<Frame>,
+    pub(super) mutes_notices: bool,
+    values: Vec<(Value, Frame)>,
+    /// The error, and the query that has caused it if that has a purpose.
+    pub(super) error: Option<(Frame, Option<Value>)>,
+}
+
+impl Exchange {
+    /// Adds a statement of sequeld's own.
+    pub(super) fn own(&mut self, sql: &str) {
+        self.query(sql, &[], Role::Own);
+    }
+
+    /// The same with values in text form.
+    pub(super) fn query(&mut self, sql: &str, values: &[Option<&str>], role: Role) {
+        self.close(b'P', OWN);
+        self.parse(sql, &[], Role::Own);
+        frontend::bind(
+            &mut self.out,
+            (OWN, OWN),
+            &[],
+            values.iter().map(|value| value.map(str::as_bytes)),
+            &[],
+        );
+        frontend::execute(&mut self.out, OWN);
+        self.pending.extend([Role::Own, role]);
+        // An open portal would make COPY FREEZE fail.
+        self.close(b'P', OWN);
+    }
+
+    /// Fails the local transaction, after an error that the database has not seen.
+    pub(super) fn fail_first(&mut self) {
+        frontend::close(&mut self.out, b'S', OWN);
+        frontend::parse(&mut self.out, OWN, "the last statement was refused by sequeld", &[]);
+        self.sync_first();
+    }
+
+    /// Ends what the database has received before.
+    pub(super) fn sync_first(&mut self) {
+        empty(&mut self.out, b'S');
+        self.ignored += 1;
+    }
+
+    /// Has the database check that a prepared statement still returns the same columns.
+    pub(super) fn revalidate(&mut self, statement: &str) {
+        frontend::describe(&mut self.out, b'S', statement);
+        self.pending.push_back(Role::Quiet);
+    }
+
+    fn close(&mut self, kind: u8, name: &str) {
+        frontend::close(&mut self.out, kind, name);
+        self.pending.push_back(Role::Quiet);
+    }
+
+    fn parse(&mut self, sql: &str, types: &[u32], role: Role) {
+        self.close(b'S', OWN);
+        frontend::parse(&mut self.out, OWN, sql, types);
+        self.pending.push_back(role);
+    }
+
+    fn bind(&mut self, portal: &str, statement: &Statement, roles: [Role; 2]) {
+        let [parse, bind] = roles;
+        self.parse(&statement.sql, &statement.types, parse);
+        let values = statement.values.iter().map(Option::as_deref);
+        frontend::bind(&mut self.out, (portal, OWN), &statement.formats, values, &statement.results);
+        self.pending.push_back(bind);
+    }
+
+    /// Adds the messages of a unit, but not its `Execute`.
+    pub(super) fn messages(&mut self, messages: &[(Frame, Role)]) {
+        for (message, role) in messages {
+            self.out.put_slice(message.bytes());
+            self.pending.push_back(role.clone());
+        }
+    }
+
+    /// Adds a unit as the client has sent it.
+    pub(super) fn forward(&mut self, unit: &Unit) {
+        match &unit.execution {
+            Some(Execution { message: None, bound, .. }) => {
+                self.substitute(
+                    unit,
+                    &Statement { sql: bound.statement.sql.clone(), ..Statement::default() },
+                );
+            }
+            Some(Execution { message: Some(message), .. }) => {
+                self.messages(&unit.messages);
+                self.out.put_slice(message.bytes());
+                self.pending.push_back(Role::Result);
+            }
+            None => self.messages(&unit.messages),
+        }
+    }
+
+    /// Adds a unit with another statement in the client's portal, and executes that to its end.
+    pub(super) fn substitute(&mut self, unit: &Unit, statement: &Statement) {
+        let Some(execution) = &unit.execution else { return };
+        let portal = execution.portal();
+        let binds =
+            |(message, _): &(Frame, Role)| message.tag() == b'B' && Body(message.body()).text() == Ok(portal);
+        if execution.message.is_none() {
+            self.bind(portal, statement, [Role::Own, Role::Own]);
+            if execution.bound.describe && !execution.is_own {
+                frontend::describe(&mut self.out, b'P', portal);
+                self.pending.push_back(Role::Columns);
+            }
+        } else if let Some(at) = unit.messages.iter().rposition(binds) {
+            self.messages(&unit.messages[..at]);
+            self.bind(portal, statement, [Role::Quiet, Role::Client]);
+            self.messages(&unit.messages[at + 1..]);
+        } else {
+            self.close(b'P', portal);
+            self.bind(portal, statement, [Role::Quiet, Role::Quiet]);
+            self.messages(&unit.messages);
+        }
+        frontend::execute(&mut self.out, portal);
+        self.pending.push_back(if execution.is_own { Role::Quiet } else { Role::Result });
+    }
+
+    /// Handles a response other than `ReadyForQuery`.
+    pub(super) fn take(&mut self, response: &Frame, to_client: &mut BytesMut) {
+        let (tag, role) = (response.tag(), self.pending.front().unwrap_or(&Role::Own));
+        let is_final = matches!(tag, b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's');
+        let is_forwarded = match (tag, role) {
+            (b'E', role) => {
+                let purpose = if let Role::Value(value) = role { Some(*value) } else { None };
+                self.error.get_or_insert((response.clone(), purpose));
+                false
+            }
+            (b'A', _) => true,
+            (b'N', role) => !self.mutes_notices && !matches!(role, Role::Quiet),
+            (_, Role::Own | Role::Quiet) => false,
+            (_, Role::Value(value)) => {
+                self.values.extend((tag == b'D').then(|| (*value, response.clone())));
+                false
+            }
+            (_, Role::Client) => true,
+            (_, Role::Parse(parse)) => !parse.is_injected,
+            (_, Role::Description(statement)) => {
+                statement
+                    .iter()
+                    .filter(|_| tag != b'n')
+                    .for_each(|statement| statement.on_description(response));
+                true
+            }
+            (_, Role::Columns) => {
+                self.has_columns = true;
+                tag == b'T'
+            }
+            (_, Role::Result) => {
+                self.has_rows |= tag == b'D';
+                self.digest.iter_mut().for_each(|digest| digest.add(tag, response.body()));
+                self.tag = (tag == b'C' && self.holds_tag).then(|| response.clone());
+                self.tag.is_none()
+            }
+        };
+        if is_forwarded {
+            to_client.put_slice(response.bytes());
+        }
+        if is_final
+            && matches!(self.pending.pop_front(), Some(Role::Client | Role::Parse(_) | Role::Description(_)))
+        {
+            self.answered += 1;
+        }
+    }
+
+    /// The rows of the queries with this purpose.
+    pub(super) fn rows(&self, purpose: Value) -> impl Iterator<Item = &Frame> {
+        self.values.iter().filter(move |(value, _)| *value == purpose).map(|(_, row)| row)
+    }
+
+    /// Their first columns, unless those are null.
+    pub(super) fn texts(&self, purpose: Value) -> impl Iterator<Item = String> {
+        self.rows(purpose).filter_map(|row| {
+            let value = (*Body(row.body()).list(Body::value).ok()?.first()?)?;
+            Some(String::from_utf8_lossy(value).into_owned())
+        })
+    }
+}

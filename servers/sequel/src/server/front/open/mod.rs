@@ -1,0 +1,342 @@
+//! Transactions that a client holds open between messages (`core::turn`).
+//!
+//! Such a transaction runs in the client's own session, one statement at a time. It is writable, but it never commits
+//! a write:
+//!
+//! - A read runs within a read-only savepoint, its *guard*. If the database reports a write, it is repeated as one.
+//! - A write waits for the turn, and is recorded in the `journal` (`writes`, `copy`).
+//! - A transaction that has had the turn ends with a rollback, and its journal goes to the log (`ending`).
+
+mod class;
+mod copy;
+mod ending;
+mod exchange;
+mod journal;
+mod reads;
+mod unit;
+mod writes;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::BufMut;
+
+pub(super) use class::{Class, is_repeatable};
+pub(super) use ending::aborted;
+use exchange::{Exchange, Role, Value};
+use journal::Journal;
+use unit::Unit;
+use writes::{HeldTurn, PendingWrite};
+
+use super::group::{End, Group};
+use super::session::{Session, State};
+use super::statements::Bound;
+use super::turns::{Command, TurnLimits};
+use crate::core::request::MAX_BATCH;
+use crate::core::turn::Context;
+use crate::sql::{Dialect, Kind};
+use crate::wire::{Frame, Message, empty, error_field};
+
+/// The transaction block of a session.
+#[derive(Debug, Default)]
+pub(super) struct Open {
+    block: Block,
+    /// The statements that have set its modes, for `AND CHAIN`.
+    opening: Vec<String>,
+    is_repeatable: bool,
+    /// Whether the database enforces for good that it is read-only, so that reads need no guard.
+    is_sealed: bool,
+    /// Whether it may hold locks from before its turn.
+    has_read: bool,
+    has_held_cursor: bool,
+    /// Whether the client has got an error that the database has not seen.
+    must_fail: bool,
+    /// Whether it may have changed settings, which its end may revert.
+    has_changed_settings: bool,
+    /// The settings that its functions may have changed for the session.
+    session_settings: BTreeSet<String>,
+    /// The session's limits from before a `SET LOCAL`.
+    limits: Option<TurnLimits>,
+    turn: Option<HeldTurn>,
+    journal: Journal,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Block {
+    #[default]
+    None,
+    /// It ends with the client's message.
+    Implicit,
+    Explicit,
+}
+
+/// A group that is executed unit by unit.
+#[derive(Debug)]
+pub(super) struct Steps {
+    /// The first is in progress.
+    units: VecDeque<Unit>,
+    end: End,
+    is_simple: bool,
+    has_failed: bool,
+    /// The end of the last result of an implicit transaction.
+    tag: Option<Frame>,
+    /// What the first unit waits for.
+    stage: Option<Stage>,
+    exchange: Exchange,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Turn,
+    Catalog,
+    /// The log's answer to the end of the turn.
+    Replication {
+        commits: bool,
+    },
+    // The others wait for the database.
+    /// Statements of sequeld's own, after which the unit starts again.
+    Preparation,
+    /// A check for a deadlock, while the session waits for its turn.
+    Probe,
+    /// The unit itself, unless it writes or ends the transaction. Some reads can still become writes.
+    Forwarding {
+        may_write: bool,
+    },
+    Write(Box<PendingWrite>),
+    /// The end of the local transaction, with the context of its deferred triggers.
+    Closing {
+        commits: bool,
+        context: Option<Context>,
+    },
+    /// The changes to the session, after the commit.
+    Repetition,
+}
+
+impl Open {
+    pub(super) fn is_open(&self) -> bool {
+        self.block != Block::None
+    }
+
+    pub(super) const fn has_turn(&self) -> bool {
+        self.turn.is_some()
+    }
+}
+
+impl Session {
+    /// Whether a group outside of a transaction block has to be executed unit by unit. The others are one request or
+    /// one read, which is faster and holds up nobody.
+    pub(super) fn needs_steps(&self, group: &Group) -> bool {
+        if !group.is_orderable() || group.read_only(self.settings.read_only) {
+            let works = |bound: &Bound| matches!(bound.statement.kind, Kind::Read | Kind::Write);
+            let is_undone = group.rolls_back() && group.executed.first().is_some_and(works);
+            return group.begins() || group.copies_in() || is_undone && !self.has_flushed_write;
+        }
+        let statements = || group.executed.iter().map(|bound| &bound.statement);
+        let has_savepoint = || statements().any(|statement| matches!(statement.class(), Class::Savepoint(_)));
+        group.not_one_transaction().is_some() && (group.begins() || !self.has_flushed_write)
+            || group.begins() && self.dialect == Dialect::Sqlite && has_savepoint()
+            || group.size() > MAX_BATCH
+    }
+
+    /// Begins to execute a group unit by unit.
+    pub(super) fn step(&mut self, group: Group) {
+        let (end, is_simple) = (group.end, group.simple);
+        if is_simple && group.executed.is_empty() {
+            empty(&mut self.to_client, b'I');
+        }
+        let units = Unit::split(group);
+        let exchange = Exchange::default();
+        self.drive(Box::new(Steps {
+            units,
+            end,
+            is_simple,
+            has_failed: false,
+            tag: None,
+            stage: None,
+            exchange,
+        }));
+    }
+
+    /// Continues until something has to be waited for.
+    fn drive(&mut self, mut steps: Box<Steps>) {
+        while steps.stage.is_none() && !self.has_ended() {
+            if !steps.units.is_empty() {
+                self.start(&mut steps);
+            } else if self.open.block == Block::Implicit {
+                let sql = if steps.has_failed { "ROLLBACK" } else { "COMMIT" };
+                self.push_own(&mut steps, sql);
+            } else {
+                self.discarding = steps.has_failed && steps.end == End::Flush;
+                if steps.end == End::Ready {
+                    self.put_ready();
+                }
+                return;
+            }
+        }
+        self.state = State::Stepping(steps);
+    }
+
+    /// Makes a statement of sequeld's own the next unit.
+    fn push_own(&mut self, steps: &mut Steps, sql: &str) {
+        self.statements
+            .simple(sql)
+            .into_iter()
+            .for_each(|bound| steps.units.push_front(Unit::of(bound, true)));
+    }
+
+    /// Takes the next step of the first unit.
+    fn start(&mut self, steps: &mut Steps) {
+        if let Some(refusal) = steps.units[0].refusal.take() {
+            return self.refuse(steps, &refusal);
+        }
+        let Some(execution) = steps.units[0].execution.clone() else { return self.forward_messages(steps) };
+        let statement = &execution.bound.statement;
+        match (statement.class(), &statement.kind) {
+            (Class::Commit, _) => self.close(steps, self.transaction != b'E'),
+            (Class::Rollback, _) => self.close(steps, false),
+            (Class::RollbackTo(name), _) if self.open.is_open() => self.use_savepoint(steps, name),
+            _ if self.transaction == b'E' => {
+                let message =
+                    "current transaction is aborted, commands ignored until end of transaction block";
+                self.refuse(steps, &Message::error("25P02", message));
+            }
+            (Class::Begin, _) => self.set_modes(steps, &execution),
+            (_, Kind::Refused(message)) => self.refuse(steps, message),
+            _ if !self.open.is_open() => self.begin_implicitly(steps),
+            (Class::Mode, _) => self.set_modes(steps, &execution),
+            (Class::Release(name) | Class::RollbackTo(name), _) => self.use_savepoint(steps, name),
+            (Class::Savepoint(_) | Class::Session { .. }, _) => self.forward(steps, false, false),
+            (Class::Read | Class::Exclusion | Class::Lock | Class::Write, _) => {
+                self.access(steps, &execution);
+            }
+        }
+    }
+
+    /// Begins an exchange, with what has to precede any other message.
+    fn exchange(&mut self) -> Exchange {
+        let mut exchange = Exchange::default();
+        if std::mem::take(&mut self.unsynced) {
+            exchange.sync_first();
+        }
+        if std::mem::take(&mut self.open.must_fail) {
+            exchange.fail_first();
+        }
+        exchange
+    }
+
+    /// Sends an exchange, and waits for its responses.
+    fn send(&mut self, steps: &mut Steps, mut exchange: Exchange, stage: Stage) {
+        // PostgreSQL ignores a `Sync` during a COPY, but not if that fails first.
+        let copies = matches!(&stage, Stage::Write(write) if write.input.is_some());
+        empty(&mut exchange.out, if copies { b'H' } else { b'S' });
+        self.to_database.unsplit(std::mem::take(&mut exchange.out));
+        (steps.exchange, steps.stage) = (exchange, Some(stage));
+    }
+
+    /// Handles a message from the database.
+    pub(super) fn on_stepped(&mut self, mut steps: Box<Steps>, message: &Frame) {
+        let is_fatal = message.tag() == b'E' && error_field(message.body(), b'V') == Some("FATAL");
+        match message.tag() {
+            _ if is_fatal => self.to_client.put_slice(message.bytes()),
+            b'Z' if steps.exchange.ignored > 0 => steps.exchange.ignored -= 1,
+            b'Z' => {
+                self.transaction = message.body().first().copied().unwrap_or(b'I');
+                let exchange = std::mem::take(&mut steps.exchange);
+                if let Some(stage) = steps.stage.take() {
+                    self.on_exchanged(&mut steps, stage, exchange);
+                }
+                return self.drive(steps);
+            }
+            tag if steps.exchange.ignored > 0 && tag != b'A' => {}
+            _ => {
+                self.track_copy(&mut steps, message);
+                steps.exchange.take(message, &mut self.to_client);
+            }
+        }
+        self.state = State::Stepping(steps);
+    }
+
+    fn on_exchanged(&mut self, steps: &mut Steps, stage: Stage, mut exchange: Exchange) {
+        if self.transaction == b'I'
+            && self.open.has_turn()
+            && !matches!(stage, Stage::Closing { .. } | Stage::Repetition)
+        {
+            tracing::error!("a local transaction has ended within its turn; run `sequeld compare`");
+            let error = Message::error(
+                "XX000",
+                "terminating connection because its transaction has ended unexpectedly",
+            );
+            Message { severity: "FATAL", ..error }.put(&mut self.to_client);
+            return self.end();
+        }
+        steps.units[0].messages.drain(..exchange.answered);
+        let Some((error, purpose)) = exchange.error.take() else {
+            return match stage {
+                Stage::Probe => steps.stage = Some(Stage::Turn),
+                Stage::Forwarding { .. } => self.on_forwarded(steps),
+                Stage::Write(write) => self.on_written(steps, *write, exchange),
+                Stage::Closing { commits, context } => {
+                    self.on_resumed(context, &exchange);
+                    self.on_closed(steps, commits, &exchange);
+                }
+                Stage::Repetition => self.complete_block(steps, true),
+                Stage::Preparation | Stage::Turn | Stage::Catalog | Stage::Replication { .. } => {
+                    exchange.rows(Value::Settings).for_each(|row| self.settings.answer(row));
+                }
+            };
+        };
+        let code = error_field(error.body(), b'C').unwrap_or_default();
+        // The retry of a transaction whose snapshot was too old must not lose the same race.
+        self.takes_turn_early |= purpose == Some(Value::Time) && code == "40001";
+        match stage {
+            Stage::Forwarding { may_write: true } if code == "25006" => {
+                self.on_hidden_write(steps, &exchange);
+            }
+            Stage::Repetition => self.on_repetition_failed(steps, &error),
+            Stage::Write(write) if write.is_too_large => self.fail_steps(steps, &writes::too_large().bytes()),
+            Stage::Closing { .. } if self.transaction != b'I' => {
+                self.fail_steps(steps, error.bytes());
+                self.push_own(steps, "ROLLBACK");
+            }
+            _ => self.fail_steps(steps, error.bytes()),
+        }
+    }
+
+    /// Fails the first unit with an error of sequeld's own.
+    fn refuse(&mut self, steps: &mut Steps, error: &Message) {
+        self.fail_block();
+        self.fail_steps(steps, &error.bytes());
+    }
+
+    /// Fails the open transaction, if any, as an error of the database would.
+    pub(super) fn fail_block(&mut self) {
+        if self.open.is_open() && self.transaction == b'T' {
+            (self.transaction, self.open.must_fail) = (b'E', true);
+        }
+    }
+
+    /// Gives the client an error, and drops the remaining units.
+    fn fail_steps(&mut self, steps: &mut Steps, error: &[u8]) {
+        if !std::mem::replace(&mut steps.has_failed, true) {
+            self.to_client.put_slice(error);
+        }
+        steps.tag = None;
+        for Unit { messages, execution, .. } in steps.units.drain(..) {
+            for (message, role) in &messages {
+                match role {
+                    Role::Parse(parse) => self.statements.mark_unprepared(std::slice::from_ref(parse)),
+                    _ if message.tag() == b'B' => self.statements.unbind(message),
+                    _ => {}
+                }
+            }
+            self.statements.not_executed(execution.map(|execution| execution.bound).as_slice());
+        }
+        self.on_error();
+        if self.transaction == b'I' {
+            self.leave_block(steps);
+        } else if let Some(turn) = &mut self.open.turn {
+            turn.is_writing = false;
+        } else {
+            self.turn_command = Some(Command::Withdraw);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The statements of an open transaction that are not replicated.
+
+use super::class::{declares_held_cursor, exports_snapshot};
+use super::exchange::Exchange;
+use super::unit::Execution;
+use super::{Block, Class, Stage, Steps, is_repeatable};
+use crate::server::front::answers::{rows_before_write, warning};
+use crate::server::front::session::Session;
+use crate::server::front::statements::Bound;
+use crate::sql::{Dialect, Statement, Tokens, stores_rows, with_bound_setting_names};
+use crate::wire::{Bind, Message};
+
+/// The error for a cursor that the rollback before the commit would close.
+pub(super) fn held_cursor() -> Message {
+    Message::error("0A000", "a transaction that writes cannot have a cursor WITH HOLD")
+        .hint("Declare it in a transaction of its own, or without HOLD.")
+}
+
+impl Session {
+    pub(super) fn is_read_only(&self) -> bool {
+        self.read_only.unwrap_or(self.settings.read_only)
+    }
+
+    /// Gives a new transaction the access mode that the client wants. The local default is read-only.
+    fn set_access_mode(&mut self, exchange: &mut Exchange) {
+        let read_only = *self.read_only.get_or_insert(self.settings.read_only);
+        exchange.own(if read_only { "SET TRANSACTION READ ONLY" } else { "SET TRANSACTION READ WRITE" });
+    }
+
+    pub(super) fn begin_implicitly(&mut self, steps: &mut Steps) {
+        let mut exchange = self.exchange();
+        exchange.own("BEGIN");
+        self.set_access_mode(&mut exchange);
+        (self.open.block, self.open.is_repeatable) = (Block::Implicit, self.settings.is_repeatable);
+        self.send(steps, exchange, Stage::Preparation);
+    }
+
+    /// Executes a `BEGIN` or a `SET TRANSACTION` as the client has written it.
+    pub(super) fn set_modes(&mut self, steps: &mut Steps, execution: &Execution) {
+        let statement = &execution.bound.statement;
+        let (before, mut exchange) = (self.open.block, self.exchange());
+        self.pause(&mut exchange);
+        self.track(&execution.bound);
+        let mut sql = statement.original.as_ref().unwrap_or(&statement.sql).clone();
+        self.open.opening.push(sql.clone());
+        let default =
+            if before == Block::None { self.settings.is_repeatable } else { self.open.is_repeatable };
+        self.open.is_repeatable = is_repeatable(&statement.tokens()).unwrap_or(default);
+        let becomes_read_only = statement.access_mode.is_some_and(|mode| mode.read_only);
+        if becomes_read_only && self.open.has_turn() {
+            // The commit needs a writable transaction, so the guards enforce this mode.
+            "SET sequel.ignored = ''".clone_into(&mut sql);
+        }
+        if *statement.class() == Class::Begin {
+            self.open.block = Block::Explicit;
+            exchange.mutes_notices = before == Block::Implicit;
+        }
+        exchange.substitute(&steps.units[0], &Statement { sql, ..Statement::default() });
+        if before == Block::None || becomes_read_only && !self.open.has_turn() {
+            self.set_access_mode(&mut exchange);
+        }
+        self.open.is_sealed = false;
+        self.send(steps, exchange, Stage::Forwarding { may_write: false });
+    }
+
+    pub(super) fn use_savepoint(&mut self, steps: &mut Steps, name: &str) {
+        // The database also has the guard of a failed read, which the journal does not.
+        if self.open.journal.find(name).is_none() {
+            return self
+                .refuse(steps, &Message::error("3B001", format!("savepoint \"{name}\" does not exist")));
+        }
+        self.forward(steps, false, false);
+    }
+
+    /// Forwards a unit that executes nothing.
+    pub(super) fn forward_messages(&mut self, steps: &mut Steps) {
+        let has = |tag| steps.units[0].messages.iter().any(|(message, _)| message.tag() == tag);
+        let (binds, parses) = (has(b'B'), has(b'P'));
+        if parses && self.wants_turn_early() {
+            return self.request_turn(steps);
+        }
+        self.open.has_read |= self.open.is_open();
+        // The planner calls functions.
+        self.forward(steps, binds && self.transaction == b'T', false);
+    }
+
+    fn wants_turn_early(&self) -> bool {
+        self.takes_turn_early && self.transaction == b'T' && !self.open.has_turn() && !self.is_read_only()
+    }
+
+    /// Executes a statement that accesses tables.
+    pub(super) fn access(&mut self, steps: &mut Steps, execution: &Execution) {
+        let statement = &execution.bound.statement;
+        let class = statement.class();
+        let is_sqlite_noop = self.dialect == Dialect::Sqlite && statement.tokens().is(0, "set");
+        if self.is_read_only() && statement.bypasses_read_only {
+            return self.refuse(steps, &Message::error("25006", "cannot write in a read-only transaction"));
+        }
+        if self.is_read_only() || execution.is_resumed || is_sqlite_noop {
+            return self.forward(steps, true, false);
+        }
+        if *class == Class::Write || execution.writes {
+            return self.write(steps, execution);
+        }
+        let tokens = statement.executed_tokens();
+        if declares_held_cursor(&tokens) {
+            if self.open.has_turn() {
+                return self.refuse(steps, &held_cursor());
+            }
+            self.open.has_held_cursor = true;
+        }
+        // The applier would not have the cursor.
+        let may_write = !tokens.is_one_of(0, &["copy", "declare", "fetch", "move"]);
+        let is_lock = *class == Class::Lock && self.dialect == Dialect::Postgres;
+        let is_locking_write =
+            is_lock && (stores_rows(&tokens) || tokens.call(&["nextval", "setval"]).is_some());
+        let hides_write = is_locking_write
+            || statement.may_set
+                && self.catalog.as_ref().is_some_and(|catalog| {
+                    // Without a guard, the write of a function would go unnoticed.
+                    catalog.hides_write(&tokens)
+                        || is_lock && (catalog.is_called_by(&tokens) || self.has_new_functions())
+                });
+        if hides_write && may_write {
+            self.write(steps, execution);
+        } else if hides_write {
+            let message = "a cursor or a COPY cannot write, or lock rows and call a user-defined function";
+            self.refuse(steps, &Message::error("0A000", message).hint("Use a plain SELECT."));
+        } else if *class != Class::Read && !self.open.has_turn() || self.wants_turn_early() {
+            self.request_turn(steps);
+        } else {
+            self.open.has_read = true;
+            self.forward(steps, !is_lock && !exports_snapshot(&tokens), may_write);
+        }
+    }
+
+    /// Sends the first unit to the database as it is, within a guard if it could write.
+    pub(super) fn forward(&mut self, steps: &mut Steps, needs_guard: bool, may_write: bool) {
+        let is_guarded = needs_guard && !self.open.is_sealed;
+        let mut exchange = self.exchange();
+        self.pause(&mut exchange);
+        if is_guarded {
+            exchange.own("SAVEPOINT sequel_guard");
+            // The sessions of SQLite are read-only unless they are told to write.
+            if self.dialect == Dialect::Postgres {
+                exchange.own("SET LOCAL transaction_read_only = on");
+            }
+        }
+        exchange.forward(&steps.units[0]);
+        if is_guarded {
+            exchange.own("RELEASE sequel_guard");
+        }
+        self.send(steps, exchange, Stage::Forwarding { may_write: may_write && is_guarded });
+    }
+
+    /// Handles a unit that has succeeded.
+    pub(super) fn on_forwarded(&mut self, steps: &mut Steps) {
+        let Some(Execution { bound, .. }) = steps.units.pop_front().and_then(|unit| unit.execution) else {
+            return;
+        };
+        let journal = &mut self.open.journal;
+        match bound.statement.class() {
+            Class::Savepoint(name) => journal.save(name.clone(), self.read_only),
+            Class::Release(name) => {
+                self.read_only = journal.find(name).and_then(|depth| journal.release(depth));
+            }
+            Class::RollbackTo(name) => {
+                self.read_only = journal.find(name).and_then(|depth| journal.roll_back_to(depth));
+                self.open.turn.iter_mut().for_each(super::HeldTurn::on_rollback);
+                self.settings.non_default.take_if(|_| self.open.has_changed_settings);
+            }
+            Class::Begin | Class::Mode => {
+                let is_for_good = !journal.has_savepoints() && !self.open.has_turn();
+                self.open.is_sealed = is_for_good && self.is_read_only();
+            }
+            Class::Session { transactional } => {
+                journal.session_changes.extend(transactional.then(|| bound.statement.sql.clone()));
+                if !transactional {
+                    self.open.limits = self.open.limits.or(self.settings.turn_limits);
+                }
+                self.track(&bound);
+            }
+            _ if bound.statement.may_set => {
+                self.note_session_settings(&bound);
+                self.track(&bound);
+            }
+            _ => {}
+        }
+    }
+
+    /// Tracks the changes of a statement to the session.
+    fn track(&mut self, bound: &Bound) {
+        // These change no setting that a write carries, and come with every transaction.
+        let known = matches!(bound.statement.class(), Class::Begin | Class::Mode)
+            .then(|| self.settings.non_default.take());
+        self.changes(bound);
+        match known {
+            Some(known) => self.settings.non_default = known,
+            None => self.open.has_changed_settings = true,
+        }
+    }
+
+    fn note_session_settings(&mut self, bound: &Bound) {
+        let Some(catalog) = &self.catalog else { return };
+        let tokens = bound.statement.executed_tokens();
+        let bind = bound.bind.as_ref().filter(|_| tokens.call(&["set_config"]).is_some());
+        let named = bind.and_then(|bind| Bind::read(bind.body()).ok()).and_then(|bind| {
+            let values: Vec<_> = bind.values.iter().map(|value| value.map(<[u8]>::to_vec)).collect();
+            with_bound_setting_names(&bound.statement.sql, &values)
+        });
+        let effects = catalog.side_effects(named.as_deref().map(Tokens::of).as_ref().unwrap_or(&tokens));
+        self.open.session_settings.extend(effects.session_settings);
+    }
+
+    /// Repeats as a write the statement that its guard has stopped.
+    pub(super) fn on_hidden_write(&mut self, steps: &mut Steps, failed: &Exchange) {
+        if failed.has_rows {
+            return self.fail_steps(steps, &rows_before_write().bytes());
+        }
+        if let Some(execution) = &mut steps.units[0].execution {
+            execution.writes = true;
+            execution.bound.describe &= !failed.has_columns;
+        }
+        let mut exchange = self.exchange();
+        exchange.own("ROLLBACK TO sequel_guard");
+        exchange.own("RELEASE sequel_guard");
+        self.send(steps, exchange, Stage::Preparation);
+    }
+
+    /// Warns of a setting that the rollback before the commit reverts, and that cannot be named.
+    pub(super) fn warn_of_computed_setting(&mut self) {
+        let text = "a setting whose name or scope is computed does not outlast a transaction that writes";
+        warning(text.to_owned()).put(&mut self.to_client);
+    }
+}

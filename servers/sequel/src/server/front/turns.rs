@@ -1,0 +1,137 @@
+//! Takes turns for a session, and enforces their time limits.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::open::aborted;
+use crate::core::Answer;
+use crate::core::turn::{Fill, Grant};
+use crate::server::Orderer;
+use crate::server::orderer::Turn;
+use crate::wire::Message;
+
+/// The interval at which a session that waits for its turn looks for a deadlock.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a turn is ordered again, if the other servers have aborted it before this one has reached it.
+const RETRIES: usize = 2;
+
+/// How long a transaction may hold up all other writes. Zero is no limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TurnLimits {
+    /// From its first write to its end.
+    pub total: Duration,
+    /// While it waits for its client.
+    pub idle: Duration,
+}
+
+impl Default for TurnLimits {
+    fn default() -> Self {
+        Self { total: Duration::from_secs(60), idle: Duration::from_secs(5) }
+    }
+}
+
+/// What a session wants done with its turn.
+#[derive(Debug)]
+pub(super) enum Command {
+    Take,
+    Fill(Fill),
+    /// Give it up, if there is one.
+    Withdraw,
+}
+
+pub(super) enum Event {
+    Granted(Grant),
+    Refused(Answer),
+    /// The session has been waiting for another while.
+    Probe,
+    /// The turn has ended, and the connection has to be closed with this error.
+    Ended(Message),
+}
+
+/// The turn of one connection. Dropping it withdraws the turn.
+#[derive(Default)]
+pub(super) enum Slot<'a> {
+    #[default]
+    Empty,
+    Waiting(BoxFuture<'a, Result<(Grant, Turn), Answer>>),
+    Held(Turn, Instant),
+}
+
+impl<'a> Slot<'a> {
+    /// Orders a turn for the client with this description.
+    pub(super) fn take(orderer: &'a Orderer, client: &'a str) -> Self {
+        let granted = async move {
+            let mut retries = RETRIES;
+            loop {
+                match orderer.take_turn(client.to_owned()).await {
+                    Err(Answer::NotOrdered(_)) if retries > 0 && orderer.is_healthy() => retries -= 1,
+                    result => return result,
+                }
+            }
+        };
+        Self::Waiting(granted.boxed())
+    }
+
+    pub(super) const fn is_held(&self) -> bool {
+        matches!(self, Self::Held(..))
+    }
+
+    /// Ends the turn with these writes.
+    pub(super) async fn fill(&mut self, orderer: &Orderer, fill: Fill) -> Answer {
+        match std::mem::take(self) {
+            Self::Held(turn, _) => orderer.fill(turn, fill).await,
+            Self::Empty | Self::Waiting(_) => Answer::NotOrdered("it has no turn".to_owned()),
+        }
+    }
+
+    /// Waits for the next event. `is_idle` says whether the session waits for its client. This is cancel-safe.
+    pub(super) async fn event(&mut self, limits: TurnLimits, is_idle: bool) -> Event {
+        let event = match self {
+            Self::Empty => std::future::pending().await,
+            Self::Waiting(granted) => match tokio::time::timeout(PROBE_EVERY, granted).await {
+                Ok(Ok((grant, turn))) => {
+                    *self = Self::Held(turn, Instant::now());
+                    return Event::Granted(grant);
+                }
+                Ok(Err(answer)) => Event::Refused(answer),
+                Err(_) => return Event::Probe,
+            },
+            Self::Held(turn, since) => {
+                let deadline = since.checked_add(limits.total).filter(|_| !limits.total.is_zero());
+                Event::Ended(tokio::select! {
+                    biased;
+                    answer = turn.revoked() => match answer {
+                        Answer::NotOrdered(reason) | Answer::Unknown(reason) => aborted(&reason),
+                        Answer::Reply(_) | Answer::ResultLost => aborted("its turn has ended"),
+                    },
+                    () = sleep_until(deadline.unwrap_or(*since)), if deadline.is_some() => overdue(limits.total),
+                    () = sleep(limits.idle), if is_idle && !limits.idle.is_zero() => idle(limits.idle),
+                })
+            }
+        };
+        *self = Self::Empty;
+        event
+    }
+}
+
+fn overdue(limit: Duration) -> Message {
+    let limit = humantime::format_duration(limit);
+    let message =
+        format!("terminating connection because its transaction has held up all other writes for {limit}");
+    Message::error("25P04", message)
+        .hint("Nothing was written. A migration can raise the limit: SET sequel.turn_timeout = '10min'.")
+}
+
+fn idle(limit: Duration) -> Message {
+    let limit = humantime::format_duration(limit);
+    let message =
+        format!("terminating connection because it was idle for {limit} in a transaction that has written");
+    Message::error("25P03", message).hint(
+        "Nothing was written. All other writes wait for such a transaction, also those of the same program on \
+         another connection. SET sequel.turn_idle_timeout = '1min' raises the limit.",
+    )
+}
