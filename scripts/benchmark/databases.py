@@ -1,4 +1,4 @@
-"""Measures sequeld with PostgreSQL: updates and reads of one row by its key, and the replay rate after a restart.
+"""Measures sequeld with PostgreSQL: updates and reads of one row by its key, pgbench's default script, and the replay rate after a restart.
 
 One server stands beside the same PostgreSQL used directly, and three servers with a PostgreSQL each beside one with two synchronous
 standbys (`remote_apply`). All have PostgreSQL's defaults, with the load of pgbench, in turns. Prints one JSON line for each measurement,
@@ -27,6 +27,9 @@ SCRIPTS = {
     "update": f"\\set id random(1, {ROWS})\nUPDATE rows SET n = n + 1 WHERE id = :id;\n",
     "read": f"\\set id random(1, {ROWS})\nSELECT n FROM rows WHERE id = :id;\n",
 }
+# Its transactions are held open. It runs with pgbench's default protocol, at scale 1.
+DEFAULT_SCRIPT = "tpcb-like"
+DEFAULT_SCRIPT_CLIENTS = 8
 TABLE = (
     "CREATE TABLE rows (id int PRIMARY KEY, n int)",
     f"INSERT INTO rows SELECT i, 0 FROM generate_series(1, {ROWS}) i ORDER BY i",
@@ -101,8 +104,9 @@ class Databases(Cluster):
         subprocess.run(self.as_postgres(BINARIES / "pg_basebackup", *copy), check=True)
         self.postgres(port, f"primary_conninfo=host={HOST} port={of} user=postgres application_name=s{port}")
 
-    def sequeld(self, port: int, postgres: int, log: str) -> None:
-        command = [str(self.programs / "sequeld"), "--port", str(port), "--name", str(port), "--max-connections=150"]
+    def sequeld(self, port: int, postgres: int, log: str, programs: Path | None = None) -> None:
+        program = (programs or self.programs) / "sequeld"
+        command = [str(program), "--port", str(port), "--name", str(port), "--max-connections=150"]
         command += ["--zookeeper", f"{address(self.keeper_port)}/{log}"]
         # On the machine of its database, a server connects by a socket.
         socket = str(self.directory / str(postgres)).replace("/", "%2F")
@@ -140,59 +144,34 @@ def sql(port: int, database: str, *statements: str) -> None:
     subprocess.run(command, check=True)
 
 
-def load(port: int, database: str, script: Path, arguments: argparse.Namespace) -> float:
-    """Transactions a second."""
-    command: list[str | Path] = [
-        BINARIES / "pgbench",
-        "-n",
-        "-h",
-        HOST,
-        "-p",
-        str(port),
-        "-U",
-        "postgres",
-        "-f",
-        script,
-    ]
-    command += [
-        "-M",
-        arguments.mode,
-        "-c",
-        str(arguments.clients),
-        "-j",
-        "2",
-        "-T",
-        str(arguments.seconds),
-        database,
-    ]
-    output = subprocess.run(command, check=True, capture_output=True, text=True)
-    if "aborted" in output.stderr:
+def pgbench(port: int, database: str, *options: str | Path) -> str:
+    command: list[str | Path] = [BINARIES / "pgbench", "-h", HOST, "-p", str(port), "-U", "postgres", *options, database]
+    output = subprocess.run(command, check=False, capture_output=True, text=True)
+    if output.returncode != 0 or "aborted" in output.stderr:
         sys.exit(f"bench: {output.stderr}")
-    return float(next(line.split()[2] for line in output.stdout.splitlines() if line.startswith("tps")))
+    return output.stdout
 
 
-def compare(
-    part: str,
-    ours: tuple[int, str],
-    other: tuple[int, str],
-    names: list[str],
-    arguments: argparse.Namespace,
-    data: str,
-) -> None:
+def load_options(name: str, arguments: argparse.Namespace, data: str) -> list[str | Path]:
+    if name == DEFAULT_SCRIPT:
+        return ["-c", str(DEFAULT_SCRIPT_CLIENTS)]
+    script = Path(data) / f"{name}.sql"
+    script.write_text(SCRIPTS[name])
+    return ["-n", "-f", script, "-M", arguments.mode, "-c", str(arguments.clients)]
+
+
+def compare(part: str, sides: dict[str, tuple[int, str]], names: list[str], arguments: argparse.Namespace, data: str) -> None:
+    """Prints the transactions a second of two sides, each a port and a database, and the ratio of the first to the second."""
     for name in names:
-        script = Path(data) / f"{name}.sql"
-        script.write_text(SCRIPTS[name])
+        options = [*load_options(name, arguments, data), "-j", "2", "-T", str(arguments.seconds)]
         ratios = []
         for _ in range(arguments.rounds):
-            figures = [load(port, database, script, arguments) for port, database in (ours, other)]
-            ratios.append(figures[0] / figures[1])
-            figures = [round(figure) for figure in figures]
-            print(
-                json.dumps({"part": part, "what": name, "sequeld": figures[0], "postgresql": figures[1]}),
-                flush=True,
-            )
-        ratio = round(statistics.median(ratios), 2)
-        print(json.dumps({"part": part, "what": name, "mode": arguments.mode, "ratio": ratio}), flush=True)
+            rates = {side: float(pgbench(*place, *options).split("tps = ")[1].split()[0]) for side, place in sides.items()}
+            ours, other = rates.values()
+            ratios.append(ours / other)
+            print(json.dumps({"part": part, "what": name} | {side: round(rate) for side, rate in rates.items()}), flush=True)
+        mode = "simple" if name == DEFAULT_SCRIPT else arguments.mode
+        print(json.dumps({"part": part, "what": name, "mode": mode, "ratio": round(statistics.median(ratios), 2)}), flush=True)
 
 
 def one_server(arguments: argparse.Namespace, data: str) -> None:
@@ -205,7 +184,24 @@ def one_server(arguments: argparse.Namespace, data: str) -> None:
         systems.wait_for(26911)
         sql(26911, "one", *TABLE)
         sql(26901, "direct", *TABLE)
-        compare("one server", (26911, "one"), (26901, "direct"), ["update", "read"], arguments, data)
+        sides = {"sequeld": (26911, "one"), "postgresql": (26901, "direct")}
+        compare("one server", sides, ["update", "read"], arguments, data)
+
+
+def two_builds(arguments: argparse.Namespace, data: str) -> None:
+    """Three servers of each build, with the same PostgreSQL servers and the same keeper."""
+    with Databases(data) as systems:
+        systems.run_keeper()
+        for port in (26901, 26902, 26903):
+            systems.postgres(port)
+            for offset, log, programs in ((10, "after", None), (20, "before", arguments.before)):
+                sql(port, "postgres", f"CREATE DATABASE {log}")
+                systems.sequeld(port + offset, port, log, programs)
+                systems.wait_for(port + offset)
+        sides = {"sequeld": (26911, "after"), "before": (26921, "before")}
+        for port, database in sides.values():
+            sql(port, database, *TABLE)
+        compare("two builds", sides, ["update", "read"], arguments, data)
 
 
 def three_servers(arguments: argparse.Namespace, data: str) -> None:
@@ -228,7 +224,10 @@ def three_servers(arguments: argparse.Namespace, data: str) -> None:
         )
         sql(26904, "direct", *TABLE)
         sql(26911, "three", *TABLE)
-        compare("three servers", (26911, "three"), (26904, "direct"), ["update"], arguments, data)
+        sides = {"sequeld": (26911, "three"), "postgresql": (26904, "direct")}
+        for place in sides.values():
+            pgbench(*place, "-i")
+        compare("three servers", sides, ["update", DEFAULT_SCRIPT], arguments, data)
         replay(systems, arguments, data)
 
 
@@ -239,20 +238,8 @@ def replay(systems: Databases, arguments: argparse.Namespace, data: str) -> None
     stopped.wait()
     script = Path(data) / "many.sql"
     script.write_text(SCRIPTS["update"])
-    command: list[str | Path] = [
-        BINARIES / "pgbench",
-        "-n",
-        "-h",
-        HOST,
-        "-p",
-        "26911",
-        "-U",
-        "postgres",
-        "-f",
-        script,
-    ]
     each = 400
-    subprocess.run([*command, "-c", "64", "-t", str(each), "three"], check=True, stdout=subprocess.DEVNULL)
+    pgbench(26911, "three", "-n", "-f", script, "-c", "64", "-t", str(each))
     (systems.directory / "sequeld-26913.log").unlink()
     begin = time.monotonic()
     systems.sequeld(26913, 26903, "three")
@@ -268,14 +255,17 @@ def main() -> None:
     parser.add_argument(
         "--mode", choices=["simple", "extended", "prepared"], default="prepared", help="pgbench -M (prepared)"
     )
+    parser.add_argument("--before", type=Path, metavar="DIR", help="compare with the sequeld in DIR, instead of PostgreSQL")
     arguments = choose_programs(parser, ["sequeld", "keeperd"])
+    if arguments.before and not (arguments.before / "sequeld").is_file():
+        parser.error(f"{arguments.before} lacks sequeld")
     if not (BINARIES / "initdb").exists() or not shutil.which("setpriv"):
         sys.exit("bench: install Debian's package postgresql-15")
     with scratch() as data:
         # PostgreSQL's own user has to get to its data.
         Path(data).chmod(0o755)
-        one_server(arguments, data)
-        three_servers(arguments, data)
+        for part in [two_builds] if arguments.before else [one_server, three_servers]:
+            part(arguments, data)
 
 
 if __name__ == "__main__":
