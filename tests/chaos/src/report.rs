@@ -41,6 +41,8 @@ pub struct Report {
     pub ends: BTreeMap<String, u64>,
     /// Why nodes detected data loss and restarted with a new identity, with counts.
     pub losses: BTreeMap<String, u64>,
+    /// What was done about Apache ZooKeepers that did not rejoin their ensemble, with counts.
+    pub zookeeper_repairs: BTreeMap<String, u64>,
     /// The result of checking the history.
     pub checked: Option<Checked>,
     /// Whether the cluster kept history.
@@ -93,6 +95,7 @@ impl Report {
             calm: QuietStatistics::default(),
             ends: BTreeMap::new(),
             losses: BTreeMap::new(),
+            zookeeper_repairs: BTreeMap::new(),
             checked: None,
             keeps_history: false,
             transactional: None,
@@ -220,6 +223,7 @@ impl Display for Report {
         counted(f, "skipped faults", &skips.collect())?;
         counted(f, "nodes exited on their own", &self.ends)?;
         counted(f, "nodes detected data loss and took a new identity", &self.losses)?;
+        counted(f, "repairs of the ZooKeeper ensemble", &self.zookeeper_repairs)?;
         let QuietStatistics { times, longest_ms, median_ms } = self.calm;
         writeln!(
             f,

@@ -20,7 +20,7 @@ use crate::cluster::Cluster;
 use crate::faults::{Context, FaultOutcome, Kind, Log, Plan, Schedule};
 use crate::recorder::Recorder;
 use crate::report::{Report, Skipped};
-use crate::testbed::Testbed;
+use crate::testbed::{Repair, SERVERS, Testbed};
 use crate::verdict;
 
 /// Spare nodes that can become members.
@@ -38,6 +38,9 @@ const FORMATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for faults that must run to completion: a replacement must finish, and a wiped node must be a
 /// voter again.
 const FAULT_END_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// How long ZooKeepers may take to rejoin their ensemble before it is repaired.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for every node to serve once all faults have ended.
 const SERVING: Duration = Duration::from_secs(60);
@@ -126,6 +129,9 @@ async fn run_with(options: &Options, cluster: &Arc<Cluster>) -> Result<Report> {
         Err(problem) => report.problems.push(problem),
     }
     report.recoveries(&storm.recoveries);
+    for repair in &storm.repairs {
+        *report.zookeeper_repairs.entry(repair.name().to_owned()).or_default() += 1;
+    }
     report.ends = cluster.ends();
     report.losses = losses.reasons;
     Ok(report)
@@ -145,6 +151,7 @@ struct Scheduler {
     /// Kinds that have only been skipped so far, and get another turn.
     owed: BTreeSet<Kind>,
     recoveries: Vec<Duration>,
+    repairs: Vec<Repair>,
     problems: Vec<String>,
 }
 
@@ -167,6 +174,7 @@ impl Scheduler {
             skipped: Skipped::new(),
             owed: BTreeSet::new(),
             recoveries: Vec::new(),
+            repairs: Vec::new(),
             problems: Vec::new(),
         }
     }
@@ -253,7 +261,27 @@ impl Scheduler {
                 return Ok(());
             }
         }
-        self.heal().await?;
+        let down = self.heal().await?;
+        if !down.is_empty() {
+            self.repair_ensemble(down).await?;
+        }
+        self.check_serving().await;
+        self.calm.send_replace(false);
+        Ok(())
+    }
+
+    async fn repair_ensemble(&mut self, down: Vec<usize>) -> Result<()> {
+        // A quorum is enough for the nodes, and the repair would free one that is stuck on a connection.
+        if down.len() == 1 {
+            self.check_serving().await;
+        }
+        let cluster = Arc::clone(&self.cluster);
+        let repair = spawn_blocking(move || cluster.testbed().ensemble().repair(&down, REJOIN_TIMEOUT));
+        self.repairs.push(repair.await??);
+        Ok(())
+    }
+
+    async fn check_serving(&mut self) {
         let begun = Instant::now();
         match serves(&self.cluster, SERVING).await {
             Ok(()) => {
@@ -266,8 +294,6 @@ impl Scheduler {
             }
             Err(error) => self.problems.push(format!("the cluster does not serve without faults: {error:#}")),
         }
-        self.calm.send_replace(false);
-        Ok(())
     }
 
     /// Describes the faults that are still active.
@@ -276,14 +302,15 @@ impl Scheduler {
         open.map(|record| format!("{} ({})", record.kind, record.what)).collect::<Vec<_>>().join(", ")
     }
 
-    async fn heal(&self) -> Result<()> {
+    /// Returns the ZooKeepers that have not rejoined their ensemble.
+    async fn heal(&self) -> Result<Vec<usize>> {
         let cluster = Arc::clone(&self.cluster);
         spawn_blocking(move || {
             if !cluster.testbed().network().is_whole() {
                 bail!("a fault left the network partitioned");
             }
             cluster.testbed().nodes().iter().for_each(|node| node.disk().heal());
-            cluster.testbed().ensemble().wait_serving()
+            Ok(cluster.testbed().ensemble().wait_serving(SERVERS, REJOIN_TIMEOUT))
         })
         .await?
     }

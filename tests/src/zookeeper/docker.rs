@@ -33,7 +33,12 @@ pub fn docker<S: AsRef<str>>(arguments: &[S]) -> Result<String> {
 
 /// The last lines of a container's log, for an error message.
 pub fn log_tail(container: &str) -> String {
-    match Command::new("docker").args(["logs", "--tail", "20", container]).output() {
+    last_log_lines(container, 20)
+}
+
+/// So many lines from the end of a container's log.
+pub fn last_log_lines(container: &str, lines: usize) -> String {
+    match Command::new("docker").args(["logs", "--tail", &lines.to_string(), container]).output() {
         Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim_end().to_owned(),
         Err(error) => format!("no log: {error}"),
     }

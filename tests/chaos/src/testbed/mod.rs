@@ -20,7 +20,7 @@ pub use command::ip;
 pub use network::{Harm, Network, Place, Way, between, ways, within};
 pub use node::{KillResult, Node};
 pub use owner::Owner;
-pub use zookeeper::{Ensemble, SERVERS};
+pub use zookeeper::{Ensemble, Repair, SERVERS};
 
 /// Sessions that are short enough for frequent elections, as in the tests.
 const SESSION_TIMEOUT: &str = "2s";

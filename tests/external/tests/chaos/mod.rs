@@ -2,6 +2,7 @@
 
 mod clock;
 mod disk;
+mod ensemble;
 mod identity;
 mod network;
 mod short;
