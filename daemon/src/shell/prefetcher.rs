@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::{ErrorCode, LeaseId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::lookups::{self, Lookup};
-use super::read_ahead::read_ahead;
+use super::read_ahead::{read_ahead, read_leases_ahead};
 use crate::shared::{Event, Lane, Node, Prefetched, SLOW_DISK};
 use crate::state::{Pin, State};
+use crate::storage::WarmLeases;
 
 /// One thread is cheapest for keys in the page cache. If it takes longer than this, it is waiting for the disk, and
 /// the remaining keys are read in parallel.
@@ -37,11 +38,12 @@ pub(super) struct Prefetcher {
     samples: usize,
     /// The rows of the events that have come back in this turn.
     loaded: Vec<Prefetched>,
+    warm_leases: WarmLeases,
 }
 
 impl Prefetcher {
-    pub(super) const fn new(node: Arc<Node>) -> Self {
-        Self { node, batch: VecDeque::new(), requests: 0, samples: 0, loaded: Vec::new() }
+    pub(super) const fn new(node: Arc<Node>, warm_leases: WarmLeases) -> Self {
+        Self { node, batch: VecDeque::new(), requests: 0, samples: 0, loaded: Vec::new(), warm_leases }
     }
 
     /// Whether no client's request waits.
@@ -91,6 +93,20 @@ impl Prefetcher {
     pub(super) fn end_turn(&mut self) {
         self.loaded.clear();
         self.start_batch();
+    }
+
+    /// Reads the keys of due leases ahead, and a later turn deletes them. This takes no slot, so that clients
+    /// cannot delay an expiry.
+    pub(super) fn load_leases(&self, due: impl Iterator<Item = LeaseId>) {
+        let (mut due, state) = (due.peekable(), self.node.state());
+        if due.peek().is_some()
+            && !state.fits_cache()
+            && let Some(batch) = self.warm_leases.next_batch(due)
+        {
+            self.node.metrics.prefetched(1);
+            let state = state.clone();
+            self.node.tasks.spawn_blocking(move || read_leases_ahead(&state.reader(), batch));
+        }
     }
 
     fn start_batch(&mut self) {

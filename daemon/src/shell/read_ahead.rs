@@ -1,6 +1,7 @@
-//! Reads the ranges of a write before the replica does, so that it finds their blocks cached.
+//! Reads the ranges of a write or an expiry before the replica does, so that it finds their blocks cached.
 
 use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
 use quorumkv_protocol::Limit;
 use quorumkv_protocol::range::{Order, Projection};
@@ -8,6 +9,10 @@ use quorumkv_replica::KeyView;
 
 use super::lookups::Scan;
 use crate::state::View;
+use crate::storage::LeaseBatch;
+
+/// No lease of a batch expires before the batch has ended, so it ends after this time.
+const LEASE_BATCH_TIME: Duration = Duration::from_millis(20);
 
 const fn proceed_if(condition: bool) -> ControlFlow<()> {
     if condition { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -35,6 +40,17 @@ pub(super) fn read_ahead(view: &View, scans: &[Scan]) {
             return;
         }
     }
+}
+
+/// Reads the keys of the first lease up to the limit of one entry, and of further ones while time is left. Ends the
+/// batch with those leases.
+pub(super) fn read_leases_ahead(view: &View, mut batch: LeaseBatch) {
+    let until = Instant::now() + LEASE_BATCH_TIME;
+    let last = batch.leases.iter().position(|&lease| {
+        read_ahead(view, &[Scan::Revoke(lease)]);
+        until <= Instant::now()
+    });
+    batch.leases.truncate(last.map_or(usize::MAX, |last| last + 1));
 }
 
 /// What the scans have read so far.

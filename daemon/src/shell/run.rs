@@ -39,7 +39,7 @@ use crate::data_dir::{DataDir, DataDirError, Membership};
 use crate::fatal::die;
 use crate::metrics::Metrics;
 use crate::shared::{MilestoneKind, Node, Parts};
-use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
+use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle, WarmLeases};
 use crate::watch::Hub;
 
 /// The capacity of the owner's queues. Each event may be a batch of requests from one connection.
@@ -361,7 +361,8 @@ impl Start {
             failover: self.config.failover_timeout,
             ..Settings::default()
         };
-        let state = StateHandle(node.state().clone());
+        let warm_leases = WarmLeases::default();
+        let state = StateHandle(node.state().clone(), warm_leases.clone());
         let session_timeout = self.config.session_timeout;
         let snapshots = SnapshotServer::new(node.state().clone(), Arc::clone(&node.load));
         Owner {
@@ -371,7 +372,7 @@ impl Start {
             applier,
             snapshots: snapshots.clone(),
             pending: Pending::new(Arc::clone(node)),
-            prefetcher: Prefetcher::new(Arc::clone(node)),
+            prefetcher: Prefetcher::new(Arc::clone(node), warm_leases),
             election: Election::new(Arc::clone(node), coordinator, self.done.clone(), session_timeout),
             takeover: Stopwatch::default(),
             cluster,

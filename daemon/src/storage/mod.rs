@@ -4,6 +4,7 @@ mod applier;
 mod background;
 mod flusher;
 mod snapshots;
+mod warm_leases;
 
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ pub(crate) use quorumkv_node::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };
 pub(crate) use snapshots::SnapshotServer;
+pub(crate) use warm_leases::{LeaseBatch, WarmLeases};
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -59,7 +61,7 @@ pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<Sta
 
 /// The state as the replica sees it.
 #[derive(Clone, Debug)]
-pub(crate) struct StateHandle(pub(crate) State);
+pub(crate) struct StateHandle(pub(crate) State, pub(crate) WarmLeases);
 
 impl StateView for StateHandle {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
@@ -100,6 +102,10 @@ impl StateView for StateHandle {
         visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
     ) -> Result<(), Unreadable> {
         self.0.reader().attached(lease, None, visit).map_err(unreadable)
+    }
+
+    fn take_read_ahead(&self, lease: LeaseId) -> bool {
+        self.1.take(lease) || self.0.fits_cache()
     }
 
     fn history_start_within(&self, bytes: u64) -> Version {

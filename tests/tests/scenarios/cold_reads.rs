@@ -82,5 +82,20 @@ async fn ranges_and_leases_of_a_state_beyond_its_cache_are_read_ahead() -> Resul
     ensure_prefetch("the delete of a range").await?;
     ensure!(client.revoke(lease).await?.deleted == 1);
     ensure_prefetch("the revocation").await?;
+
+    // Nothing else is read until the lease has expired.
+    let lease = client.grant(Duration::from_secs(5)).await?;
+    client.put_with_lease("expiring", "", lease).await?;
+    let before = cluster.metric(0, "kvd_prefetches_total").await?;
+    let is_read_ahead = async || -> Result<()> {
+        ensure!(cluster.metric(0, "kvd_prefetches_total").await? > before, "nothing has been read ahead");
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "the expiry waits for the disk", is_read_ahead).await?;
+    let is_deleted = async || -> Result<()> {
+        ensure!(client.get("expiring").await?.value.is_none(), "the key is still there");
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "the lease expires", is_deleted).await?;
     Ok(cluster.end().await?)
 }

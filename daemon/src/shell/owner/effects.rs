@@ -29,6 +29,7 @@ impl Owner {
                 self.step_replica(Input::Applied(version));
             } else if actions.is_empty() {
                 self.prefetcher.end_turn();
+                self.prefetcher.load_leases(self.replica.machine().due_leases());
                 return self.node.publish(status, self.now());
             }
             for action in actions {

@@ -146,15 +146,22 @@ impl Lessor {
         self.answers.get(first).map(|pending| pending.computed)
     }
 
+    /// The leases whose keys have to be deleted.
+    pub(super) fn due(&self, applied: Version) -> impl Iterator<Item = LeaseId> {
+        // Until its last deletes are applied, the state would list the keys of an ending lease again.
+        let ending = self.ending.iter().take_while(move |&&(version, _)| version <= applied);
+        ending.map(|&(_, id)| id).chain(self.timers.due())
+    }
+
     /// The next entry that time has made due, if any.
     pub(super) fn next_entry<S: StateView>(
         &mut self,
         state: &NewestState<S>,
         turn: &LeaderTurn,
     ) -> Result<Option<Mutation>, Unreadable> {
-        // Until its last deletes are applied, the state would list the keys of an ending lease again.
-        let ending = self.ending.pop_front_if(|&mut (version, _)| version <= state.overlay.applied());
-        if let Some(id) = ending.map(|(_, id)| id).or_else(|| self.timers.due()) {
+        let next = self.due(state.overlay.applied()).next();
+        if let Some(id) = next.filter(|&id| state.state.take_read_ahead(id)) {
+            self.ending.pop_front_if(|&mut (_, ending)| ending == id);
             self.timers.remove(id);
             let end = |lease| end_lease(lease, state, turn.settings.lease_keys_per_entry);
             return state.lease(id).map(end).transpose();

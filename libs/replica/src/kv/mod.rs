@@ -38,7 +38,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry, Mutation};
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe};
-use quorumkv_protocol::{ErrorCode, RequestId, Version};
+use quorumkv_protocol::{ErrorCode, LeaseId, RequestId, Version};
 
 pub use state::StateView;
 pub use transaction::{EvaluationError, query, replay_gets};
@@ -83,6 +83,11 @@ impl<S: StateView> Keyed<S> {
             compactor,
             authorizer: Authorizer::default(),
         }
+    }
+
+    /// The leases whose keys this leader has to delete now, in the order in which it does that.
+    pub fn due_leases(&self) -> impl Iterator<Item = LeaseId> {
+        self.lessor.iter().flat_map(|lessor| lessor.due(self.overlay.applied()))
     }
 
     /// The settings after the last entry of the log.

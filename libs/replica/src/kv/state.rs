@@ -64,6 +64,12 @@ pub trait StateView: KeyView<Error = Unreadable> {
         visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
     ) -> Result<(), Unreadable>;
 
+    /// Whether [`attached`](Self::attached) would not wait for a disk. The end of a lease waits until then, and the
+    /// shell has to read the keys of the [due leases](super::Keyed::due_leases) ahead. A `true` is used at once.
+    fn take_read_ahead(&self, _lease: LeaseId) -> bool {
+        true
+    }
+
     /// The lowest compaction mark with which the history would take at most about this many bytes. Any version
     /// up to the present mark means that it already does.
     fn history_start_within(&self, bytes: u64) -> Version;

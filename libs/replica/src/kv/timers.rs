@@ -115,9 +115,9 @@ impl Timers {
         Some(timer)
     }
 
-    /// A lease whose time is up.
-    pub(super) fn due(&self) -> Option<LeaseId> {
-        self.deadlines.first().filter(|(deadline, _)| *deadline <= self.clock).map(|&(_, id)| id)
+    /// The leases whose time is up, earliest first.
+    pub(super) fn due(&self) -> impl Iterator<Item = LeaseId> {
+        self.deadlines.iter().take_while(|(deadline, _)| *deadline <= self.clock).map(|&(_, id)| id)
     }
 
     pub(super) fn status(&self, id: LeaseId) -> Option<LeaseStatus> {

@@ -21,7 +21,7 @@ use quorumkv_replica::{
 
 use crate::model::disk::Disk;
 use crate::model::render;
-use crate::model::store::{DAMAGED, Shared, Snapshot, Staged, Store};
+use crate::model::store::{DAMAGED, ReadAhead, Shared, Snapshot, Staged, Store};
 use crate::model::{configuration, member};
 
 /// Results of requests that the states remember, and pieces in one chunk of a snapshot.
@@ -84,7 +84,7 @@ impl Node {
     fn start(id: NodeId, mut disk: Disk, saved: Store, settings: Settings) -> Self {
         let recovered = disk.recover(saved.applied);
         let store = Rc::new(RefCell::new(saved.clone()));
-        let shared = Keyed::new(Shared(Rc::clone(&store)));
+        let shared = Keyed::new(Shared(Rc::clone(&store), ReadAhead::default()));
         let replica = Replica::new(id, &recovered, shared, settings);
         Self {
             replica,

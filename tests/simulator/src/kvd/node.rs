@@ -22,7 +22,7 @@ use crate::kvd::journal::Journal;
 use crate::kvd::world::{Event, World};
 use crate::model::disk::Disk;
 use crate::model::render;
-use crate::model::store::{Shared, Snapshot, Staged, Store};
+use crate::model::store::{ReadAhead, Shared, Snapshot, Staged, Store};
 use crate::requests::Requests;
 
 /// One node: what survives its crashes, and its process while it runs.
@@ -136,6 +136,8 @@ impl World {
     /// Starts a node with what it has on disk.
     pub(crate) fn start(&mut self, id: NodeId) {
         let (settings, workload) = (self.plan.settings.clone(), self.plan.workload);
+        // In a seventh of the runs, the state is larger than its cache.
+        let read_ahead = ReadAhead::lasting(if self.seed % 7 == 6 { 3 } else { 0 });
         let node = self.node(id);
         if node.process.is_some() || node.gone {
             return;
@@ -152,7 +154,8 @@ impl World {
         }
         let recovered = Recovered { damaged: node.damaged, ..node.disk.recover(node.saved.applied) };
         let store = Rc::new(RefCell::new(node.saved.clone()));
-        let replica = Replica::new(id, &recovered, Keyed::new(Shared(Rc::clone(&store))), settings);
+        let replica =
+            Replica::new(id, &recovered, Keyed::new(Shared(Rc::clone(&store), read_ahead)), settings);
         let promise = replica.status().promise;
         let recovered_bytes = replica.load().log_bytes;
         node.process = Some(Process {

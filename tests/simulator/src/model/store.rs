@@ -1,6 +1,6 @@
 //! The state of one node, in memory.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -289,7 +289,21 @@ impl Staged {
 
 /// A state shared by the replica, which reads it, and the shell, which updates it.
 #[derive(Clone)]
-pub(crate) struct Shared(pub(crate) Rc<RefCell<Store>>);
+pub(crate) struct Shared(pub(crate) Rc<RefCell<Store>>, pub(crate) ReadAhead);
+
+/// The delay of reading the keys of a due lease from the disk. By default there is none.
+#[derive(Clone, Default)]
+pub(crate) struct ReadAhead {
+    turns: u64,
+    asked: Cell<u64>,
+}
+
+impl ReadAhead {
+    /// Each read makes the leader wait for this many turns.
+    pub(crate) const fn lasting(turns: u64) -> Self {
+        Self { turns, asked: Cell::new(0) }
+    }
+}
 
 impl StateView for Shared {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
@@ -331,6 +345,12 @@ impl StateView for Shared {
         let mut attached = store.keys.iter().rev().filter(|(_, record)| record.meta.lease == Some(lease));
         let _ = attached.try_for_each(|(key, _)| visit(key.clone()));
         Ok(())
+    }
+
+    fn take_read_ahead(&self, _: LeaseId) -> bool {
+        let ReadAhead { turns, asked } = &self.1;
+        asked.set((asked.get() + 1) % (turns + 1));
+        asked.get() == 0
     }
 
     fn history_start_within(&self, bytes: u64) -> Version {

@@ -22,7 +22,7 @@ use quorumkv_replica::{Proposal, Reply, StateView, Token};
 use super::Operation;
 use crate::kvd::invariants::rights::Rows;
 use crate::kvd::world::World;
-use crate::model::store::Shared;
+use crate::model::store::{ReadAhead, Shared};
 
 const USERS: [&str; 2] = ["u0", "u1"];
 const ROLES: [&str; 2] = ["r0", "r1"];
@@ -107,7 +107,8 @@ impl World {
         if self.applications.users.is_none() {
             return;
         }
-        let state = Shared(self.nodes[&id].process.as_ref().expect("it runs").store.clone());
+        let state =
+            Shared(self.nodes[&id].process.as_ref().expect("it runs").store.clone(), ReadAhead::default());
         let was_applied = matches!(operation, Operation::Command(Proposal { request, .. })
             if matches!(state.lookup(request.request, request.since), RequestStatus::Done(_)));
         let attempt = Attempt { was_applied, settled: self.settled_access(id) };
