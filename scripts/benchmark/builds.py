@@ -2,13 +2,15 @@
 
 OLD and NEW are directories with the programs `kvd` and `keeperd`. Prints one JSON line for each load, with the median of the
 ratios NEW / OLD of all rounds. Two builds of one source show how far to trust a difference. The load comes from
-the `kvctl` in NEW, which is built if there is none.
+the `kvctl` in NEW, which is built if there is none. `--system kvd-cold` measures keys that are only on disk instead.
 """
 
 import argparse
 import json
+import os
 import statistics
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from measure import fill, load
@@ -19,6 +21,26 @@ CLIENTS = 256
 LOADS = ("put", "get", "get-local")
 # The port offset between the two builds. Admin ports are 1000 above the node ports.
 APART = 200
+
+
+class ColdKvd(Kvd):
+    """A gigabyte in each node, of which next to nothing is in memory when a measurement begins."""
+
+    name = "kvd-cold"
+
+    def node_flags(self, port: int) -> list[str]:
+        return ["--cache-mib", "32"]
+
+    def load_arguments(self) -> list[str]:
+        return [*super().load_arguments(), "--keys", "500000", "--value-size", "2000"]
+
+    def resume(self) -> None:
+        super().resume()
+        for path in filter(Path.is_file, self.directory.rglob("*")):
+            # A compaction may have removed it.
+            with suppress(FileNotFoundError), path.open("rb") as file:
+                os.fdatasync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def build_of(
@@ -75,15 +97,16 @@ def main() -> None:
     parser.add_argument("old", type=Path, metavar="OLD", help="the directory with the programs of one build")
     parser.add_argument("new", type=Path, metavar="NEW", help="that of the other")
     add_load_options(parser)
-    parser.add_argument("--system", choices=(Kvd.name, Keepers.name), help="only this one")
+    parser.add_argument("--system", choices=(Kvd.name, Keepers.name, ColdKvd.name), help="only this one")
     arguments = parser.parse_args()
     if (arguments.new / "kvctl").is_file():
         Cluster.kvctl_program = arguments.new.resolve() / "kvctl"
     else:
         build("kvctl")
+    names = [arguments.system] if arguments.system else [Kvd.name, Keepers.name]
     with scratch() as data:
-        for system, nodes in ((Kvd, 3), (Keepers, 1)):
-            if arguments.system in (None, system.name):
+        for system, nodes in ((Kvd, 3), (Keepers, 1), (ColdKvd, 3)):
+            if system.name in names:
                 old, new = (
                     build_of(system, programs.resolve(), number, data, nodes)
                     for number, programs in enumerate((arguments.old, arguments.new))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from builds import CLIENTS
 from growth import follower
-from measure import fill, load, number_after
+from measure import fill, load, number_after, sample
 from runs import choose_programs, count, new_parser, scratch
 from size import metric
 from systems import Cluster, Kvd, address
@@ -52,6 +52,17 @@ def gigabytes(path: Path) -> float:
 def peak_mib(cluster: Kvd) -> float:
     """The highest resident memory that any running node has had."""
     return max(number_after("VmHWM:", Path(f"/proc/{pid}/status")) for pid in cluster.servers()) / 1024
+
+
+def write_all(cluster: Kvd, keys: int, workload: list[str]) -> None:
+    """The costs of a key are sums over the nodes. They tell a slower disk from more work."""
+    before = sample(cluster.servers())
+    with timed("fill"):
+        fill(cluster, *workload)
+    after = sample(cluster.servers())
+    cost = {name: (after[name] - before[name]) / keys for name in ("cpu", "disk")}
+    size = gigabytes(cluster.directory / str(cluster.base))
+    report("filled", server_us=1e6 * cost["cpu"], disk_bytes=cost["disk"], peak_mib=peak_mib(cluster), gigabytes=size)
 
 
 def rates(cluster: Kvd, seconds: int, workload: list[str]) -> None:
@@ -96,9 +107,7 @@ def measure(data: Path, sizes: argparse.Namespace) -> None:
     backup = data / "backup.jsonl"
     with Kvd(str(data)) as cluster:
         run(cluster.kvctl_program, "-e", cluster.endpoints(), "history", "on")
-        with timed("fill"):
-            fill(cluster, *workload)
-        report("filled", peak_mib=peak_mib(cluster), gigabytes=gigabytes(cluster.directory / str(cluster.base)))
+        write_all(cluster, sizes.keys, workload)
         rates(cluster, sizes.seconds, workload)
         restarts(cluster, workload)
         lost_replica(cluster, sizes.keys)
