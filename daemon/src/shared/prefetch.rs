@@ -42,14 +42,7 @@ impl Default for Lanes {
 #[derive(Debug)]
 pub(crate) struct Prefetched {
     _pin: Pin,
-    slots: Vec<OwnedSemaphorePermit>,
-}
-
-impl Prefetched {
-    /// Holds further slots, whose threads have added rows beyond the pin's limit.
-    pub(crate) fn hold(&mut self, slots: Vec<OwnedSemaphorePermit>) {
-        self.slots.extend(slots);
-    }
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Node {
@@ -57,26 +50,21 @@ impl Node {
     pub(crate) async fn prefetch_with<T: Send + 'static>(
         &self,
         lane: Lane,
-        load: impl FnOnce(&State, &Pin) -> T + Send + 'static,
+        load: impl FnOnce(&State, &mut Pin) -> T + Send + 'static,
     ) -> (T, Prefetched) {
         let slots = Arc::clone(&self.lanes.0[lane as usize]);
         let slot = slots.acquire_owned().await.expect("the semaphore is never closed");
         let (state, (sender, loaded)) = (self.state.clone(), oneshot::channel());
         self.tasks.spawn_blocking(move || {
-            let pin = Pin::default();
-            let result = load(&state, &pin);
-            drop(sender.send((result, Prefetched { _pin: pin, slots: vec![slot] })));
+            let mut pin = Pin::default();
+            let result = load(&state, &mut pin);
+            drop(sender.send((result, Prefetched { _pin: pin, _slot: slot })));
         });
         match loaded.await {
             Ok(loaded) => loaded,
             // The runtime is shutting down.
             Err(_) => std::future::pending().await,
         }
-    }
-
-    /// A slot that nobody waits for. Waiting for it while holding another could deadlock.
-    pub(crate) fn spare_slot(&self, lane: Lane) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.lanes.0[lane as usize]).try_acquire_owned().ok()
     }
 
     /// Loads one key for a client.

@@ -3,20 +3,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorumkv_protocol::{ErrorCode, LeaseId};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::lookups::{self, Lookup};
 use super::read_ahead::{read_ahead, read_leases_ahead};
 use crate::shared::{Event, Lane, Node, Prefetched, SLOW_DISK};
 use crate::state::{Pin, State};
 use crate::storage::WarmLeases;
-
-/// One thread is cheapest for keys in the page cache. If it takes longer than this, it is waiting for the disk, and
-/// the remaining keys are read in parallel.
-const SERIAL_TIME: Duration = Duration::from_millis(2);
 
 /// The maximum number of requests that one thread loads. Others load the rest meanwhile.
 const MAX_BATCH: usize = 64;
@@ -148,13 +143,25 @@ impl Missing {
 /// Loads the keys of the events, and returns these to the owner in order.
 async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     while !cold.is_empty() {
-        let loader = Arc::clone(&node);
-        let some = node.prefetch_with(lane, move |_, pin| {
-            let expired = fail_expired(&mut cold);
-            (load_first(&mut cold, &loader, lane, pin), expired, cold)
+        let some = node.prefetch_with(lane, move |state, pin| {
+            let (mut events, mut expired) = (Vec::with_capacity(cold.len()), 0);
+            while let Some(event) = cold.pop_front_if(|_| !pin.is_full()) {
+                match event {
+                    Event::Read { deadline, reply, .. }
+                        if deadline <= Instant::now() || reply.is_abandoned() =>
+                    {
+                        reply.fail(ErrorCode::Overloaded, SLOW_DISK);
+                        expired += 1;
+                    }
+                    event => {
+                        load_event(&event, state, pin);
+                        events.push(event);
+                    }
+                }
+            }
+            (events, expired, cold)
         });
-        let (((events, slots), expired, rest), mut rows) = some.await;
-        rows.hold(slots);
+        let ((events, expired, rest), rows) = some.await;
         cold = rest;
         // Not the clients' queue: its backpressure would keep the slot for as long as the log is behind.
         if node.peers.send(Event::Prefetched { events, expired, rows }).await.is_err() {
@@ -163,43 +170,14 @@ async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     }
 }
 
-/// Removes the reads for which nobody waits any more, and returns their number.
-fn fail_expired(cold: &mut VecDeque<Event>) -> usize {
-    let (now, before) = (Instant::now(), cold.len());
-    for event in std::mem::take(cold) {
-        match event {
-            Event::Read { deadline, reply, .. } if deadline <= now || reply.is_abandoned() => {
-                reply.fail(ErrorCode::Overloaded, SLOW_DISK);
-            }
-            event => cold.push_back(event),
-        }
+fn load_event(event: &Event, state: &State, pin: &mut Pin) {
+    let mut scans = Vec::new();
+    lookups::visit(event, state, &mut |lookup| match lookup {
+        Lookup::Key(key, need) => state.prefetch(key, need, pin),
+        Lookup::Scan(scan) => scans.push(scan),
+    });
+    let is_expired = matches!(event, Event::LeaderRequest { deadline, .. } if *deadline <= Instant::now());
+    if !scans.is_empty() && !is_expired && !state.fits_cache() {
+        read_ahead(&state.reader(), &scans);
     }
-    before - cold.len()
-}
-
-/// Loads keys until the pin is full, and takes the events that have theirs, but at least one. Also returns the
-/// slots that have to be held with the pin.
-fn load_first(
-    cold: &mut VecDeque<Event>,
-    node: &Node,
-    lane: Lane,
-    pin: &Pin,
-) -> (Vec<Event>, Vec<OwnedSemaphorePermit>) {
-    let (state, mut keys) = (node.state(), Vec::new());
-    for event in &*cold {
-        let mut scans = Vec::new();
-        lookups::visit(event, state, &mut |lookup| match lookup {
-            Lookup::Key(key, need) => keys.push((key.clone(), need)),
-            Lookup::Scan(scan) => scans.push(scan),
-        });
-        let is_expired =
-            matches!(event, Event::LeaderRequest { deadline, .. } if *deadline <= Instant::now());
-        if !scans.is_empty() && !is_expired && !state.fits_cache() {
-            read_ahead(&state.reader(), &scans);
-        }
-    }
-    let slots = state.prefetch_all(&keys, pin, SERIAL_TIME, || node.spare_slot(lane));
-    let is_loaded = |event: &&Event| !pin.is_full() || Missing::of(event, state) == Missing::Nothing;
-    let loaded = cold.iter().skip(1).take_while(is_loaded).count() + 1;
-    (cold.drain(..loaded.min(cold.len())).collect(), slots)
 }

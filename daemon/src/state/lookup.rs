@@ -1,9 +1,7 @@
 //! Reads single keys, and loads them ahead of a reader that must not wait for the disk.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::thread::{self, ScopedJoinHandle};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_protocol::range::{KeyValue, Projection};
@@ -15,26 +13,19 @@ use super::{ReadError, Record, State};
 /// A pin that holds this many bytes of values takes no more.
 const MAX_PINNED_BYTES: usize = 8 << 20;
 
-/// A further thread gives up its permit after this many keys, so that other requests do not wait for a whole batch.
-const KEYS_PER_PERMIT: usize = 16;
-
 /// Keeps [prefetched](State::prefetch) rows in the cache, however small that is, until it is dropped.
 #[derive(Debug, Default)]
 pub struct Pin {
     alive: Arc<()>,
-    bytes: AtomicUsize,
+    bytes: usize,
 }
 
 impl Pin {
     /// Whether it takes no more rows.
     #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= MAX_PINNED_BYTES
+    pub const fn is_full(&self) -> bool {
+        self.bytes >= MAX_PINNED_BYTES
     }
-}
-
-fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 impl State {
@@ -81,54 +72,12 @@ impl State {
     }
 
     /// Makes a key [resident](Self::is_resident), unless the pin is full. An error is left to the read that follows.
-    pub fn prefetch(&self, key: &[u8], need: Need, pin: &Pin) {
+    pub fn prefetch(&self, key: &[u8], need: Need, pin: &mut Pin) {
         if !pin.is_full()
             && let Ok((row, _)) = self.store().read(key, need, &Arc::downgrade(&pin.alive))
         {
-            pin.bytes.fetch_add(row.value_bytes(), Ordering::Relaxed);
+            pin.bytes += row.value_bytes();
         }
-    }
-
-    /// [Prefetches](Self::prefetch) keys in order. After `serial_time`, further threads share the remaining keys: one
-    /// for each permit that `acquire` returns.
-    ///
-    /// Each thread may exceed a full pin by one value. Their permits are returned then, to be held with the pin.
-    pub fn prefetch_all<P: Send>(
-        &self,
-        keys: &[(Bytes, Need)],
-        pin: &Pin,
-        serial_time: Duration,
-        mut acquire: impl FnMut() -> Option<P>,
-    ) -> Vec<P> {
-        let (next, until) = (AtomicUsize::new(0), Instant::now() + serial_time);
-        let load_one = || {
-            let key = keys.get(next.fetch_add(1, Ordering::Relaxed)).filter(|_| !pin.is_full());
-            key.inspect(|(key, need)| self.prefetch(key, *need, pin)).is_some()
-        };
-        let help = |permit| {
-            (0..KEYS_PER_PERMIT).all(|_| load_one());
-            pin.is_full().then_some(permit)
-        };
-        thread::scope(|scope| {
-            let mut helpers = Vec::new();
-            let mut held = Vec::new();
-            while load_one() {
-                held.extend(
-                    helpers.extract_if(.., |helper| ScopedJoinHandle::is_finished(helper)).filter_map(join),
-                );
-                while until <= Instant::now()
-                    && next.load(Ordering::Relaxed) + helpers.len() + 1 < keys.len()
-                    && let Some(permit) = acquire()
-                {
-                    let builder = thread::Builder::new().name("prefetch".to_owned());
-                    // If it cannot be started, the others do its work.
-                    let Ok(helper) = builder.spawn_scoped(scope, move || help(permit)) else { break };
-                    helpers.push(helper);
-                }
-            }
-            held.extend(helpers.into_iter().filter_map(join));
-            held
-        })
     }
 
     /// Whether the database is no larger than the cache for its blocks, so that a view rarely waits for the disk.

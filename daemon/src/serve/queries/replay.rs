@@ -60,7 +60,7 @@ impl Replay {
             }
             if self.is_short(result.path) {
                 let reader = Arc::clone(&node);
-                let answer = move |_: &_, _: &_| self.answer(&reader, &before, result, reply);
+                let answer = move |_: &_, _: &mut _| self.answer(&reader, &before, result, reply);
                 return drop(node.prefetch_with(Lane::Clients, answer).await);
             }
             let Ok(slot) = blocking_slot(&node, self.deadline).await else {

@@ -1,7 +1,5 @@
 //! Single keys: what the row cache holds, and what needs the database.
 
-use std::time::Duration;
-
 use quorumkv_protocol::range::Projection;
 use tempfile::tempdir;
 
@@ -62,53 +60,19 @@ fn pinned_rows_stay_in_a_cache_of_no_size() {
     let state = State::open(dir.path(), Options { cache_bytes: 0, ..options() }).expect("open");
     let keys: Vec<String> = (0..100).map(|key| key.to_string()).collect();
     write(&state, keys[1..].iter().map(|key| put(key.clone(), noise(1000))).collect());
-    let pin = Pin::default();
+    let mut pin = Pin::default();
     for key in &keys {
         assert!(!state.is_resident(key.as_bytes(), Need::Metadata));
-        state.prefetch(key.as_bytes(), Need::Value, &pin);
+        state.prefetch(key.as_bytes(), Need::Value, &mut pin);
     }
     assert_eq!(keys.iter().filter_map(|key| value(&state, key)).count(), 99);
     assert_eq!(state.take_blocking_reads(), 0);
 
     drop(pin);
     for key in 100..200 {
-        state.prefetch(key.to_string().as_bytes(), Need::Value, &Pin::default());
+        state.prefetch(key.to_string().as_bytes(), Need::Value, &mut Pin::default());
     }
     assert!(keys.iter().all(|key| !state.is_resident(key.as_bytes(), Need::Metadata)));
-}
-
-#[test]
-fn threads_that_share_a_slow_prefetch_pin_all_of_its_keys() {
-    let dir = tempdir().expect("a directory");
-    let state = State::open(dir.path(), Options { cache_bytes: 0, ..options() }).expect("open");
-    let rows: Vec<_> = (0..200).map(|key| (key.to_string(), noise(1000))).collect();
-    write(&state, rows.iter().map(|(key, value)| put(key.clone(), value.clone())).collect());
-    let keys: Vec<_> = rows.iter().map(|(key, _)| (Bytes::from(key.clone()), Need::Value)).collect();
-    let (pin, mut permits) = (Pin::default(), 0..4);
-    state.prefetch_all(&keys[..100], &pin, Duration::from_secs(3600), || permits.next());
-    assert_eq!(permits.len(), 4, "a fast prefetch needs no further thread");
-    state.prefetch_all(&keys[100..], &pin, Duration::ZERO, || permits.next());
-    assert!(permits.len() < 4, "no further thread was started");
-    for (key, expected) in rows {
-        assert_eq!(value(&state, &key), Some(expected.into()));
-    }
-    assert_eq!(state.take_blocking_reads(), 0);
-}
-
-#[test]
-fn the_permits_of_a_prefetch_are_released_unless_its_pin_is_full() {
-    let dir = tempdir().expect("a directory");
-    let state = State::open(dir.path(), Options { cache_bytes: 0, ..options() }).expect("open");
-    write(&state, (0..6).map(|key| put(key.to_string(), noise(5 << 20))).collect());
-    let keys: Vec<_> = (0..6).map(|key| (Bytes::from(key.to_string()), Need::Value)).collect();
-    let (pin, mut permits) = (Pin::default(), 0..2);
-    let held = state.prefetch_all(&keys, &pin, Duration::ZERO, || permits.next());
-    assert_eq!(held.len(), 2 - permits.len());
-    assert!(!held.is_empty());
-
-    let absent: Vec<_> = (6..1000).map(|key| (Bytes::from(key.to_string()), Need::Value)).collect();
-    let mut permits = 0..2;
-    assert!(state.prefetch_all(&absent, &Pin::default(), Duration::ZERO, || permits.next()).is_empty());
 }
 
 #[test]
@@ -116,9 +80,9 @@ fn a_pin_takes_a_bounded_number_of_bytes() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
     write(&state, (0..3).map(|key| put(key.to_string(), noise(5 << 20))).collect());
-    let pin = Pin::default();
+    let mut pin = Pin::default();
     let is_loaded = [b"0", b"1", b"2"].map(|key| {
-        state.prefetch(key, Need::Value, &pin);
+        state.prefetch(key, Need::Value, &mut pin);
         state.is_resident(key, Need::Value)
     });
     assert_eq!(is_loaded, [true, true, false]);
