@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::progress::Progress;
 use super::system::{Load, System, Target};
-use super::work::{Random, Work};
+use super::work::Work;
 use crate::exit::{Code, Failure};
 
 pub(super) const WARM_UP: Duration = Duration::from_secs(1);
@@ -127,9 +127,9 @@ pub(super) async fn measure<S: System>(system: &S, load: &Load, progress: &Progr
     let latencies: Latencies = Arc::new(Mutex::new(histogram()));
     let mut tasks = JoinSet::new();
     for client in 0..load.clients {
-        let (target, random) = (system.target(client), Random::new(client));
+        let target = system.target(client);
         let (work, phase) = (Arc::clone(&load.work), Arc::clone(&phase));
-        tasks.spawn(closed_loop(target, work, phase, random, LatencyBuffer::new(&latencies)));
+        tasks.spawn(closed_loop(target, work, phase, LatencyBuffer::new(&latencies)));
     }
     progress.set_step(S::NAME, "warming up");
     sleep(WARM_UP).await;
@@ -158,10 +158,11 @@ async fn closed_loop(
     mut target: impl Target,
     work: Arc<Work>,
     phase: Arc<Phase>,
-    mut random: Random,
     mut notes: LatencyBuffer,
 ) -> FailureCount {
     let mut failed = FailureCount::default();
+    // With a fixed seed, each run would find the keys of the one before in the caches.
+    let mut random = fastrand::Rng::new();
     loop {
         let (begun, began_in) = (Instant::now(), phase.get());
         if began_in == Phase::STOP {

@@ -1,6 +1,7 @@
 //! The operations of a benchmark's clients. They are the same for every system.
 
 use bytes::Bytes;
+use fastrand::Rng;
 
 use crate::commands::bench::arguments::{BenchArguments, Op};
 
@@ -72,13 +73,13 @@ impl Work {
     }
 
     /// One operation on a random key.
-    pub(super) fn next(&self, random: &mut Random) -> (Call, Bytes) {
-        let key = self.key(random.below(self.count));
+    pub(super) fn next(&self, random: &mut Rng) -> (Call, Bytes) {
+        let key = self.key(random.usize(..self.count));
         let call = match self.op {
             Op::Put => Call::Put,
             Op::Get => Call::Get,
             Op::GetLocal => Call::GetLocal,
-            Op::Mixed if random.below(10) == 0 => Call::Put,
+            Op::Mixed if random.u8(..10) == 0 => Call::Put,
             Op::Mixed => Call::Get,
         };
         (call, key)
@@ -97,33 +98,4 @@ impl Work {
 
 fn name(number: usize) -> Vec<u8> {
     format!("bench/{number:08}").into_bytes()
-}
-
-/// A small deterministic random number generator (xorshift).
-pub(super) struct Random(u64);
-
-impl Random {
-    pub(super) const fn new(seed: usize) -> Self {
-        Self(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed as u64 + 1) | 1)
-    }
-
-    #[expect(clippy::cast_possible_truncation, reason = "the remainder is below a usize")]
-    const fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn random_keys_cover_the_whole_range_evenly_enough() {
-        let (mut random, mut counts) = (Random::new(3), [0_u32; 10]);
-        (0..10_000).for_each(|_| counts[random.below(10)] += 1);
-        assert!(counts.iter().all(|count| (800..1200).contains(count)), "{counts:?}");
-    }
 }
