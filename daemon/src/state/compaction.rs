@@ -140,6 +140,8 @@ impl<'a> Compactor<'a> {
         }
         match middle[..] {
             [] => self.revisit_tombstones(&levels),
+            // `Leveled` would move it too, but a debug build of it asserts that the next level has a run.
+            [only] if levels.level(LAST).is_empty() => self.run(MoveDown(only, LAST)),
             [_] => self.push(&[LAST - 1], LAST),
             [_, _] => self.push(&[1, 2], 2),
             [_, _, _] => self.push(&[1, 2, 4], 2),

@@ -237,3 +237,14 @@ fn a_crowded_level_0_is_compacted_without_another_write() {
     assert_eq!(store.data().tree.l0_run_count(), 0);
     bench.check(100);
 }
+
+#[test]
+fn a_level_is_moved_into_an_empty_last_level() {
+    let mut bench = Bench::new();
+    bench.write_level(5, 0..100, Some(&noise(100)));
+    let store = bench.state.store();
+    let compactor = Compactor::new(&store, store.data(), &bench.state.shared.space);
+    assert_eq!(compactor.step(true).expect("a step"), Step::Progress);
+    assert_eq!(store.data().tree.level_table_count(6), Some(1));
+    assert_eq!(compactor.step(false).expect("a step"), Step::Done);
+}
