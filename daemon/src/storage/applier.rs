@@ -11,6 +11,7 @@ use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};
+use quorumkv_server::threads::spawn_essential;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::background::BackgroundThreads;
@@ -92,8 +93,7 @@ impl Applier {
             staging: None,
             digest: None,
         };
-        let thread =
-            std::thread::Builder::new().name("applier".to_owned()).spawn(move || worker.run(&queue))?;
+        let thread = spawn_essential("kvd", "applier", move || worker.run(&queue))?;
         let background = BackgroundThreads::start(state.clone())?;
         let threads = [thread, flusher_thread];
         Ok(Self { state, observer, jobs, unfinished, flusher, threads, _background: background })
@@ -134,9 +134,8 @@ impl Applier {
     pub(crate) fn close(self) {
         self.submit(Job::Persist);
         drop((self.jobs, self.flusher));
-        if self.threads.into_iter().any(|thread| thread.join().is_err()) {
-            die("a thread that writes the state has failed");
-        }
+        // A panic would have ended the process.
+        self.threads.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use quorumkv_server::threads::spawn_essential;
+
 use crate::fatal::die;
 use crate::state::{Pruner, Reclaimer, State};
 
@@ -66,13 +68,13 @@ struct PeriodicThread {
 impl PeriodicThread {
     /// `task` gets a flag that requests an early stop.
     fn start(
-        name: &str,
+        name: &'static str,
         pause: Duration,
         mut task: impl FnMut(&AtomicBool) + Send + 'static,
     ) -> io::Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let thread = spawn_essential("kvd", name, move || {
             while !stopped.load(Ordering::Relaxed) {
                 task(&stopped);
                 std::thread::park_timeout(pause);
@@ -87,8 +89,7 @@ impl Drop for PeriodicThread {
         self.stop.store(true, Ordering::Relaxed);
         let Some(thread) = self.thread.take() else { return };
         thread.thread().unpark();
-        if thread.join().is_err() {
-            tracing::error!("a maintenance thread of the state has failed");
-        }
+        // A panic would have ended the process.
+        drop(thread.join());
     }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::DigestTask;
+use quorumkv_server::threads::spawn_essential;
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::fatal::die;
@@ -70,8 +71,7 @@ impl Flusher {
         let ((tasks, queue), flags) = (channel(), Arc::<Flags>::default());
         let worker =
             Worker { state, done, flags: Arc::clone(&flags), moved_at: Instant::now(), is_collecting: false };
-        let thread =
-            std::thread::Builder::new().name("flusher".to_owned()).spawn(move || worker.run(&queue))?;
+        let thread = spawn_essential("kvd", "flusher", move || worker.run(&queue))?;
         Ok((Self { tasks, flags }, thread))
     }
 

@@ -9,6 +9,7 @@
 //! | [`data_dir`] | the lock, foreign files, atomic writes | a [`data_dir::Layout`], and the parser of its identity |
 //! | [`dev`] | the directory, ports and child processes of a `dev` command | the arguments of its nodes |
 //! | [`logging`] | stderr and stdout that never block, rate limits | |
+//! | [`threads`] | threads whose panic ends the process | their work |
 //! | [`command_line`], [`open_files`], [`memory`] | subcommands, runtimes, one-line errors; the limits of the process | |
 //!
 //! `docs/servers/README.md` describes the same for operators.
@@ -26,6 +27,7 @@ pub mod program;
 pub mod settings;
 pub mod signals;
 pub mod tasks;
+pub mod threads;
 
 pub use build_info::{COMMIT, VERSION};
 pub use program::{Program, main};

@@ -8,6 +8,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use quorumkv_server::threads::spawn_essential;
+
 use super::disk::Faults;
 
 /// The maximum interval between two checks.
@@ -34,8 +36,7 @@ impl SpaceMonitor {
         let watched = SpaceChecker { directory, faults, min_free, free: Arc::clone(&free) };
         watched.check();
         let (check, checks) = sync_channel(1);
-        let thread =
-            std::thread::Builder::new().name("room".to_owned()).spawn(move || watched.run(&checks))?;
+        let thread = spawn_essential("keeperd", "room", move || watched.run(&checks))?;
         Ok(Self {
             free,
             min_free,
@@ -68,9 +69,8 @@ impl SpaceMonitor {
 impl Drop for SpaceMonitor {
     fn drop(&mut self) {
         self.check = None;
-        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread that checks the disk has panicked");
-        }
+        // A panic would have ended the process.
+        drop(self.thread.take().map(JoinHandle::join));
     }
 }
 
