@@ -33,6 +33,8 @@ pub(crate) struct Route {
     /// When the current attempt started, and how long to wait before hedging.
     begun: Instant,
     hedge_after: Duration,
+    /// The time that an attempt needs before the deadline to have a fair chance of a response.
+    margin: Duration,
 }
 
 impl Route {
@@ -43,6 +45,7 @@ impl Route {
             // With little time left, other nodes need a part of it.
             hedge_after: hedge_after.min(timeout / 3),
             deadline: begun + timeout.min(MAX_TIMEOUT),
+            margin: MAX_BACKOFF.min(timeout / 4),
             tried: Vec::new(),
             barred: Vec::new(),
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
@@ -102,6 +105,11 @@ impl Route {
     pub(crate) fn has_time(&mut self) -> bool {
         self.begun = Instant::now();
         self.begun < self.deadline
+    }
+
+    /// Whether the current attempt starts so late that its response may miss the deadline.
+    pub(crate) fn is_late(&self) -> bool {
+        self.begun + self.margin > self.deadline
     }
 
     /// Waits before the next attempt. Returns false if there should be none: the deadline has passed, or
