@@ -25,11 +25,13 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Retries {
     deadline: Instant,
     pause: Duration,
+    /// The least time for an attempt. One that times out would hide why the earlier ones have failed.
+    margin: Duration,
 }
 
 impl Retries {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { deadline: Instant::now() + timeout, pause: FIRST_PAUSE }
+        Self { deadline: Instant::now() + timeout, pause: FIRST_PAUSE, margin: MAX_PAUSE.min(timeout / 4) }
     }
 
     pub(crate) fn left(&self) -> Duration {
@@ -38,12 +40,13 @@ impl Retries {
 
     /// Waits before the next attempt. Returns false if there is no time for one.
     pub(crate) async fn wait_for_next(&mut self) -> bool {
-        if self.left() <= self.pause {
+        if self.left() <= self.pause + self.margin {
             return false;
         }
         sleep(self.pause).await;
         self.pause = (self.pause * 2).min(MAX_PAUSE);
-        true
+        // A busy machine oversleeps.
+        self.left() >= self.margin
     }
 }
 
@@ -256,6 +259,13 @@ mod tests {
         assert_eq!(quoted("a/b-c.jsonl"), "a/b-c.jsonl");
         assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
         assert_eq!(quoted(""), "''");
+    }
+
+    #[tokio::test]
+    async fn a_pause_that_overruns_the_deadline_is_followed_by_no_attempt() {
+        let mut retries = Retries::new(8 * FIRST_PAUSE);
+        let stall = async { std::thread::sleep(8 * FIRST_PAUSE) };
+        assert!(!tokio::join!(retries.wait_for_next(), stall).0);
     }
 
     #[test]

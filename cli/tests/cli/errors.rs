@@ -72,7 +72,7 @@ fn every_refusal_of_a_write_has_the_exit_code_for_what_it_means() {
         (ErrorCode::Malformed, 1),
         (ErrorCode::Corruption, 1),
     ] {
-        let ran = kvctl_at(&[&refusing(code)], &["put", "k", "v", "--timeout", "200ms"]);
+        let ran = kvctl_at(&[&refusing(code)], &["put", "k", "v", "--timeout", "2s"]);
         assert_eq!(ran.code, exit, "{code}: {}", ran.stderr);
         assert!(ran.stderr.contains(code.name()) && ran.stderr.contains("not today"), "{}", ran.stderr);
     }

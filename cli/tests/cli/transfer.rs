@@ -138,7 +138,7 @@ fn an_outcome_that_stays_unknown_ends_an_import_with_7_and_the_command_that_cont
     std::fs::write(&input, lines(600)).unwrap();
     for (code, exit) in [(ErrorCode::OutcomeUnknown, 7), (ErrorCode::NoQuorum, 6), (ErrorCode::DiskFull, 9)] {
         let node = failing(code, usize::MAX);
-        let ran = kvctl_at(&[&node], &["import", path(&input), "--timeout", "200ms"]);
+        let ran = kvctl_at(&[&node], &["import", path(&input), "--timeout", "4s"]);
         assert_eq!(ran.code, exit, "{}", ran.stderr);
         assert!(ran.stderr.contains("the first 300 lines are written; to resume:"), "{}", ran.stderr);
         assert!(ran.stderr.contains(&format!("import '{}'", input.display())), "{}", ran.stderr);
