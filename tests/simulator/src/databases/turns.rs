@@ -1,7 +1,7 @@
 //! Transactions that clients hold open: their sessions, and ZooKeeper's decisions.
 //!
 //! A session draws from the same sequence as its server's applier. It may pause, see a result that nobody
-//! reproduces, and go on drawing after its turn has ended or its server has died.
+//! reproduces, and continue to draw after its turn has ended or its server has died.
 
 use bytes::BytesMut;
 use quorumkv_sequel::core::outcomes::Record;
