@@ -12,4 +12,5 @@ mod process;
 pub mod secrets;
 pub mod sequeld;
 pub mod server;
+pub mod volume;
 pub mod zookeeper;

@@ -166,8 +166,12 @@ impl DiskSpace {
         let claim = Claim(&self.claims);
         let fits = |bytes| self.free().bytes >= bytes && (!self.is_tight() || self.can_allocate(bytes));
         let has_all = || self.free().inodes >= MIN_FREE_INODES && fits(bytes);
-        (has_all() || (fits(bytes.saturating_sub(self.held())) && self.release_until(has_all)))
-            .then_some(claim)
+        // If the reserve covers it all, there is nothing to probe, and a probe would fail without a free byte.
+        let reserve_suffices = || match bytes.saturating_sub(self.held()) {
+            0 => true,
+            missing => fits(missing),
+        };
+        (has_all() || (reserve_suffices() && self.release_until(has_all))).then_some(claim)
     }
 
     /// Whether there is space for so many bytes. The reserve does not count.

@@ -40,6 +40,7 @@ impl State {
     #[must_use]
     pub fn needs_log_space(&self) -> bool {
         self.shared.needs_log_space.load(Ordering::Relaxed)
+            || (self.shared.space.is_full() && self.store().value_gc().lacks_space())
     }
 
     /// The size of the state on disk in bytes. It includes databases that are about to be removed, but not

@@ -6,6 +6,7 @@
 //! removed.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use fjall::{Keyspace, PersistMode, Readable, Slice, Snapshot};
@@ -51,6 +52,15 @@ const MAX_VALUES: usize = 2048;
 #[derive(Default, Debug)]
 pub(super) struct ValueGc {
     usage: Mutex<Usage>,
+    /// Whether a copy has found no space since the garbage was last within its allowance.
+    lacks_space: AtomicBool,
+}
+
+impl ValueGc {
+    /// Whether garbage is waiting for space to copy the live values beside it.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.lacks_space.load(Ordering::Relaxed)
+    }
 }
 
 #[derive(Default, Debug)]
@@ -93,11 +103,14 @@ impl Usage {
         self.in_use.get(&file) == Some(&0.0)
     }
 
-    /// The approximate bytes in use in a file from `offset` on.
+    /// The approximate bytes in use in a file from `offset` on, and at least what the next `step` may copy: if
+    /// that runs out of space, its copies are garbage too.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is an estimate")]
-    fn bytes_in_use(&self, files: &Files, file: u64, offset: u64) -> u64 {
+    fn bytes_to_copy(&self, files: &Files, file: u64, offset: u64, step: u64) -> u64 {
         let length = files.lengths().find(|(number, _)| *number == file).map_or(0, |(_, length)| length);
-        (length.saturating_sub(offset) as f64 * self.in_use.get(&file).copied().unwrap_or(1.0)) as u64
+        let rest = length.saturating_sub(offset);
+        let in_use = (rest as f64 * self.in_use.get(&file).copied().unwrap_or(1.0)) as u64;
+        in_use.max(rest.min(step))
     }
 
     /// The file to evacuate: the one with the least live data, if the total garbage exceeds the allowance.
@@ -180,10 +193,14 @@ impl Store {
         while left > 0 {
             let files = self.values().files();
             let chosen = usage.emptying.take().or_else(|| Some((usage.choose(&files, excluded, spare)?, 0)));
-            let Some((file, offset)) = chosen else { return Ok(usage.due > 0) };
-            let claim = space.claim(usage.bytes_in_use(&files, file, offset) + ROW_BYTES);
+            let Some((file, offset)) = chosen else {
+                self.value_gc().lacks_space.store(false, Ordering::Relaxed);
+                return Ok(usage.due > 0);
+            };
+            let claim = space.claim(usage.bytes_to_copy(&files, file, offset, left) + ROW_BYTES);
             // A file frees its space only when it is empty, so nothing is copied unless all of it fits.
             if claim.is_none() && !(usage.is_unused(file) && space.permits_writes(ROW_BYTES)) {
+                self.value_gc().lacks_space.store(true, Ordering::Relaxed);
                 return Ok(usage.due > 0);
             }
             drop(files);

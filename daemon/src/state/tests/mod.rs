@@ -11,6 +11,8 @@ mod keys;
 mod lookup;
 #[cfg(feature = "installed")]
 mod on_fuse;
+#[cfg(feature = "installed")]
+mod on_tmpfs;
 mod reclaim;
 mod restore;
 mod scan;

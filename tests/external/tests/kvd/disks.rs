@@ -1,9 +1,6 @@
 //! Nodes on small file systems that run out of bytes, inodes or quota. The tests need root and btrfs-progs.
 
 use std::fs::{self, File};
-use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,8 +8,8 @@ use bytes::Bytes;
 use quorumkv_client::Client;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_tests::cluster::{Cluster, wait_until};
+use quorumkv_tests::volume::Volume;
 use quorumkv_tests::zookeeper::ZooKeeper;
-use tempfile::TempDir;
 use tokio::task::JoinSet;
 
 /// Deleting must free space within this time.
@@ -21,68 +18,13 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The number of clients that write at once.
 const WRITERS: usize = 32;
 
-/// A mounted file system.
-struct Volume {
-    path: PathBuf,
-    _directory: TempDir,
-}
-
-impl Volume {
-    fn tmpfs(options: &str) -> Result<Self> {
-        Self::mount(tempfile::tempdir()?, &["-t", "tmpfs", "-o", options, "volume"])
-    }
-
-    /// A file system that reports gigabytes as free, and allows `limit`.
-    fn with_quota(limit: &str) -> Result<Self> {
-        let directory = tempfile::tempdir()?;
-        let image = directory.path().join("image");
-        File::create(&image)?.set_len(2 << 30)?;
-        run("mkfs.btrfs", &["-q"], &image)?;
-        let volume = Self::mount(directory, &["-o", "loop", &image.to_string_lossy()])?;
-        run("btrfs", &["quota", "enable"], &volume.path)?;
-        run("btrfs", &["qgroup", "limit", limit], &volume.path)?;
-        Ok(volume)
-    }
-
-    fn mount(directory: TempDir, arguments: &[&str]) -> Result<Self> {
-        let path = directory.path().join("volume");
-        fs::create_dir(&path)?;
-        run("mount", arguments, &path)?;
-        Ok(Self { path, _directory: directory })
-    }
-
-    /// Starts a cluster whose last node has its data here.
-    async fn start(&self, zookeeper: &ZooKeeper, nodes: usize, min_free_mib: u64) -> Result<Cluster> {
-        let builder =
-            Cluster::builder().nodes(nodes).arg("--log-segment-kib=16384").arg("--log-retain-kib=16384");
-        let builder = builder.arg(format!("--min-free-mib={min_free_mib}"));
-        let data_dir = format!("--data-dir={}", self.path.join("data").display());
-        builder.arg_of(nodes - 1, data_dir).start(zookeeper).await
-    }
-
-    /// Takes all the space that is left, as another program might.
-    fn take_all_bytes(&self) -> Result<()> {
-        let mut file = File::create(self.path.join("other"))?;
-        for size in [1 << 20, 4096] {
-            while file.write_all(&vec![1; size]).is_ok() {}
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Volume {
-    fn drop(&mut self) {
-        if let Err(error) = run("umount", &["--lazy"], &self.path) {
-            eprintln!("{error:#}");
-        }
-    }
-}
-
-fn run(program: &str, arguments: &[&str], path: &Path) -> Result<()> {
-    let output =
-        Command::new(program).args(arguments).arg(path).output().with_context(|| format!("run {program}"))?;
-    ensure!(output.status.success(), "{program}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+/// Starts a cluster whose last node has its data on the volume.
+async fn start(volume: &Volume, zookeeper: &ZooKeeper, nodes: usize, min_free_mib: u64) -> Result<Cluster> {
+    let builder =
+        Cluster::builder().nodes(nodes).arg("--log-segment-kib=16384").arg("--log-retain-kib=16384");
+    let builder = builder.arg(format!("--min-free-mib={min_free_mib}"));
+    let data_dir = format!("--data-dir={}", volume.path().join("data").display());
+    builder.arg_of(nodes - 1, data_dir).start(zookeeper).await
 }
 
 fn key(number: usize) -> String {
@@ -156,28 +98,35 @@ async fn restart(cluster: &Cluster, node: usize) -> Result<()> {
 }
 
 /// Only the reserve is left to compact in, which is less than the values that stay.
+async fn deleting_every_second_key_frees_a_disk_without_a_free_byte(value_bytes: usize) -> Result<()> {
+    let (zookeeper, volume) = (ZooKeeper::start(1)?, Volume::tmpfs("size=500m")?);
+    let (cluster, count) = (start(&volume, &zookeeper, 1, 100).await?, (140 << 20) / value_bytes);
+    write(&cluster.client(), count, Some(value_bytes)).await?;
+    volume.take_all_bytes()?;
+    let before = volume.usage();
+    is_full(&cluster, 0, "disk").await?;
+    write(&cluster.client(), count, None).await?;
+    let usage = || format!("before the deletes:\n{before}now:\n{}", volume.usage());
+    has_recovered(&cluster, 0, count).await.with_context(usage)?;
+    Ok(cluster.end().await?)
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_every_second_key_frees_a_disk_without_a_free_byte() -> Result<()> {
-    for bytes in [7000, 1 << 20] {
-        let (zookeeper, volume, count) =
-            (ZooKeeper::start(1)?, Volume::tmpfs("size=500m")?, (140 << 20) / bytes);
-        let cluster = volume.start(&zookeeper, 1, 100).await?;
-        write(&cluster.client(), count, Some(bytes)).await?;
-        volume.take_all_bytes()?;
-        is_full(&cluster, 0, "disk").await?;
-        write(&cluster.client(), count, None).await?;
-        has_recovered(&cluster, 0, count).await.with_context(|| format!("values of {bytes} bytes"))?;
-        cluster.end().await?;
-    }
-    Ok(())
+async fn deleting_values_in_tables_frees_a_full_disk() -> Result<()> {
+    deleting_every_second_key_frees_a_disk_without_a_free_byte(7000).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_large_values_frees_a_full_disk() -> Result<()> {
+    deleting_every_second_key_frees_a_disk_without_a_free_byte(1 << 20).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_without_inodes_serves_restarts_and_recovers() -> Result<()> {
     let (zookeeper, volume) = (ZooKeeper::start(1)?, Volume::tmpfs("size=400m,nr_inodes=200")?);
-    let cluster = volume.start(&zookeeper, 3, 64).await?;
+    let cluster = start(&volume, &zookeeper, 3, 64).await?;
     write(&cluster.client(), 1000, Some(7000)).await?;
-    let others = volume.path.join("others");
+    let others = volume.path().join("others");
     fs::create_dir(&others)?;
     ensure!((0..200).any(|number| File::create(others.join(number.to_string())).is_err()), "no limit");
     is_full(&cluster, 2, "inodes").await?;
@@ -198,13 +147,13 @@ async fn a_follower_without_inodes_serves_restarts_and_recovers() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_over_its_quota_serves_restarts_and_recovers() -> Result<()> {
     let (zookeeper, volume) = (ZooKeeper::start(1)?, Volume::with_quota("250M")?);
-    let cluster = volume.start(&zookeeper, 1, 256).await?;
+    let cluster = start(&volume, &zookeeper, 1, 256).await?;
     write(&cluster.client(), 1000, Some(7000)).await?;
     volume.take_all_bytes()?;
     is_full(&cluster, 0, "quota").await?;
     restart(&cluster, 0).await?;
     write(&cluster.client(), 1000, None).await?;
-    fs::remove_file(volume.path.join("other"))?;
+    fs::remove_file(volume.path().join("other"))?;
     has_recovered(&cluster, 0, 1000).await?;
     Ok(cluster.end().await?)
 }

@@ -1,0 +1,56 @@
+//! Large values are reclaimed on a file system without a free byte.
+
+use quorumkv_tests::volume::Volume;
+
+use super::*;
+use crate::state::reserve::RELEASE_BYTES;
+
+const VALUES: u64 = 64;
+const VALUE_BYTES: usize = 1 << 20;
+
+/// A state with so many parts of a reserve, in which every second value is deleted and none is reclaimed.
+fn half_deleted(volume: &Volume, reserved_parts: u64) -> State {
+    let options = Options { reserve_bytes: reserved_parts * RELEASE_BYTES, ..Options::default() };
+    let state = State::open(&volume.path().join("state"), options).expect("open");
+    state.maintain_disk_space();
+    let mut value = vec![0; VALUE_BYTES];
+    fastrand::fill(&mut value);
+    let puts = (0..VALUES).map(|number| put(format!("key-{number:02}"), value.clone()));
+    let deletes = (0..VALUES).step_by(2).map(|number| delete(format!("key-{number:02}")));
+    for (version, effect) in (1..).zip(puts.chain(deletes)) {
+        state.apply(&[write_entry(version, vec![effect], Outcome::Applied)]).expect("apply");
+        state.persist().expect("persist");
+    }
+    state
+}
+
+/// Reclaims what it can, as a node with a full disk would. Returns the bytes that are left in value files.
+fn reclaim(state: &State) -> u64 {
+    assert!(state.disk_status(u64::MAX).expect("measure").shortage.is_some());
+    while state.clean().expect("clean") {}
+    state.store().values().files().bytes()
+}
+
+#[test]
+fn the_rest_of_the_reserve_is_used_after_its_first_part_was_lost() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let state = half_deleted(&volume, 4);
+    volume.take_all_bytes().expect("fill");
+    state.share_reserve();
+    volume.take_all_bytes().expect("fill");
+    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
+    assert!(!state.needs_log_space());
+}
+
+#[test]
+fn the_log_is_asked_for_space_until_the_live_values_are_copied() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let (state, log) = (half_deleted(&volume, 0), volume.path().join("log"));
+    fs::write(&log, vec![1; 48 << 20]).expect("write");
+    volume.take_all_bytes().expect("fill");
+    assert_eq!(reclaim(&state), VALUES * VALUE_BYTES as u64);
+    assert!(state.needs_log_space());
+    fs::remove_file(log).expect("remove");
+    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
+    assert!(!state.needs_log_space());
+}
