@@ -33,7 +33,8 @@
 //! with many requests in flight on it. It connects lazily, and reconnects automatically.
 //!
 //! Writes go to the leader as soon as it is known; any node forwards them until then. Reads go to all
-//! endpoints round-robin. Both are retried elsewhere until their deadline ([`ClientBuilder::timeout`]).
+//! endpoints round-robin. Both are retried elsewhere until shortly before their deadline
+//! ([`ClientBuilder::timeout`]).
 //!
 //! # Building blocks
 //!

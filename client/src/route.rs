@@ -33,7 +33,8 @@ pub(crate) struct Route {
     /// When the current attempt started, and how long to wait before hedging.
     begun: Instant,
     hedge_after: Duration,
-    /// The time that an attempt needs before the deadline to have a fair chance of a response.
+    /// No backoff extends past this time before the deadline. A node without a leader redirects earlier attempts,
+    /// and lets one that starts then wait for a leader.
     margin: Duration,
 }
 
@@ -107,18 +108,37 @@ impl Route {
         self.begun < self.deadline
     }
 
-    /// Whether the current attempt starts so late that its response may miss the deadline.
-    pub(crate) fn is_late(&self) -> bool {
-        self.begun + self.margin > self.deadline
-    }
-
-    /// Waits before the next attempt. Returns false if there should be none: the deadline has passed, or
+    /// Waits before the next attempt. Returns false if there should be none: the deadline is too near, or
     /// every node refuses this client.
     pub(crate) async fn wait_for_retry(&mut self, pool: &Pool) -> bool {
         if pool.given().iter().all(|node| self.barred.contains(&node.endpoint)) {
             return false;
         }
-        sleep_until(self.deadline.min(Instant::now() + self.backoff.pause())).await;
-        self.has_time()
+        sleep_until(self.end_of_backoff(Instant::now())).await;
+        // A retry that times out would hide the earlier refusal, and leave the outcome of a write unknown.
+        self.has_time() && self.deadline - self.begun >= self.margin / 2
+    }
+
+    fn end_of_backoff(&mut self, now: Instant) -> Instant {
+        let last_retry = self.deadline - self.margin;
+        (now + self.backoff.pause()).min(if now < last_retry { last_retry } else { self.deadline })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_starts_at_the_margin_whatever_the_backoff() {
+        for (timeout, margin) in [(10_000, 500), (1000, 250)] {
+            let mut route = Route::new(Duration::from_millis(timeout), Duration::MAX);
+            let (mut now, last_retry) = (route.begun, route.deadline - Duration::from_millis(margin));
+            while now < last_retry {
+                now = route.end_of_backoff(now);
+            }
+            assert_eq!(now, last_retry);
+            assert!(route.end_of_backoff(now) > now, "later retries are not immediate");
+        }
     }
 }

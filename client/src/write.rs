@@ -115,8 +115,6 @@ impl<'a> Operation<'a> {
                     self.shared.pool.end_turn();
                     (!self.is_committed() || self.shared.pool.has_other(&self.route.tried))
                         && self.route.wait_for_retry(&self.shared.pool).await
-                        // A retry that times out would turn a certain failure into an unknown outcome.
-                        && (self.attempts.is_in_doubt() || !self.route.is_late())
                 }
                 NextStep::GiveUp => false,
             };

@@ -62,7 +62,7 @@ async fn a_leader_that_cannot_be_reached_is_left_to_the_given_endpoints() {
 async fn a_refused_write_is_not_put_in_doubt_by_a_retry_just_before_the_deadline() {
     let refusal = failed(ErrorCode::NotLeader, None);
     let late =
-        move |correlation| Action::AnswerLate(SHORT_DEADLINE * 4 / 5, vec![(correlation, refusal.clone())]);
+        move |correlation| Action::AnswerLate(SHORT_DEADLINE * 9 / 10, vec![(correlation, refusal.clone())]);
     let node = FakeNode::start(move |request| late(request.correlation)).await;
     let client = client(&[&node]);
     client.with_timeout(SHORT_DEADLINE).put("key", "value").await.unwrap_err();
