@@ -36,11 +36,13 @@ impl State {
         self.shared.space.suffices();
     }
 
-    /// Whether the log should release the entries that it retains, because the disk stays full after deletes.
+    /// Whether the log should release the entries that it retains, because the disk stays full after deletes,
+    /// or has no space to store them or to reclaim their values.
     #[must_use]
     pub fn needs_log_space(&self) -> bool {
-        self.shared.needs_log_space.load(Ordering::Relaxed)
-            || (self.shared.space.is_full() && self.store().value_gc().lacks_space())
+        let Shared { needs_log_space, is_move_blocked, space, .. } = &*self.shared;
+        let is_blocked = || is_move_blocked.load(Ordering::Relaxed) || self.store().value_gc().lacks_space();
+        needs_log_space.load(Ordering::Relaxed) || (space.is_full() && is_blocked())
     }
 
     /// The size of the state on disk in bytes. It includes databases that are about to be removed, but not

@@ -133,6 +133,8 @@ struct Shared {
     is_reopen_pending: AtomicBool,
     /// See [`State::needs_log_space`].
     needs_log_space: AtomicBool,
+    /// Whether the last move of entries into the database found no space to begin.
+    is_move_blocked: AtomicBool,
     /// Whether the settings may differ from the default. Until then, reading them takes no lock.
     has_settings: AtomicBool,
     access: AppliedAccess,
@@ -178,6 +180,7 @@ impl State {
                 reopened: Mutex::new(None),
                 is_reopen_pending: AtomicBool::new(false),
                 needs_log_space: AtomicBool::new(false),
+                is_move_blocked: AtomicBool::new(false),
                 has_settings,
                 next_number: AtomicU64::new(number + 1),
                 lookups: AtomicU64::new(0),

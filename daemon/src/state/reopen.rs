@@ -33,7 +33,9 @@ impl Shared {
         let Some(bytes) = self.store().buffered_bytes() else { return Ok(true) };
         // The rows go to the journal, and then to a table.
         let has_room = || self.space.permits_writes(2 * bytes as u64 + MANIFEST_BYTES);
-        if !has_room() {
+        let is_blocked = !has_room();
+        self.is_move_blocked.store(is_blocked, Ordering::Relaxed);
+        if is_blocked {
             // The leftovers of a failed compaction may be what fills the disk.
             let has_failed = self.store().check().is_err_and(|error| self.space.explains(&error));
             if !(has_failed && self.reopen()? && has_room()) {

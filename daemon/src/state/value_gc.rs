@@ -103,14 +103,11 @@ impl Usage {
         self.in_use.get(&file) == Some(&0.0)
     }
 
-    /// The approximate bytes in use in a file from `offset` on, and at least what the next `step` may copy: if
-    /// that runs out of space, its copies are garbage too.
+    /// The approximate bytes in use in a file from `offset` on.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is an estimate")]
-    fn bytes_to_copy(&self, files: &Files, file: u64, offset: u64, step: u64) -> u64 {
+    fn bytes_in_use(&self, files: &Files, file: u64, offset: u64) -> u64 {
         let length = files.lengths().find(|(number, _)| *number == file).map_or(0, |(_, length)| length);
-        let rest = length.saturating_sub(offset);
-        let in_use = (rest as f64 * self.in_use.get(&file).copied().unwrap_or(1.0)) as u64;
-        in_use.max(rest.min(step))
+        (length.saturating_sub(offset) as f64 * self.in_use.get(&file).copied().unwrap_or(1.0)) as u64
     }
 
     /// The file to evacuate: the one with the least live data, if the total garbage exceeds the allowance.
@@ -197,7 +194,11 @@ impl Store {
                 self.value_gc().lacks_space.store(false, Ordering::Relaxed);
                 return Ok(usage.due > 0);
             };
-            let claim = space.claim(usage.bytes_to_copy(&files, file, offset, left) + ROW_BYTES);
+            // The estimate may be too low, and a copy that runs out of space is garbage. So a step copies no more
+            // than it has claimed.
+            let live = usage.bytes_in_use(&files, file, offset);
+            let claim_for = |bytes: u64| Some((space.claim(bytes + ROW_BYTES)?, bytes.clamp(1, left)));
+            let claim = claim_for(live.max(left)).or_else(|| claim_for(live));
             // A file frees its space only when it is empty, so nothing is copied unless all of it fits.
             if claim.is_none() && !(usage.is_unused(file) && space.permits_writes(ROW_BYTES)) {
                 self.value_gc().lacks_space.store(true, Ordering::Relaxed);
@@ -207,7 +208,7 @@ impl Store {
             if self.values().current() == Some(file) {
                 self.values().seal()?;
             }
-            match self.empty(file, offset, if claim.is_some() { left } else { 0 })? {
+            match self.empty(file, offset, claim.as_ref().map_or(0, |(_, budget)| *budget))? {
                 (Evacuation::Intact, copied) => {
                     usage.in_use.remove(&file);
                     left = left.saturating_sub(copied);

@@ -54,3 +54,38 @@ fn the_log_is_asked_for_space_until_the_live_values_are_copied() {
     assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
     assert!(!state.needs_log_space());
 }
+
+#[test]
+fn the_log_is_asked_for_space_while_a_delete_cannot_be_stored() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let state = half_deleted(&volume, 0);
+    volume.take_all_bytes().expect("fill");
+    assert!(state.disk_status(1).expect("measure").shortage.is_some() && !state.needs_log_space());
+    let version = state.applied().version.get() + 1;
+    state.apply(&[write_entry(version, vec![delete("key-01")], Outcome::Applied)]).expect("apply");
+    assert!(state.persist().is_err() && state.needs_log_space());
+    fs::remove_file(volume.path().join("other")).expect("remove");
+    state.persist().expect("persist");
+    assert!(!state.needs_log_space());
+}
+
+#[test]
+fn a_file_with_one_live_value_is_emptied_in_less_space_than_a_whole_step() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let (state, spare) = (half_deleted(&volume, 0), volume.path().join("spare"));
+    // One value is left in each of the two files.
+    let deletes =
+        (0..VALUES).filter(|number| number % 32 != 1).map(|number| delete(format!("key-{number:02}")));
+    let version = state.applied().version.get() + 1;
+    state.apply(&[write_entry(version, deletes.collect(), Outcome::Applied)]).expect("apply");
+    state.persist().expect("persist");
+    fs::write(&spare, vec![1; 9 << 19]).expect("write");
+    volume.take_all_bytes().expect("fill");
+    fs::remove_file(spare).expect("remove");
+    // An estimate is sometimes too high to fit. A node then waits for the next one.
+    let is_reclaimed = |_| {
+        state.store().values_changed();
+        reclaim(&state) == 2 * VALUE_BYTES as u64
+    };
+    assert!((0..10).any(is_reclaimed), "{}", volume.usage());
+}
