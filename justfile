@@ -87,7 +87,7 @@ sim *ARGS:
 
 # Which deliberate bugs the simulator finds, and how soon.
 mutants *ARGS:
-    cargo run --profile sim --quiet -p quorumkv-simulator --features mutants -- mutants {{ ARGS }}
+    cargo run --profile sim --quiet -p quorumkv-simulator -- mutants {{ ARGS }}
 
 # Fuzz all decoders and the recovery of logs, or some targets: `just fuzz --seconds 600`, `just fuzz snapshot`, `just fuzz --list`.
 fuzz *ARGS:
@@ -102,6 +102,4 @@ microbench *ARGS:
     #!/usr/bin/env bash
     set -euo pipefail
     [[ -z "{{ ARGS }}" ]] || exec cargo bench --bench '*' {{ ARGS }}
-    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica
-    # Apart, because kvd's development dependencies compile the deliberate bugs into the core.
-    cargo bench --bench '*' -p kvd
+    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica -p kvd

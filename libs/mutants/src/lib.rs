@@ -1,12 +1,11 @@
 //! Deliberate bugs, each of which the simulator must find (docs/testing/simulator.md).
 //!
-//! Where safety or liveness depends on an expression, [`mutant!`] names a bug that replaces it. Without the
-//! feature `switch`, which release builds never have, only the correct expression is compiled.
+//! Where safety or liveness depends on an expression, [`mutant!`] names a bug that replaces it. Without debug
+//! assertions, as in the profiles `release` and `dist`, only the correct expression is compiled. A cargo feature would
+//! have every crate above this one compiled twice.
 
-#[cfg(feature = "switch")]
 mod switch;
 
-#[cfg(feature = "switch")]
 pub use switch::{switch_for_this_thread, switch_from_environment};
 
 /// Marks an injection point: `mutant!(Bug => wrong, else right)` is `right`, unless that [`Mutant`] is on.
@@ -15,38 +14,21 @@ pub use switch::{switch_for_this_thread, switch_from_environment};
 /// `mutant!(Bug => wrong);`
 ///
 /// Functions that only bugs call belong in a `wrong.rs`.
-#[cfg(feature = "switch")]
 #[macro_export]
 macro_rules! mutant {
     ($mutant:ident => $wrong:expr) => {
-        if $crate::Mutant::$mutant.on() {
-            $wrong;
-        }
-    };
-    ($mutant:ident => $wrong:expr, else $right:expr) => {
-        if $crate::Mutant::$mutant.on() { $wrong } else { $right }
+        $crate::mutant!($mutant => { $wrong; }, else ())
     };
     ($one:ident => $wrong:expr, $other:ident => $also_wrong:expr, else $right:expr) => {
-        if $crate::Mutant::$one.on() {
-            $wrong
-        } else if $crate::Mutant::$other.on() {
-            $also_wrong
-        } else {
-            $right
-        }
+        $crate::mutant!($one => $wrong, else $crate::mutant!($other => $also_wrong, else $right))
     };
-}
-
-/// Marks an injection point: `mutant!(Bug => wrong, else right)` is `right` in this build.
-#[cfg(not(feature = "switch"))]
-#[macro_export]
-macro_rules! mutant {
-    ($mutant:ident => $wrong:expr) => {};
     ($mutant:ident => $wrong:expr, else $right:expr) => {
-        $right
-    };
-    ($one:ident => $wrong:expr, $other:ident => $also_wrong:expr, else $right:expr) => {
-        $right
+        match () {
+            // The caller's profile decides, as it does for the caller's `wrong.rs`.
+            #[cfg(debug_assertions)]
+            () if $crate::Mutant::$mutant.on() => $wrong,
+            () => $right,
+        }
     };
 }
 

@@ -52,7 +52,7 @@ mod target_members;
 mod time;
 mod upgrade;
 mod waiting;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod wrong;
 
 pub use effects::{

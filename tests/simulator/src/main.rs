@@ -11,9 +11,7 @@ use crate::ensembles::Kind;
 
 mod ensembles;
 mod many;
-#[cfg(feature = "mutants")]
 mod mutants;
-#[cfg(feature = "mutants")]
 mod witnesses;
 
 /// Most of the time goes into small allocations.
@@ -28,7 +26,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
     after_help = "Examples:\n  sim                  the seeds from 0 to 3999\n  sim --years 0.1      as many as that takes\n  sim 4447             one seed, with all that happens\n  sim --keepers        ensembles of keeperd, with clients\n  sim --brokers 7      a cluster of brokerd, with all that happens"
 )]
 struct Cli {
-    #[cfg(feature = "mutants")]
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
@@ -46,7 +43,6 @@ struct Cli {
     databases: bool,
 }
 
-#[cfg(feature = "mutants")]
 #[derive(clap::Subcommand)]
 enum Command {
     /// Enable each deliberate bug in turn and check that it is detected.
@@ -65,9 +61,7 @@ struct SingleRun {
 fn main() -> Result<ExitCode> {
     let cli = Cli::parse();
     // Allows tracing a run with a deliberate bug enabled.
-    #[cfg(feature = "mutants")]
     quorumkv_mutants::switch_from_environment().map_err(anyhow::Error::msg)?;
-    #[cfg(feature = "mutants")]
     if let Some(Command::Mutants(mutants)) = cli.command {
         return mutants.run();
     }

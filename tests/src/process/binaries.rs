@@ -55,7 +55,7 @@ pub fn sequeld_binary() -> Result<PathBuf> {
 
 /// A `kvd` in which a deliberate bug can be switched on by the variable `QUORUMKV_MUTANT`.
 pub fn mutant_binary() -> Result<PathBuf> {
-    find("kvd-mutant", &[("kvd-mutant", "MUTANT_BIN")])
+    Ok(example_directory(&["kvd-mutant"])?.join("kvd-mutant"))
 }
 
 /// The directory with these examples of the workspace, which are built first.
@@ -94,8 +94,6 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf> {
     // small.
     if layout.profile == "dev" {
         command.args(["--test", "zookeeper_harness"]);
-    } else if names.contains(&"kvd-mutant") {
-        command.args(["--features", "kvd/mutants"]);
     }
     command.args(names.iter().flat_map(|name| [kind, name]));
     command.arg("--target-dir").arg(&layout.target);

@@ -23,7 +23,7 @@ mod timers;
 mod transaction;
 mod users;
 mod view;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod wrong;
 
 use std::cell::Cell;

@@ -9,7 +9,7 @@ mod read;
 pub(crate) mod rule;
 mod timeouts;
 mod void;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod wrong;
 
 use std::collections::{BTreeMap, VecDeque};

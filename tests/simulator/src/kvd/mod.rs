@@ -17,7 +17,7 @@ mod shrink;
 mod summary;
 mod tasks;
 mod world;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod wrong;
 
 pub use applications::WITH_USERS;

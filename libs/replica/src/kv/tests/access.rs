@@ -152,7 +152,7 @@ fn rights_are_those_at_the_end_of_the_log() {
     assert_eq!(leader.denial(put("app/k", None)), None);
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 #[should_panic = "assertion `left == right` failed"]
 fn rights_that_outlive_their_entry_are_detected() {
@@ -195,7 +195,7 @@ fn the_check_of_a_lease_ends_with_the_rights_that_passed_it() {
     assert_eq!(leader.renewal_denial(), Some(FOREIGN_KEY));
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 #[should_panic = "assertion `left == right` failed"]
 fn a_check_that_outlives_a_foreign_key_is_detected() {

@@ -226,7 +226,7 @@ fn metadata_creates_and_reveals_only_what_is_permitted() {
     assert_eq!(ask(&[describes, creates], Some("new")), (0, true, describe));
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn every_deliberate_bug_in_the_rights_is_found() {
     use quorumkv_mutants::{Mutant, switch_for_this_thread};

@@ -1,5 +1,5 @@
 //! `kvd` with a deliberate bug, for testing that `kvctl verify` finds it. The variable `QUORUMKV_MUTANT`
-//! names the bug.
+//! names the bug. It is an example, so that tests have it and `cargo install` does not.
 
 use std::process::ExitCode;
 
