@@ -7,11 +7,11 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use kvd::state::{Options, State, View};
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
-use quorumkv_replica::KeyView;
 
 /// The entries that are applied together.
 const ENTRIES: u64 = 128;

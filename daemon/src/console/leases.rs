@@ -10,12 +10,12 @@ use maud::{Markup, html};
 use quorumkv_console::format::{counted, duration, grouped};
 use quorumkv_console::query::Link;
 use quorumkv_console::widgets::pager;
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseQuery, LeaseStatus};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_replica::KeyView;
 
 use super::keys::{key_link, name, prefix_link};
 use super::page::{Outcome, Page};

@@ -7,9 +7,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::View;
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
-use quorumkv_replica::KeyView;
 
 use crate::shared::{Node, unreadable};
 use crate::state::{self, ReadError};

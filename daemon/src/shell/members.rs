@@ -1,9 +1,10 @@
 //! The list of the members, with their progress, as the leader knows it.
 
+use quorumkv_kv::Keyed;
 use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::client::{MemberStatus, Members, NodeRole};
 use quorumkv_protocol::membership::Member;
-use quorumkv_replica::{Keyed, PeerProgress, Replica};
+use quorumkv_replica::{PeerProgress, Replica};
 
 use crate::storage::{SnapshotServer, StateHandle};
 

@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::Limit;
 use quorumkv_protocol::range::{Order, Projection};
-use quorumkv_replica::KeyView;
 
 use super::lookups::Scan;
 use crate::state::View;

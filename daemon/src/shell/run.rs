@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumkv_kv::Keyed;
 use quorumkv_node::{Dialer, Links, Routes, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::{ClusterId, NodeId};
-use quorumkv_replica::{Input, Keyed, Recovered, Replica, Settings, Timestamp};
+use quorumkv_replica::{Input, Recovered, Replica, Settings, Timestamp};
 use quorumkv_server::signals::StopSignals;
 use quorumkv_server::{COMMIT, VERSION};
 use tokio::sync::mpsc;

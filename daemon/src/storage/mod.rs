@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorumkv_kv::{KeyView, StateView, Visitor};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -30,7 +31,7 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
-use quorumkv_replica::{KeyView, Record, StateView, Unreadable, Visitor};
+use quorumkv_replica::{Record, Unreadable};
 use quorumkv_wal as wal;
 
 use crate::fatal::die;

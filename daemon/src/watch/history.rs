@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_replica::KeyView;
 use quorumkv_watch::History;
 
 use crate::state::{HistoryError, View};

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use quorumkv_kv::{KeyView, Keyed, StateView, Visitor};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::history::ClusterSettings;
@@ -23,10 +24,7 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::{ClientId, EntryId, LeaseId, NodeId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
-use quorumkv_replica::{
-    Input, KeyView, Keyed, Record, Recovered, Replica, Settings, StateView, Timestamp, Token, Unreadable,
-    Visitor,
-};
+use quorumkv_replica::{Input, Record, Recovered, Replica, Settings, Timestamp, Token, Unreadable};
 
 /// Requests that are handled together.
 const BATCH_SIZE: u64 = 64;

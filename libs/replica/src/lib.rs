@@ -13,7 +13,7 @@
 //! 3. Any node answers reads, by asking a quorum what it holds: `reads`, and `samples` on the other side.
 //! 4. A replica that is far behind fetches entries or a snapshot: `pull`.
 //!
-//! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is [`Keyed`], in `kv`.
+//! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is in `quorumkv-kv`.
 //!
 //! Each role, and each task that is independent of the role, is a separate type. It borrows the shared `core`
 //! and can change nothing else; only `replica` knows all of them. ARCHITECTURE.md describes each file.
@@ -30,7 +30,6 @@ mod failure_detector;
 mod follower;
 mod input;
 mod integrity;
-mod kv;
 mod leader;
 mod log;
 mod machine;
@@ -39,6 +38,7 @@ mod membership;
 mod outbox;
 mod progress;
 mod proposal;
+mod proposal_request;
 mod pull;
 mod reads;
 mod replica;
@@ -60,10 +60,6 @@ pub use effects::{
     Record, Reply, StepDownReason, Task, Token,
 };
 pub use input::{Election, Input, Recovered, Settings};
-pub use kv::{
-    EvaluationError, KeyView, Keyed, ResponseBudget, StateView, Visitor, query, read_range, replay_gets,
-    scan_layered,
-};
 pub use log::{Log, footprint};
 pub use machine::{AuthorizationError, LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
 pub use proposal::Proposal;

@@ -34,7 +34,9 @@ pub struct Log<P = Mutation> {
 }
 
 impl<P: Payload> Log<P> {
-    pub(crate) fn recover(recovered: &Recovered<P>) -> Self {
+    /// The log that a node has found on its disk.
+    #[must_use]
+    pub fn recover(recovered: &Recovered<P>) -> Self {
         let mut log = Self {
             base: recovered.base,
             runs: recovered.epochs.iter().copied().collect(),
@@ -56,7 +58,9 @@ impl<P: Payload> Log<P> {
         self.base
     }
 
-    pub(crate) const fn last(&self) -> Version {
+    /// The version of the last entry.
+    #[must_use]
+    pub const fn last(&self) -> Version {
         self.last
     }
 
@@ -113,7 +117,8 @@ impl<P: Payload> Log<P> {
         self.tail_bytes
     }
 
-    pub(crate) fn append(&mut self, entry: Arc<Entry<P>>) {
+    /// Appends the entry with the next version.
+    pub fn append(&mut self, entry: Arc<Entry<P>>) {
         assert_eq!(entry.id.version, self.last.next(), "entries are appended without gaps");
         let epoch = entry.id.epoch;
         assert!(epoch >= self.last_id().epoch, "epochs never decrease along a log");
@@ -126,7 +131,7 @@ impl<P: Payload> Log<P> {
     }
 
     /// Drops every entry after `version`; returns them, newest first.
-    pub(crate) fn truncate_after(&mut self, version: Version) -> Vec<Arc<Entry<P>>> {
+    pub fn truncate_after(&mut self, version: Version) -> Vec<Arc<Entry<P>>> {
         let mut dropped = Vec::new();
         while self.last > version {
             let entry =

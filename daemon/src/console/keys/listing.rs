@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_replica::KeyView;
 
 use crate::state::{ReadError, View};
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorumkv_kv::{KeyView, ResponseBudget, query, read_range};
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse, KeyItem, KeyPage};
 use quorumkv_protocol::history::HistoryStatus;
@@ -13,7 +14,6 @@ use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{Projection, RangePage, RangeRequest, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, TransactionResult};
 use quorumkv_protocol::{Rejection, Version};
-use quorumkv_replica::{KeyView, ResponseBudget, query, read_range};
 
 use super::export::{access, export};
 use super::interrupt::Interruptible;

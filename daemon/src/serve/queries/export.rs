@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorumkv_kv::{ResponseBudget, read_range};
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::AccessRows;
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::range::{KeyValue, Order, RangeOptions, Span};
-use quorumkv_replica::{ResponseBudget, read_range};
 
 use super::ReadFailure;
 use crate::shared::Node;

@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
+use quorumkv_kv::{KeyView, Visitor};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_replica::{KeyView, Visitor};
 
 use super::ReadFailure;
 use crate::shared::replies::{SHUTTING_DOWN, failure_of};

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorumkv_kv::EvaluationError;
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::export::ExportRequest;
 use quorumkv_protocol::extension::ExtensionResponse;
@@ -21,7 +22,6 @@ use quorumkv_protocol::lease::LeaseKeysRequest;
 use quorumkv_protocol::range::{Projection, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_protocol::{ErrorCode, Rejection};
-use quorumkv_replica::EvaluationError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 

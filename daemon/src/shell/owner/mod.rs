@@ -9,11 +9,12 @@ mod scaling;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumkv_kv::Keyed;
 use quorumkv_node::Links;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
-use quorumkv_replica::{Input, Keyed, Replica, Timestamp};
+use quorumkv_replica::{Input, Replica, Timestamp};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};

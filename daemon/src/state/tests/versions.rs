@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 
 use fastrand::Rng;
+use quorumkv_kv::KeyView;
 use quorumkv_protocol::history::{ClusterSettings, HistoryRequest, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Control, KeyMeta};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{LeaseId, Rejection};
-use quorumkv_replica::KeyView;
 
 use super::*;
 use crate::state::View;

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use fjall::Readable;
+use quorumkv_kv::{EvaluationError, ResponseBudget};
 use quorumkv_protocol::history::{HistoryPage, HistoryRequest};
 use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{Rejection, Version};
-use quorumkv_replica::{EvaluationError, ResponseBudget};
 
 use super::stored::PastRow;
 use super::{Values, View};

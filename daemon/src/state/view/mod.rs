@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fjall::{Readable, Snapshot};
+use quorumkv_kv::{KeyView, Visitor};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, Rejection, Version};
-use quorumkv_replica::{KeyView, Visitor};
 
 pub use history::HistoryError;
 pub use page::Page;

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorumkv_kv::Keyed;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
 use quorumkv_replica::{
-    DigestTask, Election, Input, Keyed, Membership, Outgoing, PersistId, Proposal, Replica, Settings, Task,
+    DigestTask, Election, Input, Membership, Outgoing, PersistId, Proposal, Replica, Settings, Task,
     Timestamp, Token,
 };
 

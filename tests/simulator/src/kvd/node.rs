@@ -6,6 +6,7 @@ use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumkv_kv::Keyed;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;
@@ -13,7 +14,7 @@ use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{
-    DigestTask, Effects, Input, Keyed, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
+    DigestTask, Effects, Input, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
 
 use crate::kvd::applications::Hub;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorumkv_kv::{KeyView, StateView, Visitor, scan_layered};
 use quorumkv_protocol::access::{self, AccessTable, RowChange};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -17,7 +18,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
 use quorumkv_replica::requests::{RequestStatus, Requests, Row};
-use quorumkv_replica::{DigestTask, Input, KeyView, Record, StateView, Unreadable, Visitor, scan_layered};
+use quorumkv_replica::{DigestTask, Input, Record, Unreadable};
 use serde::{Deserialize, Serialize};
 
 /// The applied state.

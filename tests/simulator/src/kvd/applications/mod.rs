@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
+use quorumkv_kv::{EvaluationError, query, replay_gets};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::Identity;
 use quorumkv_protocol::command::Command;
@@ -21,7 +22,7 @@ use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::range::ReadPoint;
 use quorumkv_protocol::transaction::{Path, Transaction};
 use quorumkv_protocol::{ErrorCode, LeaseId, NodeId, Rejection, Version};
-use quorumkv_replica::{EvaluationError, Input, Proposal, Reply, Timestamp, Token, query, replay_gets};
+use quorumkv_replica::{Input, Proposal, Reply, Timestamp, Token};
 
 use crate::kvd::invariants::history::Response;
 use crate::kvd::invariants::lifetimes::Moment;

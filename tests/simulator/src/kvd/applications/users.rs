@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use quorumkv_kv::StateView;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{
     AccessChange, AccessTable, Denial, Edit, Grant, Identity, ROOT_ROLE, Record, Role, Scope, User,
@@ -17,7 +18,7 @@ use quorumkv_protocol::extension::ExtensionRequest;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{Epoch, NodeId, Version, frame};
 use quorumkv_replica::requests::RequestStatus;
-use quorumkv_replica::{Proposal, Reply, StateView, Token};
+use quorumkv_replica::{Proposal, Reply, Token};
 
 use super::Operation;
 use crate::kvd::invariants::rights::Rows;

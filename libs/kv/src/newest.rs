@@ -13,66 +13,65 @@ use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Effect, MAX_EFFECTS};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
+use quorumkv_replica::{Log, Unreadable};
 
-use super::overlay::Overlay;
-use super::state::StateView;
-use super::view::{KeyView, Visitor, scan_layered};
-use crate::log::Log;
-use crate::machine::Unreadable;
+use crate::overlay::Overlay;
+use crate::state::StateView;
+use crate::view::{KeyView, Visitor, scan_layered};
 
 /// The most unapplied changes that the ranges of one command pass. Deleted keys are among them, which no other
 /// limit counts.
 const MAX_PASSED_CHANGES: usize = 16 * MAX_EFFECTS;
 
 /// The applied state with the unapplied entries on top.
-pub(super) struct NewestState<'a, S> {
-    pub(super) state: &'a S,
-    pub(super) overlay: &'a Overlay,
-    pub(super) log: &'a Log,
+pub(crate) struct NewestState<'a, S> {
+    pub(crate) state: &'a S,
+    pub(crate) overlay: &'a Overlay,
+    pub(crate) log: &'a Log,
     /// The unapplied changes that ranges have passed.
-    pub(super) passed: Cell<usize>,
+    pub(crate) passed: Cell<usize>,
 }
 
 /// The keys of a lease, as many as one entry can delete.
-pub(super) struct AttachedKeys {
-    pub(super) keys: BTreeSet<Bytes>,
+pub(crate) struct AttachedKeys {
+    pub(crate) keys: BTreeSet<Bytes>,
     /// Whether these are all of them.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 impl<S: StateView> NewestState<'_, S> {
     /// Whether ranges have passed too many changes. They are then cut short, and their results are void.
-    pub(super) const fn is_exhausted(&self) -> bool {
+    pub(crate) const fn is_exhausted(&self) -> bool {
         self.passed.get() > MAX_PASSED_CHANGES
     }
 
     /// The version of the entry that is being evaluated.
-    pub(super) fn next_version(&self) -> Version {
+    pub(crate) fn next_version(&self) -> Version {
         self.log.last().next()
     }
 
-    pub(super) fn settings(&self) -> ClusterSettings {
+    pub(crate) fn settings(&self) -> ClusterSettings {
         self.overlay.controls().settings().unwrap_or_else(|| self.state.settings())
     }
 
-    pub(super) fn lease(&self, id: LeaseId) -> Option<Lease> {
+    pub(crate) fn lease(&self, id: LeaseId) -> Option<Lease> {
         let unapplied = mutant!(LeaseCheckedInAppliedOnly => None, else self.overlay.controls().lease(id));
         unapplied.unwrap_or_else(|| self.state.lease(id))
     }
 
     /// The lease, unless it has ended.
-    pub(super) fn live_lease(&self, id: LeaseId) -> Option<Lease> {
+    pub(crate) fn live_lease(&self, id: LeaseId) -> Option<Lease> {
         self.lease(id).filter(|lease| lease.phase != LeasePhase::Ending)
     }
 
-    pub(super) fn leases(&self) -> impl Iterator<Item = Lease> + use<S> {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = Lease> + use<S> {
         let applied = self.state.leases().into_iter().map(|lease| (lease.id, Some(lease)));
         let mut leases: BTreeMap<LeaseId, Option<Lease>> = applied.collect();
         mutant!(LeasesFromAppliedOnly => (), else leases.extend(self.overlay.controls().leases()));
         leases.into_values().flatten()
     }
 
-    pub(super) fn attached(&self, lease: LeaseId, limit: usize) -> Result<AttachedKeys, Unreadable> {
+    pub(crate) fn attached(&self, lease: LeaseId, limit: usize) -> Result<AttachedKeys, Unreadable> {
         let mut found = AttachedKeys { keys: BTreeSet::new(), is_complete: true };
         let mut bytes = 0;
         self.visit_attached(lease, |key| {
@@ -92,7 +91,7 @@ impl<S: StateView> NewestState<'_, S> {
 
     /// Visits the keys of a lease, some more than once. A break skips the rest of the applied keys, or the rest of
     /// the unapplied ones.
-    pub(super) fn visit_attached(
+    pub(crate) fn visit_attached(
         &self,
         lease: LeaseId,
         mut visit: impl FnMut(Bytes) -> ControlFlow<()>,
@@ -112,7 +111,7 @@ impl<S: StateView> NewestState<'_, S> {
     }
 
     /// The users and roles. The state may already hold some of the changes, which are idempotent.
-    pub(super) fn access(&self) -> Arc<AccessTable> {
+    pub(crate) fn access(&self) -> Arc<AccessTable> {
         let mut table = self.state.access();
         for change in self.overlay.controls().access(self.log) {
             Arc::make_mut(&mut table).apply(change);

@@ -11,14 +11,12 @@ use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::lease::{Lease, LeaseAnswer, LeasePhase, LeaseQuery};
 use quorumkv_protocol::mutation::{Control, MAX_EFFECTS, Mutation};
 use quorumkv_protocol::{ErrorCode, LeaseId, Version};
+use quorumkv_replica::{LeaderTurn, LeaseRequest, Reply, Timestamp, Token, Unreadable};
 
-use super::evaluate::end_lease;
-use super::newest::NewestState;
-use super::state::StateView;
-use super::timers::Timers;
-use crate::effects::{Reply, Token};
-use crate::machine::{LeaderTurn, LeaseRequest, Unreadable};
-use crate::time::Timestamp;
+use crate::evaluate::end_lease;
+use crate::newest::NewestState;
+use crate::state::StateView;
+use crate::timers::Timers;
 
 const FIRST_LEASE: LeaseId = LeaseId::new(0);
 
@@ -28,9 +26,10 @@ const FIRST_CHECKPOINT: Duration = Duration::from_secs(2);
 
 /// The leases of an established leader.
 #[derive(Debug)]
-pub(super) struct Lessor {
+pub(crate) struct Lessor {
     timers: Timers,
-    /// Answers that are not certain yet, oldest first. Beyond [`Settings::reads`](crate::Settings::reads), requests
+    /// Answers that are not certain yet, oldest first.
+    /// Beyond [`Settings::reads`](quorumkv_replica::Settings::reads), requests
     /// are refused as overload.
     answers: VecDeque<PendingAnswer>,
     /// The last entry that changed a lease.
@@ -54,7 +53,7 @@ struct PendingAnswer {
 impl Lessor {
     /// Takes over the leases of the newest state: the applied state alone may lack grants and renewals that the
     /// previous leader has answered.
-    pub(super) fn new<S: StateView>(state: &NewestState<S>, turn: &LeaderTurn) -> Self {
+    pub(crate) fn new<S: StateView>(state: &NewestState<S>, turn: &LeaderTurn) -> Self {
         let last_change = state.log.last();
         let mut ending = VecDeque::new();
         let note_ending = |lease: &Lease| {
@@ -69,12 +68,12 @@ impl Lessor {
     }
 
     /// The number of live leases.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.timers.len()
     }
 
     /// This leader logs the mutation at `version`.
-    pub(super) fn logged(&mut self, mutation: &Mutation, version: Version, now: Timestamp) {
+    pub(crate) fn logged(&mut self, mutation: &Mutation, version: Version, now: Timestamp) {
         for control in &mutation.controls {
             match *control {
                 Control::Settings(_) | Control::Access(_) => continue,
@@ -93,7 +92,7 @@ impl Lessor {
     }
 
     /// Handles a query. Returns the entry that has to be logged for it, at `next_version`.
-    pub(super) fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         LeaseRequest { token, query, deadline, .. }: LeaseRequest,
         next_version: Version,
@@ -123,7 +122,7 @@ impl Lessor {
     }
 
     /// Advances the timers, and sends the answers that have become certain.
-    pub(super) fn advance(&mut self, turn: &mut LeaderTurn) {
+    pub(crate) fn advance(&mut self, turn: &mut LeaderTurn) {
         self.timers.advance(mutant!(LeasesOnLocalClock => turn.now, else turn.confirmed));
         let is_certain = |pending: &PendingAnswer| {
             mutant!(RenewalNotConfirmed => true, else pending.computed <= turn.confirmed)
@@ -141,20 +140,20 @@ impl Lessor {
     }
 
     /// The earliest moment after `confirmed` that an answer waits to have confirmed.
-    pub(super) fn unconfirmed(&self, confirmed: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn unconfirmed(&self, confirmed: Timestamp) -> Option<Timestamp> {
         let first = self.answers.partition_point(|pending| pending.computed <= confirmed);
         self.answers.get(first).map(|pending| pending.computed)
     }
 
     /// The leases whose keys have to be deleted.
-    pub(super) fn due(&self, applied: Version) -> impl Iterator<Item = LeaseId> {
+    pub(crate) fn due(&self, applied: Version) -> impl Iterator<Item = LeaseId> {
         // Until its last deletes are applied, the state would list the keys of an ending lease again.
         let ending = self.ending.iter().take_while(move |&&(version, _)| version <= applied);
         ending.map(|&(_, id)| id).chain(self.timers.due())
     }
 
     /// The next entry that time has made due, if any.
-    pub(super) fn next_entry<S: StateView>(
+    pub(crate) fn next_entry<S: StateView>(
         &mut self,
         state: &NewestState<S>,
         turn: &LeaderTurn,
@@ -178,7 +177,7 @@ impl Lessor {
     }
 
     /// The requests that this node can no longer answer, because it has stepped down.
-    pub(super) fn into_unanswered(self) -> impl Iterator<Item = Token> {
+    pub(crate) fn into_unanswered(self) -> impl Iterator<Item = Token> {
         self.answers.into_iter().map(|pending| pending.token)
     }
 }

@@ -10,15 +10,14 @@ use std::time::Duration;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
-
-use crate::time::Timestamp;
+use quorumkv_replica::Timestamp;
 
 /// A longer step of confirmed time is an outage, and counts as this much.
 const MAX_STEP: Duration = Duration::from_millis(500);
 
 /// The timers of all live leases.
 #[derive(Debug)]
-pub(super) struct Timers {
+pub(crate) struct Timers {
     /// The time that has counted in this epoch.
     clock: Timestamp,
     /// The confirmed time at which `clock` was advanced.
@@ -48,7 +47,7 @@ enum TimerState {
 
 impl Timers {
     /// The timers of a new leader. The previous one may have renewed each lease until `now`.
-    pub(super) fn new(now: Timestamp, leases: impl Iterator<Item = Lease>) -> Self {
+    pub(crate) fn new(now: Timestamp, leases: impl Iterator<Item = Lease>) -> Self {
         let (mut timers, mut deadlines) = (BTreeMap::new(), BTreeSet::new());
         for Lease { id, ttl_ms, phase } in leases {
             let remaining_ms = match phase {
@@ -64,17 +63,17 @@ impl Timers {
         Self { clock: Timestamp::ZERO, confirmed: now, timers, deadlines, restarts: BTreeSet::new() }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.timers.len()
     }
 
     /// The time that has counted in this epoch.
-    pub(super) const fn clock(&self) -> Timestamp {
+    pub(crate) const fn clock(&self) -> Timestamp {
         self.clock
     }
 
     /// Advances to a confirmed time. It may go back when the voters change, which counts as no step.
-    pub(super) fn advance(&mut self, confirmed: Timestamp) {
+    pub(crate) fn advance(&mut self, confirmed: Timestamp) {
         let step = confirmed.since(self.confirmed);
         self.clock = self.clock + mutant!(PauseExpiresLeases => step, else step.min(MAX_STEP));
         self.confirmed = self.confirmed.max(confirmed);
@@ -87,7 +86,7 @@ impl Timers {
     }
 
     /// Adds the timer of a lease that is granted `now`.
-    pub(super) fn grant(&mut self, id: LeaseId, ttl_ms: u64, now: Timestamp) {
+    pub(crate) fn grant(&mut self, id: LeaseId, ttl_ms: u64, now: Timestamp) {
         self.timers
             .insert(id, Timer { ttl_ms, state: TimerState::Stopped { since: now }, is_checkpointed: false });
         self.restarts.insert((now, id));
@@ -95,14 +94,14 @@ impl Timers {
 
     /// Renews a lease, if it is live. Returns the lease as it has to be logged, if the next leader would otherwise
     /// count less than its TTL.
-    pub(super) fn renew(&mut self, id: LeaseId, now: Timestamp) -> Option<Lease> {
+    pub(crate) fn renew(&mut self, id: LeaseId, now: Timestamp) -> Option<Lease> {
         let timer = self.remove_timer(id)?;
         self.grant(id, timer.ttl_ms, now);
         let must_log = mutant!(RenewalKeepsCheckpoint => false, else timer.is_checkpointed);
         must_log.then_some(Lease { id, ttl_ms: timer.ttl_ms, phase: LeasePhase::Fresh })
     }
 
-    pub(super) fn remove(&mut self, id: LeaseId) {
+    pub(crate) fn remove(&mut self, id: LeaseId) {
         self.remove_timer(id);
     }
 
@@ -116,22 +115,22 @@ impl Timers {
     }
 
     /// The leases whose time is up, earliest first.
-    pub(super) fn due(&self) -> impl Iterator<Item = LeaseId> {
+    pub(crate) fn due(&self) -> impl Iterator<Item = LeaseId> {
         self.deadlines.iter().take_while(|(deadline, _)| *deadline <= self.clock).map(|&(_, id)| id)
     }
 
-    pub(super) fn status(&self, id: LeaseId) -> Option<LeaseStatus> {
+    pub(crate) fn status(&self, id: LeaseId) -> Option<LeaseStatus> {
         self.timers.get(&id).map(|timer| timer.status(id, self.clock))
     }
 
     /// The live leases from this id on.
-    pub(super) fn statuses(&self, from: LeaseId) -> impl Iterator<Item = LeaseStatus> {
+    pub(crate) fn statuses(&self, from: LeaseId) -> impl Iterator<Item = LeaseStatus> {
         self.timers.range(from..).map(|(&id, timer)| timer.status(id, self.clock))
     }
 
     /// Examines up to `limit` leases from this id on. Returns checkpoints of those that have not been renewed for
     /// `idle`, and the id to continue with.
-    pub(super) fn checkpoint(
+    pub(crate) fn checkpoint(
         &mut self,
         from: LeaseId,
         limit: usize,

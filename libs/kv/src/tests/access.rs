@@ -11,15 +11,13 @@ use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::mutation::{Body, Entry, Outcome};
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
+use quorumkv_replica::{
+    AuthorizationError, LeaderTurn, LeaseRequest, Log, Machine, Proposal, Recovered, Reply, Settings,
+    Timestamp, Token,
+};
 
 use super::State;
-use crate::effects::{Reply, Token};
-use crate::input::{Recovered, Settings};
-use crate::kv::Keyed;
-use crate::log::Log;
-use crate::machine::{AuthorizationError, LeaderTurn, LeaseRequest, Machine};
-use crate::proposal::Proposal;
-use crate::time::Timestamp;
+use crate::Keyed;
 
 const LEASE: LeaseId = LeaseId::new(7);
 const FOREIGN_KEY: Denial = Denial::Lease(Right::Write, LEASE);

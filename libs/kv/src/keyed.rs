@@ -1,62 +1,28 @@
-//! The machine of kvd: keys and their values, transactions, leases, and the compaction of history.
-//!
-//! | Module | Job |
-//! |---|---|
-//! | `state`, `view` | what the shell's applied state has to offer |
-//! | `overlay`, `controls`, `newest` | the unapplied entries on top of that state |
-//! | `evaluate`, `transaction` | turn a command into a log entry; tests and gets |
-//! | `authorize`, `users` | the check of rights; changes of users and roles |
-//! | `leases`, `timers` | a leader's renewals and expiries |
-//! | `retention` | when to compact the history |
-
-mod authorize;
-mod controls;
-mod evaluate;
-mod leases;
-mod newest;
-mod overlay;
-mod retention;
-mod state;
-#[cfg(test)]
-mod tests;
-mod timers;
-mod transaction;
-mod users;
-mod view;
-#[cfg(debug_assertions)]
-mod wrong;
+//! The [`Machine`] that the replica of kvd runs.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::client::WriteRequest;
-use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry, Mutation};
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe};
 use quorumkv_protocol::{ErrorCode, LeaseId, RequestId, Version};
+use quorumkv_replica::requests::RequestStatus;
+use quorumkv_replica::{
+    AuthorizationError, LeaderTurn, LeaseRequest, Log, Machine, Proposal, Reply, Settings, Timestamp, Token,
+    Unreadable,
+};
 
-pub use state::StateView;
-pub use transaction::{EvaluationError, query, replay_gets};
-pub use view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
-
-use crate::effects::{Reply, Token};
-use crate::input::Settings;
-use crate::log::Log;
-use crate::machine::{AuthorizationError, LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
-use crate::proposal::Proposal;
-use crate::requests::RequestStatus;
-use crate::time::Timestamp;
-use authorize::Authorizer;
-use evaluate::LeaseBounds;
-use leases::Lessor;
-use newest::NewestState;
-use overlay::Overlay;
-use retention::Compactor;
+use crate::authorize::Authorizer;
+use crate::evaluate::{self, LeaseBounds};
+use crate::leases::Lessor;
+use crate::newest::NewestState;
+use crate::overlay::Overlay;
+use crate::retention::Compactor;
+use crate::state::StateView;
 
 /// Keys and their values: the state that the shell keeps, and what the log has changed since.
 #[derive(Debug)]
@@ -116,7 +82,7 @@ impl<S: StateView> Machine for Keyed<S> {
         let Some(user) = &proposal.user else { return Ok(()) };
         let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
         let command = &proposal.request.command;
-        mutant!(NestedBranchUnchecked => self.authorizer.check(user, &wrong::WithoutNested(command), &state),
+        mutant!(NestedBranchUnchecked => self.authorizer.check(user, &crate::wrong::WithoutNested(command), &state),
             else self.authorizer.check(user, command, &state))
     }
 
@@ -248,40 +214,5 @@ impl<S: StateView> Machine for Keyed<S> {
             return Ok(KeyAnswer::Present { id, checksum, value: None });
         }
         self.key_answer(&probe.key, limit, log)
-    }
-}
-
-impl Request for Proposal {
-    fn id(&self) -> RequestId {
-        self.request.request
-    }
-
-    fn since(&self) -> Version {
-        self.request.since
-    }
-
-    fn protocol(&self) -> u16 {
-        if matches!(self.request.command, Command::Write(_)) { 0 } else { TRANSACTIONS }
-    }
-
-    fn value_bytes(&self) -> Option<usize> {
-        match &self.request.command {
-            Command::Write(write) => write.value().map(Bytes::len),
-            Command::Transaction(transaction) => {
-                let has_puts = transaction.steps.iter().any(|step| step.put_key().is_some());
-                has_puts.then(|| transaction.bytes())
-            }
-            Command::Grant { .. } => Some(0),
-            // A full disk must not keep an administrator from revoking rights, so those changes have no value.
-            _ => None,
-        }
-    }
-
-    fn detached(self) -> Self {
-        // Only a plain write shares the memory of its frame.
-        let CommandRequest { request, floor, since, command: Command::Write(write) } = self.request else {
-            return self;
-        };
-        Self { request: WriteRequest { request, floor, since, write }.detached().into(), user: self.user }
     }
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::Retention;
+use quorumkv_replica::{LeaderTurn, Timestamp};
 
-use super::state::StateView;
-use crate::machine::LeaderTurn;
-use crate::time::Timestamp;
+use crate::state::StateView;
 
 /// The history is compacted by age in about this many steps per retention period.
 const STEPS_PER_PERIOD: u32 = 32;
@@ -21,7 +20,7 @@ const MAX_SAMPLES: usize = 1024;
 /// The compaction policy. Entries carry no time, so every node samples when it applied them: the age of the
 /// history then outlasts a takeover. What a node finds at its start counts as written then.
 #[derive(Debug, Default)]
-pub(super) struct Compactor {
+pub(crate) struct Compactor {
     /// Versions that changed keys, each with a moment by which it was applied, oldest first.
     samples: VecDeque<(Timestamp, Version)>,
     /// The last entry that may have changed a key. An idle cluster logs no compactions of its compactions.
@@ -32,18 +31,18 @@ pub(super) struct Compactor {
 
 impl Compactor {
     /// The entry at this version may have changed a key.
-    pub(super) const fn changed(&mut self, version: Version) {
+    pub(crate) const fn changed(&mut self, version: Version) {
         self.last_change = version;
     }
 
     /// Whether this node has seen the whole log, and no entry has changed a key. A node that starts from a state
     /// or installs a snapshot cannot tell.
-    pub(super) fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         self.last_change == Version::ZERO
     }
 
     /// Notes what is applied `now`.
-    pub(super) fn sample(
+    pub(crate) fn sample(
         &mut self,
         now: Timestamp,
         applied: Version,
@@ -61,7 +60,7 @@ impl Compactor {
     }
 
     /// The compaction mark that a leader should log now, if any.
-    pub(super) fn next_mark(
+    pub(crate) fn next_mark(
         &mut self,
         state: &impl StateView,
         applied: Version,

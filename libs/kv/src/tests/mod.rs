@@ -17,11 +17,10 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_replica::requests::RequestStatus;
+use quorumkv_replica::{Record, Unreadable};
 
-use super::{KeyView, StateView, Visitor};
-use crate::effects::Record;
-use crate::machine::Unreadable;
-use crate::requests::RequestStatus;
+use crate::{KeyView, StateView, Visitor};
 
 /// An applied state without leases, whose history has one byte for each version up to `history_end`.
 #[derive(Default)]

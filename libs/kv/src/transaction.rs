@@ -14,7 +14,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeResult, Span};
 use quorumkv_protocol::transaction::{Operand, Path, Step, Test, Transaction, TransactionResult};
 use quorumkv_protocol::{Limit, Rejection, Version};
 
-use super::view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
+use crate::view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
 
 /// Why a transaction has no result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,7 +64,7 @@ pub fn replay_gets<V: KeyView>(
 }
 
 /// Decides the conditions. Returns the path, and its other steps.
-pub(super) fn choose_path<'t, V: KeyView>(
+pub(crate) fn choose_path<'t, V: KeyView>(
     transaction: &'t Transaction,
     view: &V,
     has_history: bool,

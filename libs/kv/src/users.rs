@@ -12,7 +12,7 @@ use quorumkv_protocol::{Limit, Rejection, Version};
 type Records = BTreeMap<RowKey, Option<Record>>;
 
 /// The changes of rows for a [valid](AccessChange::validate) request, as the entry at `version`.
-pub(super) fn evaluate(
+pub(crate) fn evaluate(
     change: AccessChange,
     table: &AccessTable,
     version: Version,

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, Span};
 
 use super::{State, item};
-use crate::kv::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
+use crate::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
 
 proptest! {
     #[test]

@@ -11,10 +11,10 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{AccessTable, Denial, Identity, Requires, Right, Rights};
 use quorumkv_protocol::mutation::{Control, Effect, Entry};
+use quorumkv_replica::AuthorizationError;
 
-use super::newest::NewestState;
-use super::state::StateView;
-use crate::machine::AuthorizationError;
+use crate::newest::NewestState;
+use crate::state::StateView;
 
 /// A lease with at least this many keys is not walked again for the same rights. Without that, attaching many keys
 /// to one lease would take quadratic time.
@@ -22,7 +22,7 @@ const MIN_REMEMBERED_KEYS: usize = if cfg!(test) { 2 } else { 32 };
 
 /// Checks requests, and keeps what the next check needs again. It is empty until a user's first request.
 #[derive(Debug, Default)]
-pub(super) struct Authorizer {
+pub(crate) struct Authorizer {
     /// The users and roles after the last entry of the log.
     table: Option<Arc<AccessTable>>,
     /// Large leases, each with rights that may write all of its keys. There is at most one for each lease.
@@ -31,7 +31,7 @@ pub(super) struct Authorizer {
 
 impl Authorizer {
     /// Decides whether the user may make this request as the next entry.
-    pub(super) fn check<S: StateView>(
+    pub(crate) fn check<S: StateView>(
         &mut self,
         user: &Identity,
         request: &impl Requires,
@@ -44,7 +44,7 @@ impl Authorizer {
             else table.rights(user)
         )?;
         let leases = mutant!(
-            PrefixReversed => rights.check(&super::wrong::ReversedPrefixes(request, table, user)),
+            PrefixReversed => rights.check(&crate::wrong::ReversedPrefixes(request, table, user)),
             else rights.check(request)
         )?;
         mutant!(LeaseKeysUnchecked => return Ok(()));
@@ -52,7 +52,7 @@ impl Authorizer {
     }
 
     /// The entry was appended to the log.
-    pub(super) fn appended(&mut self, entry: &Entry) {
+    pub(crate) fn appended(&mut self, entry: &Entry) {
         let Some(table) = &mut self.table else { return };
         for control in entry.controls() {
             match control {
@@ -73,7 +73,7 @@ impl Authorizer {
     }
 
     /// Forgets everything, because the log has changed other than by appending.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 

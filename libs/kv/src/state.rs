@@ -9,15 +9,14 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_replica::requests::RequestStatus;
+use quorumkv_replica::{Record, Unreadable};
 
-use super::view::KeyView;
-use crate::effects::Record;
-use crate::machine::Unreadable;
-use crate::requests::RequestStatus;
+use crate::view::KeyView;
 
 /// The applied state: every committed entry up to some version, and nothing else.
 ///
-/// It may be ahead of the last [`Input::Applied`](crate::Input::Applied), never behind it. It may also advance
+/// It may be ahead of the last [`Input::Applied`](quorumkv_replica::Input::Applied), never behind it. It may also advance
 /// during a [scan](KeyView::scan): the replica takes from it only the keys that no later entry has touched.
 ///
 /// An implementation whose storage fails for a reason other than damage terminates the process.
@@ -36,7 +35,7 @@ pub trait StateView: KeyView<Error = Unreadable> {
         Ok(self.get(key)?.filter(|record| record.id == id).map(|record| record.checksum()))
     }
 
-    /// The configuration after the last applied entry; see [`Machine::configuration`](crate::Machine).
+    /// The configuration after the last applied entry; see [`Machine::configuration`](quorumkv_replica::Machine).
     fn configuration(&self) -> Configuration;
 
     /// The status of a request that was first sent when `since` was committed.

@@ -7,10 +7,10 @@ use quorumkv_protocol::command::Command;
 use quorumkv_protocol::transaction::Step;
 
 /// A request that needs no right on a key with which one of the user's prefixes begins.
-pub(super) struct ReversedPrefixes<'a, R>(
-    pub(super) &'a R,
-    pub(super) &'a AccessTable,
-    pub(super) &'a Identity,
+pub(crate) struct ReversedPrefixes<'a, R>(
+    pub(crate) &'a R,
+    pub(crate) &'a AccessTable,
+    pub(crate) &'a Identity,
 );
 
 impl<R: Requires> Requires for ReversedPrefixes<'_, R> {
@@ -31,7 +31,7 @@ impl<R: Requires> Requires for ReversedPrefixes<'_, R> {
 }
 
 /// A command that needs no rights for the branches of nested conditions.
-pub(super) struct WithoutNested<'a>(pub(super) &'a Command);
+pub(crate) struct WithoutNested<'a>(pub(crate) &'a Command);
 
 impl Requires for WithoutNested<'_> {
     fn requirements(&self, require: &mut Require) -> Result<(), Denial> {

@@ -10,13 +10,10 @@ use quorumkv_protocol::mutation::{Body, Effect, Entry, MAX_EFFECTS, Mutation, Ou
 use quorumkv_protocol::range::{KeyValue, RangeOptions, Span};
 use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
+use quorumkv_replica::{LeaderTurn, Log, Machine, Recovered, Settings, Timestamp};
 
 use super::{State, item};
-use crate::input::{Recovered, Settings};
-use crate::kv::{EvaluationError, Keyed, query, replay_gets};
-use crate::log::Log;
-use crate::machine::{LeaderTurn, Machine};
-use crate::time::Timestamp;
+use crate::{EvaluationError, Keyed, query, replay_gets};
 
 const LEASE: LeaseId = LeaseId::new(7);
 

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use quorumkv_protocol::mutation::{Effect, Entry};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::{EntryId, RequestId, Version};
+use quorumkv_replica::Log;
 use smallvec::SmallVec;
 
-use super::controls::UnappliedControls;
-use crate::log::Log;
+use crate::controls::UnappliedControls;
 
 /// No sweep runs below this many keys and requests.
 const MIN_SWEEP_SIZE: usize = if cfg!(test) { 4 } else { 1024 };
@@ -57,16 +57,16 @@ impl Overlay {
     }
 
     /// The last entry that the state is known to hold.
-    pub(super) const fn applied(&self) -> Version {
+    pub(crate) const fn applied(&self) -> Version {
         self.applied
     }
 
-    pub(super) const fn controls(&self) -> &UnappliedControls {
+    pub(crate) const fn controls(&self) -> &UnappliedControls {
         &self.controls
     }
 
     /// The keys in a span that is not empty which unapplied entries may have [touched](Self::touched), in order.
-    pub(super) fn keys_in(&self, span: &Span, log: &Log) -> impl DoubleEndedIterator<Item = &Bytes> {
+    pub(crate) fn keys_in(&self, span: &Span, log: &Log) -> impl DoubleEndedIterator<Item = &Bytes> {
         let ordered = self.ordered.get_or_init(|| {
             let versions = (self.applied.get() + 1..=log.last().get()).map(Version::new);
             let entries =
@@ -183,7 +183,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::input::Recovered;
+    use quorumkv_replica::Recovered;
 
     const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b"d"];
 

@@ -8,14 +8,13 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::{Control, Effect, Entry};
 use quorumkv_protocol::{LeaseId, Version};
-
-use crate::log::Log;
+use quorumkv_replica::Log;
 
 const LAST: Version = Version::new(u64::MAX);
 
 /// The controls of the entries that are not applied yet.
 #[derive(Debug, Default)]
-pub(super) struct UnappliedControls {
+pub(crate) struct UnappliedControls {
     settings: BTreeMap<Version, ClusterSettings>,
     /// `None` if the entry removes the lease.
     leases: BTreeMap<(LeaseId, Version), Option<Lease>>,
@@ -27,35 +26,35 @@ pub(super) struct UnappliedControls {
 
 impl UnappliedControls {
     /// The newest settings, if an entry changes them.
-    pub(super) fn settings(&self) -> Option<ClusterSettings> {
+    pub(crate) fn settings(&self) -> Option<ClusterSettings> {
         self.settings.last_key_value().map(|(_, settings)| *settings)
     }
 
     /// The newest state of a lease, if an entry changes it.
-    pub(super) fn lease(&self, id: LeaseId) -> Option<Option<Lease>> {
+    pub(crate) fn lease(&self, id: LeaseId) -> Option<Option<Lease>> {
         self.leases.range((id, Version::ZERO)..=(id, LAST)).next_back().map(|(_, lease)| *lease)
     }
 
     /// All changes of leases. Those of one lease are in the order of the log.
-    pub(super) fn leases(&self) -> impl Iterator<Item = (LeaseId, Option<Lease>)> {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = (LeaseId, Option<Lease>)> {
         self.leases.iter().map(|(&(id, _), &lease)| (id, lease))
     }
 
     /// The keys that entries put with this lease. A later entry may have detached them.
-    pub(super) fn attached<'a>(&'a self, id: LeaseId, log: &'a Log) -> impl Iterator<Item = &'a Bytes> {
+    pub(crate) fn attached<'a>(&'a self, id: LeaseId, log: &'a Log) -> impl Iterator<Item = &'a Bytes> {
         self.attachments.range((id, Version::ZERO, 0)..(id, LAST, 0)).map(|&(_, version, position)| {
             log.entry(version).expect("unapplied entries are in memory").key_effects()[position].key()
         })
     }
 
     /// The changes of users and roles, in the order of the log.
-    pub(super) fn access<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a RowChange> {
+    pub(crate) fn access<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = &'a RowChange> {
         let entry = |&version| log.entry(version).expect("unapplied entries are in memory");
         self.access.iter().map(entry).flat_map(|entry| entry.access_changes())
     }
 
     /// The entry was appended to the log.
-    pub(super) fn add(&mut self, entry: &Entry) {
+    pub(crate) fn add(&mut self, entry: &Entry) {
         let version = entry.id.version;
         attachments(entry).for_each(|attachment| _ = self.attachments.insert(attachment));
         for control in entry.controls() {
@@ -69,7 +68,7 @@ impl UnappliedControls {
     }
 
     /// The entry was dropped from the log.
-    pub(super) fn remove(&mut self, entry: &Entry) {
+    pub(crate) fn remove(&mut self, entry: &Entry) {
         let version = entry.id.version;
         attachments(entry).for_each(|attachment| _ = self.attachments.remove(&attachment));
         for control in entry.controls() {
@@ -84,7 +83,7 @@ impl UnappliedControls {
     }
 
     /// The state holds all entries up to this one.
-    pub(super) fn applied(&mut self, upto: Version) {
+    pub(crate) fn applied(&mut self, upto: Version) {
         self.settings.retain(|&version, _| version > upto);
         self.leases.retain(|&(_, version), _| version > upto);
         self.access.retain(|&version| version > upto);

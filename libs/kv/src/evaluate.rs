@@ -18,14 +18,13 @@ use quorumkv_protocol::mutation::{
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::transaction::{LeaseUpdate, Path, Step, Transaction};
 use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
+use quorumkv_replica::{Proposal, Request, Unreadable};
 
-use super::newest::NewestState;
-use super::state::StateView;
-use super::transaction::{EvaluationError, choose_path};
-use super::users;
-use super::view::KeyView;
-use crate::machine::{Request, Unreadable};
-use crate::proposal::Proposal;
+use crate::newest::NewestState;
+use crate::state::StateView;
+use crate::transaction::{EvaluationError, choose_path};
+use crate::users;
+use crate::view::KeyView;
 
 /// Overlapping deletes walk a key more than once. This bounds the keys that one transaction walks for them.
 const MAX_WALKED_KEYS: usize = 4 * MAX_EFFECTS;
@@ -40,15 +39,15 @@ impl From<Unreadable> for EvaluationError<Unreadable> {
 
 /// The bounds on commands that depend on the leader rather than on the state.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeaseBounds {
+pub(crate) struct LeaseBounds {
     /// The number of live leases.
-    pub(super) count: usize,
+    pub(crate) count: usize,
     /// The maximum number of a lease's keys that one entry deletes.
-    pub(super) keys_per_entry: usize,
+    pub(crate) keys_per_entry: usize,
 }
 
 /// The entry for a [valid](Command::validate) command. `is_pristine` if no entry has ever changed a key.
-pub(super) fn evaluate<S: StateView>(
+pub(crate) fn evaluate<S: StateView>(
     proposal: Proposal,
     state: &NewestState<S>,
     leases: LeaseBounds,
@@ -73,7 +72,7 @@ pub(super) fn evaluate<S: StateView>(
 
 /// The entry that ends a lease and deletes its keys, in their order. If they do not fit, it deletes some and marks
 /// the lease as ending.
-pub(super) fn end_lease<S: StateView>(
+pub(crate) fn end_lease<S: StateView>(
     lease: Lease,
     state: &NewestState<S>,
     keys_per_entry: usize,

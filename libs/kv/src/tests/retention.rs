@@ -1,11 +1,9 @@
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::Retention;
+use quorumkv_replica::{LeaderTurn, Settings, Timestamp};
 
 use super::State;
-use crate::input::Settings;
-use crate::kv::retention::Compactor;
-use crate::machine::LeaderTurn;
-use crate::time::Timestamp;
+use crate::retention::Compactor;
 
 /// A leader that keeps 10 seconds and 100 versions of history.
 #[derive(Default)]
