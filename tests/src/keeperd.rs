@@ -3,7 +3,6 @@
 //! All functions block, as those of [`crate::zookeeper`] do.
 
 pub mod leaders;
-pub mod raw;
 
 use std::fs;
 use std::path::{Path, PathBuf};

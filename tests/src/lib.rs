@@ -12,5 +12,4 @@ mod process;
 pub mod secrets;
 pub mod sequeld;
 pub mod server;
-pub mod volume;
 pub mod zookeeper;

@@ -400,7 +400,7 @@ mod tests {
     mod on_fuse {
         use std::fs::{self, File};
 
-        use quorumkv_chaos::disk::Disk;
+        use quorumkv_disks::faulty::Disk;
 
         use super::*;
         use crate::state::reserve::RESERVE;

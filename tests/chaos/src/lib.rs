@@ -1,7 +1,7 @@
 //! Chaos: real `kvd` processes and ZooKeepers under real faults, with the history of all clients recorded and
 //! checked.
 //!
-//! [`testbed`] provides processes, network, clocks, and each node's [`disk`]. [`cluster`] supervises the
+//! [`testbed`] provides processes, network, clocks, and each node's disk. [`cluster`] supervises the
 //! nodes, as an operator would; [`faults`] injects faults on a schedule; [`clients`] generates load,
 //! beside the transactions, watches and leases of `quorumkv_workload`;
 //! [`recorder`] records the history, and [`run`] ties them together. `docs/testing/chaos.md` describes its
@@ -9,7 +9,6 @@
 
 pub mod clients;
 pub mod cluster;
-pub mod disk;
 mod exits;
 pub mod faults;
 pub mod recorder;

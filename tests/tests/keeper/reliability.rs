@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::keeperd::raw::{Answer, Connection, Hello, Session, body, op, open_acl};
+use quorumkv_zookeeper_wire::{Answer, Connection, Hello, Session, body, op, open_acl};
 
 /// How often the server is killed.
 const KILLS: u32 = 100;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::keeperd::raw::{Session, body, op, open_acl};
+use quorumkv_zookeeper_wire::{Session, body, op, open_acl};
 
 /// The deadline for an expiry.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, PersistMode};
-use quorumkv_chaos::disk::{Disk, Loss};
+use quorumkv_disks::faulty::{Disk, Loss};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::peer::SnapshotPosition;
 use tempfile::{TempDir, tempdir};

@@ -1,6 +1,6 @@
 //! Large values are reclaimed on a file system without a free byte.
 
-use quorumkv_tests::volume::Volume;
+use quorumkv_disks::volume::Volume;
 
 use super::*;
 use crate::state::reserve::RELEASE_BYTES;

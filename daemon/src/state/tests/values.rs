@@ -163,7 +163,7 @@ fn a_state_of_the_format_before_is_taken_over() {
 mod on_fuse {
     use std::time::{Duration, Instant};
 
-    use quorumkv_chaos::disk::{Disk, Loss};
+    use quorumkv_disks::faulty::{Disk, Loss};
 
     use super::*;
     use crate::state::PersistError;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use quorumkv_disks::faulty::{Disk, FailedSync, Loss};
 
 use super::FaultOutcome;
 use super::context::Context;
 use super::processes::{leader_or_follower, named, one_or_all};
-use crate::disk::{Disk, FailedSync, Loss};
 
 /// Longer than a leader may go without a sync before it steps down (5 s).
 const STALL: Duration = Duration::from_secs(7);

@@ -4,11 +4,11 @@ use std::ffi::OsStr;
 
 use anyhow::Result;
 use quorumkv_client::{Members, NodeId, NodeStatus};
+use quorumkv_disks::faulty::Disk;
 
 use super::FaultOutcome;
 use super::context::Context;
 use super::processes::follower;
-use crate::disk::Disk;
 
 /// The directory of the log segments on a disk.
 const LOG: &str = "data/log";

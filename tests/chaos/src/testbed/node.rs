@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail};
+use quorumkv_disks::faulty::Disk;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::clock::{Clock, Shim};
 use super::command::ip;
 use super::network::{Network, Place, within};
 use super::owner::Owner;
-use crate::disk::Disk;
 
 /// The port for clients and nodes.
 const PORT: u16 = 5000;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_chaos::disk::Disk;
+use quorumkv_disks::faulty::Disk;
 use quorumkv_tests::brokerd::Cluster;
 use quorumkv_tests::brokerd::goals::{all_list, match_of, play};
 use quorumkv_tests::command::run;

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_chaos::disk::{Disk, FailedSync, Loss};
+use quorumkv_disks::faulty::{Disk, FailedSync, Loss};
 
 /// A directory with a disk mounted in it.
 fn mounted(name: &str) -> Result<Disk> {

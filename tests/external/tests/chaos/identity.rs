@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorumkv_chaos::cluster::Cluster;
-use quorumkv_chaos::disk::FailedSync;
 use quorumkv_chaos::run::serves;
 use quorumkv_chaos::testbed::{Node, Testbed};
+use quorumkv_disks::faulty::FailedSync;
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::Slot;
 
@@ -43,7 +43,7 @@ async fn nodes_whose_syncs_all_fail_keep_their_identities() -> Result<()> {
             if least >= Some(FAILED) { Ok(()) } else { Err(format!("{least:?}")) }
         })
         .await?;
-        disks().for_each(quorumkv_chaos::disk::Disk::heal);
+        disks().for_each(quorumkv_disks::faulty::Disk::heal);
         serves(&cluster, 2 * WAIT_TIMEOUT).await?;
         ensure!(ids(&cluster).await? == before, "{how:?}: a node is another now");
         let found = client.get("key").await?.value.map(|found| found.value);

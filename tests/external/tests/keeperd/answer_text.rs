@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
 use quorumkv_keeper::jute::Decoder;
-use quorumkv_tests::keeperd::raw::{Packet, op};
+use quorumkv_zookeeper_wire::{Packet, op};
 
 /// Maps server-specific values to names that are the same for both servers.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,7 @@
 //! Malformed requests. Apache ZooKeeper gets them as well, if it is known to survive them.
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::keeperd::raw::{Session, body, encoded, op, open_acl};
+use quorumkv_zookeeper_wire::{Session, body, encoded, op, open_acl};
 
 use crate::keeperd::servers::{Kind, Server};
 

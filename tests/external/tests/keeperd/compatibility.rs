@@ -5,7 +5,7 @@ mod identities;
 mod watches;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_tests::keeperd::raw::{
+use quorumkv_zookeeper_wire::{
     Connection, Event, Hello, Packet, Session, body, encode_hello, op, open_acl, request,
 };
 

@@ -5,8 +5,8 @@ use std::env;
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::keeperd::leaders::Killer;
-use quorumkv_tests::keeperd::raw::Connection;
 use quorumkv_tests::zookeeper::ZooKeeper;
+use quorumkv_zookeeper_wire::Connection;
 
 /// Names a server that runs already (`host:port`), to be tested in keeperd's place.
 const KEEPER_VARIABLE: &str = "KV_TEST_KEEPER";

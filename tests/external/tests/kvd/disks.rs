@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_client::Client;
+use quorumkv_disks::volume::Volume;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_tests::cluster::{Cluster, wait_until};
-use quorumkv_tests::volume::Volume;
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 

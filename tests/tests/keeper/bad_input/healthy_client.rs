@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::keeperd::raw::{Session, body, op};
+use quorumkv_zookeeper_wire::{Session, body, op};
 
 /// A session that alternates writes and reads until it is stopped.
 #[derive(Debug)]

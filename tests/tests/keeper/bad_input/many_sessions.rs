@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::keeperd::raw::{
+use quorumkv_zookeeper_wire::{
     Connection, Hello, Session, body, encode_hello, framed, op, open_acl, request,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::keeperd::raw::{
+use quorumkv_zookeeper_wire::{
     Connection, Hello, Session, body, encode_hello, encoded, framed, op, open_acl, request,
 };
 

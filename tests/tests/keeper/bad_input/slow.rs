@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::keeperd::raw::{Connection, Hello, Session, body, encode_hello, framed, op, request};
+use quorumkv_zookeeper_wire::{Connection, Hello, Session, body, encode_hello, framed, op, request};
 
 use super::check;
 use super::healthy_client::Bystander;

@@ -1,7 +1,7 @@
 //! The identities of clients, and those that ACLs may name.
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::keeperd::raw::{Session, body, op};
+use quorumkv_zookeeper_wire::{Session, body, op};
 
 use super::expect_final_packet;
 use crate::keeperd::servers::Server;

@@ -1,7 +1,7 @@
 //! Watches: their events, and who gets them.
 
 use anyhow::{Result, ensure};
-use quorumkv_tests::keeperd::raw::{Connection, Session, body, op, open_acl};
+use quorumkv_zookeeper_wire::{Connection, Session, body, op, open_acl};
 
 use super::event;
 use crate::keeperd::servers::{Kind, Server};

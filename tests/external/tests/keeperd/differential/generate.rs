@@ -1,7 +1,7 @@
 //! Makes random sequences of operations. They use few names, so that operations affect each other, and every
 //! kind of mistake, so that errors do as well.
 
-use quorumkv_tests::keeperd::raw::{Entry, op, open_acl};
+use quorumkv_zookeeper_wire::{Entry, op, open_acl};
 
 use super::ops::{Request, Step};
 

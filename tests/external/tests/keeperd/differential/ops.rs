@@ -1,6 +1,6 @@
 //! The operations of a random sequence, and their encoding.
 
-use quorumkv_tests::keeperd::raw::{Entry, body, op};
+use quorumkv_zookeeper_wire::{Entry, body, op};
 
 /// One step of a sequence.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result};
-use quorumkv_tests::keeperd::raw::{Answer, Hello, Session, body, op};
+use quorumkv_zookeeper_wire::{Answer, Hello, Session, body, op};
 
 use super::generate::SESSIONS;
 use super::ops::{Request, Step};

@@ -2,7 +2,8 @@
 
 use quorumkv_keeper::jute::Encoder;
 
-use super::{Entry, encoded};
+use crate::Entry;
+use crate::encoded;
 
 /// A path.
 pub fn path(path: &str) -> Vec<u8> {
