@@ -102,4 +102,4 @@ microbench *ARGS:
     #!/usr/bin/env bash
     set -euo pipefail
     [[ -z "{{ ARGS }}" ]] || exec cargo bench --bench '*' {{ ARGS }}
-    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica -p kvd
+    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica -p quorumkv-state

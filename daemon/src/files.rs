@@ -28,16 +28,11 @@ struct Shares {
 impl Shares {
     /// Divides a limit, with this many files open already.
     fn of(limit: usize, open: usize) -> Self {
-        let state = (limit / 8).clamp(10, 256);
+        let state = quorumkv_state::max_open_tables(limit);
         let handshakes = (limit / 16).clamp(4, 1024);
         let clients = limit.saturating_sub(open + OWN + NODES + 2 * state + handshakes).max(1);
         Self { state, handshakes, clients }
     }
-}
-
-/// The maximum number of tables that the state may keep open.
-pub(crate) fn of_state() -> usize {
-    Shares::of(file_limit(), 0).state
 }
 
 /// The maximum number of connections without a handshake.

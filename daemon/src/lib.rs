@@ -7,7 +7,7 @@
 //! | `shell` | the owner of the replica; start and end of a node |
 //! | `serve` | the listener, clients, forwarding to the leader |
 //! | `shared` | state shared by a node's tasks, messages to the owner, reply queues |
-//! | `storage`, `state` | the thread that writes the state; the state itself |
+//! | `storage` | the threads that write the state, which is in `quorumkv_state` |
 //! | `watch` | the watch hub, and watch streams |
 //! | `coordination` | ZooKeeper |
 //! | `etcd` | the port for etcd's clients: the node behind the traits of `quorumkv_etcd` |
@@ -34,7 +34,6 @@ pub mod recover;
 mod serve;
 mod shared;
 mod shell;
-pub mod state;
 mod storage;
 mod watch;
 

@@ -16,12 +16,12 @@ use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseQuery, LeaseStatus};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_state::{ReadError, View};
 
 use super::keys::{key_link, name, prefix_link};
 use super::page::{Outcome, Page};
 use super::visitor::{Visitor, unexpected};
 use crate::shared::Session;
-use crate::state::{ReadError, View};
 
 const PAGE_LEASES: u32 = 50;
 

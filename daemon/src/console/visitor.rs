@@ -20,6 +20,7 @@ use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transactio
 use quorumkv_protocol::{Certainty, Version};
 use quorumkv_secure::{Login, LoginError, Mode};
 use quorumkv_server::admin::{HttpPeer, basic_credentials, unauthorized};
+use quorumkv_state::{ReadError, View};
 use tokio::sync::oneshot;
 
 use super::Console;
@@ -27,7 +28,6 @@ use super::page::{Outcome, Page, sentence};
 use super::survey::REPORT_PATH;
 use crate::serve::{LocalClient, blocking_slot};
 use crate::shared::{Node, Principal, Session, unreadable, users_unknown};
-use crate::state::{ReadError, View};
 
 /// How long a page waits for a quorum. It is below the time after which a browser turns to another node.
 const TIMEOUT: Duration = Duration::from_secs(4);

@@ -10,16 +10,16 @@ use quorumkv_etcd::store::View;
 use quorumkv_kv::KeyView;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_state::ReadError;
 
 use crate::shared::{Node, unreadable};
-use crate::state::{self, ReadError};
 
 /// The number of keys between two checks of the deadline.
 const CHECK_INTERVAL: u64 = 1024;
 
 pub(super) struct NodeView {
     node: Arc<Node>,
-    view: state::View,
+    view: quorumkv_state::View,
     deadline: Instant,
 }
 
@@ -41,7 +41,7 @@ impl NodeView {
         Self { view: node.state().reader(), node, deadline }
     }
 
-    fn with(&self, view: state::View) -> Box<dyn View> {
+    fn with(&self, view: quorumkv_state::View) -> Box<dyn View> {
         Box::new(Self { node: Arc::clone(&self.node), view, deadline: self.deadline })
     }
 

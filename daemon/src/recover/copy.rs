@@ -3,12 +3,12 @@
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::{Lease, LeasePhase};
+use quorumkv_state::{SnapshotSource, Staging, State};
 
 use super::RecoverError;
 use super::new::Inheritance;
 use super::progress::Progress;
 use super::survivor::Survivor;
-use crate::state::{SnapshotSource, Staging, State};
 
 /// The bytes of the state to copy at once.
 const CHUNK_BYTES: usize = 4 << 20;

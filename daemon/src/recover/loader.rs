@@ -8,11 +8,11 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_state::{Record, Staging, State};
 
 use super::RecoverError;
 use super::new::Inheritance;
 use super::progress::Progress;
-use crate::state::{Record, Staging, State};
 
 /// The epoch of all loaded keys. It has no leader, and precedes the first epoch of the new cluster.
 pub(super) const EPOCH: Epoch = Epoch::new(1, NodeId::new(0));

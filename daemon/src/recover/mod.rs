@@ -33,11 +33,11 @@ use std::time::SystemTime;
 
 use quorumkv_protocol::{ClusterId, Version};
 use quorumkv_records::backup::BackupError;
+use quorumkv_state::OpenStateError;
 use thiserror::Error;
 
 use crate::coordination::{HostPort, HostPortError};
 use crate::data_dir::DataDirError;
-use crate::state::OpenStateError;
 use new::NewCluster;
 use report::Report;
 use survivor::Survivor;

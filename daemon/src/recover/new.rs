@@ -10,13 +10,13 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::mutation::{Body, Control, Entry, Mutation};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_state::{Options, State};
 use quorumkv_wal as wal;
 use serde_json::{Value, json};
 
 use super::RecoverError;
 use crate::coordination::HostPort;
 use crate::data_dir::{DataDir, Membership};
-use crate::state::{Options, State};
 use crate::storage::{mark, wal_epoch};
 
 /// The address of a node that was given none. At its first start, the node replaces it as if it had moved. It has

@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::Row;
 use quorumkv_records::backup::{AccessTotals, BackupError, Header, Item, Reader, Summary};
+use quorumkv_state::State;
 use serde_json::json;
 
 use super::flags::RestoreFlags;
@@ -19,7 +20,6 @@ use super::loader::Loader;
 use super::new::{Inheritance, NewCluster};
 use super::target::{self, Operation, Target};
 use super::{RecoverError, bump, etcd, parse_address};
-use crate::state::State;
 
 /// Makes the first node of a new cluster from a backup, or from etcd.
 ///

@@ -8,12 +8,12 @@ use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
+use quorumkv_state::{Options, State};
 use quorumkv_wal as wal;
 
 use super::RecoverError;
 use super::working_copy::{WorkingCopy, is_writable};
 use crate::data_dir::DataDir;
-use crate::state::{Options, State};
 use crate::storage::{entry_id, epoch, read_entries};
 
 /// The bytes of the log to read at once.

@@ -1,7 +1,8 @@
 //! What a node reports about disk space.
 
+use quorumkv_state::Shortage;
+
 use super::Node;
-use crate::state::Shortage;
 
 impl Node {
     /// The owner reports what this node's disk lacks, and whether another voter's disk is known to be full.

@@ -12,12 +12,12 @@ use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::Digest;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
+use quorumkv_state::{Scrub, Scrubbed, Shortage, View};
 use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
 
 use super::{Arrival, LeaderOperation, Prefetched, Scan};
 use crate::shared::ReplyTo;
-use crate::state::{Scrub, Scrubbed, Shortage, View};
 
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.
 #[derive(Debug)]

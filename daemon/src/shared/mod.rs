@@ -41,12 +41,12 @@ use quorumkv_protocol::{ClusterId, Epoch, NodeId, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
 use quorumkv_scaling::Pod;
 use quorumkv_secure::{Mode, Security};
+use quorumkv_state::{Shortage, State};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::metrics::Metrics;
-use crate::state::{Shortage, State};
 use access::AccessReadiness;
 use damage::DamageRecord;
 use freshness::VersionWaiters;

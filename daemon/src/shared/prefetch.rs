@@ -6,12 +6,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
+use quorumkv_state::{Need, Pin, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
 
 use super::Node;
 use super::replies::failure_of;
-use crate::state::{Need, Pin, State};
 
 /// The message for a read that has waited for the disk until its deadline, or that too many others precede.
 pub(crate) const SLOW_DISK: &str = "this node's disk cannot keep up with reads: try another node";

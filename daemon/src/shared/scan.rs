@@ -11,11 +11,11 @@ use quorumkv_protocol::extension::{
 };
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::{ErrorCode, frame};
+use quorumkv_state::{Page, ReadError, Record, Values, View};
 
 use super::{Event, Node};
 use crate::fatal::die;
 use crate::shared::replies::{ReplyTo, failure};
-use crate::state::{Page, ReadError, Record, Values, View};
 
 /// The size of a scan's page in bytes. It leaves ample headroom in a frame for the per-item overhead.
 const PAGE_BYTES: usize = 4 << 20;

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorumkv_mutants::mutant;
-
-use crate::state::View;
+use quorumkv_state::View;
 
 /// A snapshot that was not read for this long is dropped, because it keeps replaced values on the disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -95,7 +94,7 @@ impl ClientSnapshots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Options, State};
+    use quorumkv_state::{Options, State};
 
     #[test]
     fn a_snapshot_that_was_read_makes_space_for_others() {

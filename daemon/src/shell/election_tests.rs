@@ -1,6 +1,7 @@
 use quorumkv_node::Tasks;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::Membership;
+use quorumkv_state::{Options, State};
 use tempfile::TempDir;
 use tokio::sync::mpsc::{UnboundedReceiver, channel, unbounded_channel};
 use tokio_util::sync::CancellationToken;
@@ -11,7 +12,6 @@ use crate::config::{Config, PROFILE};
 use crate::coordination;
 use crate::metrics::Metrics;
 use crate::shared::Parts;
-use crate::state::{Options, State};
 
 /// An election in which this node's znode is the lowest, and ZooKeeper does not answer.
 struct Seat {

@@ -4,11 +4,11 @@ use std::io;
 
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_server::listener::ListenError;
+use quorumkv_state::OpenStateError;
 use thiserror::Error;
 
 use super::bootstrap::FormError;
 use crate::data_dir::DataDirError;
-use crate::state::OpenStateError;
 
 /// The exit code of a node that was removed from its cluster.
 pub(crate) const REMOVED: u8 = 3;

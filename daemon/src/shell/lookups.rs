@@ -10,9 +10,9 @@ use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::request::LeaderRequest;
 use quorumkv_protocol::transaction::{Step, Test};
+use quorumkv_state::{Need, State};
 
 use crate::shared::{Event, LeaderOperation};
-use crate::state::{Need, State};
 
 /// One read of the state.
 #[derive(Clone, Copy, Debug)]

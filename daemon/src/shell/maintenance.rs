@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::Status;
+use quorumkv_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::fatal::die;
 use crate::shared::{Done, Node, ScrubReport, Timed};
-use crate::state::{Scrub, Scrubbed, Shortage, State};
 use crate::storage::{Applier, Job, LogWriter, SnapshotServer};
 
 /// How often maintenance runs.

@@ -7,6 +7,7 @@ use quorumkv_node::Routes;
 use quorumkv_node::log::Synced;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{PersistId, Recovered};
+use quorumkv_state::{OpenStateError, Options, State};
 use quorumkv_wal as wal;
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -17,7 +18,6 @@ use crate::data_dir::DataDir;
 use crate::fatal::die;
 use crate::metrics::Metrics;
 use crate::shared::Done;
-use crate::state::{OpenStateError, Options, State};
 use crate::storage::{LogOptions, LogWriter, OpenLogError, open_state};
 
 /// A node's data on disk.

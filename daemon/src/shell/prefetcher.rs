@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorumkv_protocol::{ErrorCode, LeaseId};
+use quorumkv_state::{Pin, State};
 
 use super::lookups::{self, Lookup};
 use super::read_ahead::{read_ahead, read_leases_ahead};
 use crate::shared::{Event, Lane, Node, Prefetched, SLOW_DISK};
-use crate::state::{Pin, State};
 use crate::storage::WarmLeases;
 
 /// The maximum number of requests that one thread loads. Others load the rest meanwhile.

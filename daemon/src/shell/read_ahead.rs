@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use quorumkv_kv::KeyView;
 use quorumkv_protocol::Limit;
 use quorumkv_protocol::range::{Order, Projection};
+use quorumkv_state::View;
 
 use super::lookups::Scan;
-use crate::state::View;
 use crate::storage::LeaseBatch;
 
 /// No lease of a batch expires before the batch has ended, so it ends after this time.

@@ -12,13 +12,13 @@ use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use quorumkv_server::threads::spawn_essential;
+use quorumkv_state::BackgroundThreads;
+use quorumkv_state::{Fill, Progress, RestoreError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::background::BackgroundThreads;
 use super::flusher::{Flusher, Task};
 use crate::fatal::die;
 use crate::shared::Done;
-use crate::state::{Fill, Progress, RestoreError, Staging, State};
 
 /// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;
@@ -94,7 +94,7 @@ impl Applier {
             digest: None,
         };
         let thread = spawn_essential("kvd", "applier", move || worker.run(&queue))?;
-        let background = BackgroundThreads::start(state.clone())?;
+        let background = BackgroundThreads::start(state.clone(), die)?;
         let threads = [thread, flusher_thread];
         Ok(Self { state, observer, jobs, unfinished, flusher, threads, _background: background })
     }

@@ -2,11 +2,11 @@ use bytes::Bytes;
 use quorumkv_protocol::mutation::Body;
 use quorumkv_protocol::peer::Compare;
 use quorumkv_protocol::{Epoch, NodeId};
+use quorumkv_state::{Options, SnapshotSource};
 use tempfile::TempDir;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
-use crate::state::{Options, SnapshotSource};
 
 fn entries(versions: std::ops::RangeInclusive<u64>) -> Vec<Arc<Entry>> {
     let id = |version| EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version));

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::DigestTask;
 use quorumkv_server::threads::spawn_essential;
+use quorumkv_state::{ApplyError, Cause, PersistError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::fatal::die;
 use crate::shared::Done;
-use crate::state::{ApplyError, Cause, PersistError, Staging, State};
 
 /// If nothing was applied for this long, the entries in memory are moved to the database. So the directory of
 /// an idle node has everything that the node knows to be committed.

@@ -1,7 +1,6 @@
 //! The replica's data on disk, and the threads that write it: those of the log and of the state.
 
 mod applier;
-mod background;
 mod flusher;
 mod snapshots;
 mod warm_leases;
@@ -10,8 +9,6 @@ mod warm_leases;
 mod tests;
 
 pub(crate) use applier::{Applier, ApplyObserver, Job};
-#[cfg(all(test, feature = "installed"))]
-pub(crate) use background::BackgroundThreads;
 pub(crate) use quorumkv_node::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };
@@ -32,10 +29,10 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, Unreadable};
+use quorumkv_state::{OpenStateError, Options, ReadError, State};
 use quorumkv_wal as wal;
 
 use crate::fatal::die;
-use crate::state::{OpenStateError, Options, ReadError, State};
 
 /// Opens the state in `dir`. A damaged state is rebuilt if the log has every entry from the first one on.
 /// Nothing is lost then, and no other node is needed, which may not exist.

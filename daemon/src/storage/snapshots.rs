@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::client::SnapshotProgress;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{NodeId, Version};
+use quorumkv_state::{ChunkError, ReadError, SnapshotSource, State};
 
 use crate::fatal::die;
 use crate::shared::Load;
-use crate::state::{ChunkError, ReadError, SnapshotSource, State};
 
 /// The size of a chunk in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -139,3 +139,7 @@ impl SnapshotServer {
             .retain(|_, snapshot| !is_reopen_pending && snapshot.used.elapsed() < IDLE_TIMEOUT);
     }
 }
+
+#[cfg(test)]
+#[path = "snapshots_tests.rs"]
+mod tests;

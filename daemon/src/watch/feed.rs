@@ -5,14 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorumkv_protocol::Version;
 use quorumkv_protocol::watch::{WatchFilter, WatchId};
+use quorumkv_state::HistoryError;
 use quorumkv_watch::{DuplicateWatch, NoHistory, Output, Read, Stream, StreamId};
 use tokio::sync::{Mutex as AsyncMutex, Notify, oneshot};
 use tokio::task::{spawn_blocking, yield_now};
 
+use super::history::StoredHistory;
 use super::{Hub, lock};
 use crate::fatal::die;
 use crate::shared::{Node, unreadable};
-use crate::state::HistoryError;
 
 /// The previous values of so many events are looked up in the stream's task, as a get is. A change of threads
 /// would cost more than they do.
@@ -164,7 +165,7 @@ fn deliver_from_history(
     out: &mut Output,
 ) -> Result<(), HistoryError> {
     let view = node.state().reader();
-    let result = lock(stream).deliver(read, &view, out);
+    let result = lock(stream).deliver(read, &StoredHistory(&view), out);
     if let Err(HistoryError::Unreadable(error)) = &result {
         unreadable(node, error, view.database());
     }

@@ -7,15 +7,16 @@ use quorumkv_kv::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Projection};
+use quorumkv_state::{HistoryError, View};
 use quorumkv_watch::History;
 
-use crate::state::{HistoryError, View};
+pub(super) struct StoredHistory<'a>(pub(super) &'a View);
 
-impl History for View {
+impl History for StoredHistory<'_> {
     type Error = HistoryError;
 
     fn settings(&self) -> ClusterSettings {
-        Self::settings(self)
+        self.0.settings()
     }
 
     fn changes(
@@ -24,7 +25,7 @@ impl History for View {
         upto: Version,
         visit: &mut dyn FnMut(Version, &Bytes) -> ControlFlow<()>,
     ) -> Result<(), HistoryError> {
-        for change in self.changes_after(after)? {
+        for change in self.0.changes_after(after)? {
             let (version, key) = change?;
             if version > upto || visit(version, &key).is_break() {
                 break;
@@ -34,7 +35,7 @@ impl History for View {
     }
 
     fn get_at(&self, key: &Bytes, version: Version) -> Result<Option<KeyValue>, HistoryError> {
-        let view = self.at(version).or_else(|_| self.before(version.next()))?;
+        let view = self.0.at(version).or_else(|_| self.0.before(version.next()))?;
         Ok(view.item(key, Projection::Values)?)
     }
 }

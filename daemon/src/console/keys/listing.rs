@@ -7,8 +7,7 @@ use bytes::Bytes;
 use quorumkv_kv::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-
-use crate::state::{ReadError, View};
+use quorumkv_state::{ReadError, View};
 
 /// The maximum number of rows on a page.
 pub(super) const PAGE_ROWS: usize = 50;

@@ -5,6 +5,7 @@ use std::fmt;
 
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::range::KeyValue;
+use quorumkv_state::State;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::mirror::Mirror;
@@ -12,7 +13,6 @@ use super::pages::{self, Scan};
 use super::{EtcdError, note};
 use crate::recover::RecoverError;
 use crate::recover::progress::Progress;
-use crate::state::State;
 
 /// The keys and the bytes that are read from the state at once.
 const PAGE: (usize, usize) = (8192, 4 << 20);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_state::{State, Values};
 use tokio::time::{sleep, timeout};
 
 use super::checksum::{self, Checksum, Verified};
@@ -17,7 +18,6 @@ use super::{EtcdError, item, note};
 use crate::recover::RecoverError;
 use crate::recover::flags::EtcdFlags;
 use crate::recover::progress::Progress;
-use crate::state::{State, Values};
 
 /// The pause between two reads of etcd's revision.
 const POLL: Duration = Duration::from_millis(50);

@@ -5,6 +5,7 @@ use std::time::Instant;
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation};
 use quorumkv_protocol::range::Projection;
 use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
+use quorumkv_state::State;
 
 use super::pages::{self, Scan};
 use super::source::Source;
@@ -12,7 +13,6 @@ use super::watch::{Change, Interruption, Watch};
 use super::{EtcdError, item, note};
 use crate::recover::RecoverError;
 use crate::recover::loader::{EPOCH, Loader};
-use crate::state::State;
 
 /// The copies in a row that may be lost to compactions.
 const MAX_COPIES: u32 = 10;

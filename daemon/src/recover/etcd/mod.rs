@@ -20,6 +20,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use quorumkv_protocol::history::Retention;
+use quorumkv_state::State;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -30,7 +31,6 @@ use super::new::NewCluster;
 use super::target::{Operation, Target};
 use super::{RecoverError, bump, loader};
 use crate::coordination::HostPort;
-use crate::state::State;
 use access::Access;
 use cut_over::Copied;
 use mirror::Mirror;

@@ -9,6 +9,7 @@ use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{Consistency, Got, Response, Versioned};
 use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::request::DataRequest;
+use quorumkv_state::Need;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
@@ -16,7 +17,6 @@ use super::ClientConnection;
 use crate::serve::queries::Read;
 use crate::shared::replies::ReplyTo;
 use crate::shared::{Event, Node, Projection, Scan, Session, Source, fail_unreadable};
-use crate::state::Need;
 
 /// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
 /// connection yields.

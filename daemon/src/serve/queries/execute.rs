@@ -14,12 +14,12 @@ use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{Projection, RangePage, RangeRequest, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, TransactionResult};
 use quorumkv_protocol::{Rejection, Version};
+use quorumkv_state::View;
 
 use super::export::{access, export};
 use super::interrupt::Interruptible;
 use super::{Read, ReadFailure};
 use crate::shared::{Node, ReplyTo};
-use crate::state::View;
 
 impl Read {
     /// The response. `database` is updated to the one that was read, which may be that of an older snapshot.

@@ -10,10 +10,10 @@ use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::range::{KeyValue, Order, RangeOptions, Span};
+use quorumkv_state::{ReadError, View};
 
 use super::ReadFailure;
 use crate::shared::Node;
-use crate::state::{ReadError, View};
 
 /// All users and roles. If the view `is_kept`, the pages of an export can continue in it.
 pub(super) fn access(
@@ -95,7 +95,7 @@ mod tests {
     use quorumkv_protocol::{EntryId, Epoch};
 
     use super::*;
-    use crate::state::{Options, State};
+    use quorumkv_state::{Options, State};
 
     #[test]
     fn pages_show_one_moment_without_ending_leases_and_their_keys() {

@@ -6,11 +6,11 @@ use std::time::Instant;
 use quorumkv_kv::{KeyView, Visitor};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_state::View;
 
 use super::ReadFailure;
 use crate::shared::replies::{SHUTTING_DOWN, failure_of};
 use crate::shared::{Node, ReplyTo};
-use crate::state::View;
 
 /// The number of keys between two checks within one scan.
 const CHECK_INTERVAL: u64 = 256;

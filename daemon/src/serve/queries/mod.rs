@@ -22,6 +22,7 @@ use quorumkv_protocol::lease::LeaseKeysRequest;
 use quorumkv_protocol::range::{Projection, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_protocol::{ErrorCode, Rejection};
+use quorumkv_state::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
@@ -29,7 +30,6 @@ pub(crate) use replay::Replay;
 
 use crate::shared::replies::{SHUTTING_DOWN, failure_of};
 use crate::shared::{Lane, Node, ReplyTo, TOO_MANY_SNAPSHOTS, unreadable};
-use crate::state::ReadError;
 
 /// The maximum number of single keys that a read looks up without a blocking thread.
 const MAX_INLINE_KEYS: usize = 8;

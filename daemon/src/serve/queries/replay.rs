@@ -11,11 +11,11 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::transaction::{Path, Step, Transaction};
+use quorumkv_state::View;
 
 use super::interrupt::Interruptible;
 use super::{MAX_INLINE_KEYS, ReadFailure, are_few_keys, blocking_slot, span_of_get};
 use crate::shared::{Lane, Node, ReplyTo, unreadable};
-use crate::state::View;
 
 /// A transaction that has gets, until its path is known.
 #[derive(Debug)]

@@ -11,12 +11,12 @@ use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::transaction::Transaction;
 use quorumkv_protocol::{ErrorCode, LeaseId, Version};
 use quorumkv_secure::{Event, Mode, Record};
+use quorumkv_state::View;
 use tokio::sync::watch;
 
 use super::{Principal, User, users_unknown};
 use crate::shared::replies::failure_of;
 use crate::shared::{Node, unreadable};
-use crate::state::View;
 
 const LOGIN_REQUIRED: &str =
     "this cluster requires a login: give kvctl --secure DIR, or --user and --secret-file";

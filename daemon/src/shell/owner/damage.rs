@@ -2,10 +2,10 @@
 
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{Damage, DigestTask, Input, Notice};
+use quorumkv_state::View;
 
 use super::Owner;
 use crate::shared::Done;
-use crate::state::View;
 
 impl Owner {
     /// Handles damage that was found in a part of the state, if it is still the current state.

@@ -1,0 +1,222 @@
+//! The format of the rows in the database, in version 4; `CURRENT` names the version.
+//!
+//! All numbers are big-endian, so that the order of the bytes is that of the numbers. They have 64 bits unless
+//! the table says otherwise.
+//!
+//! | keyspace | key | value |
+//! |---|---|---|
+//! | data | user's key | a row |
+//! | past | user's key with 0xff after each zero, two zeros, the version that replaced or deleted the row | a row |
+//! | changes | version, index of the effect u32 | length of the replaced row u32 (or zero), user's key |
+//! | places | file, offset; for a row of `past` also the version that replaced it | the user's key of the value there |
+//! | attached | lease, user's key | nothing |
+//! | meta | `L` | the [size of the history](super::ledger): first version, last version and bytes of each bucket |
+//! | meta | `a` | the last applied entry: counter, node, version |
+//! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that was never given one |
+//! | meta | `h` | the horizon of the request table |
+//! | meta | `l`, lease | TTL, phase u8 (0 fresh, 1 checkpointed, 2 ending), for phase 1 the remaining time |
+//! | meta | `r`, client, sequence | floor, version, outcome u8, actual version (or zero) |
+//! | meta | `s` | protocol u16, compaction mark, with history also its age and size; absent for the default settings |
+//! | meta | `u`, then `a`, or `o` and a role's name, or `u` and a user's | the row, as it is in an entry (postcard) |
+//!
+//! A row has the counter and node of its epoch and its version, then its metadata, then the user's value. The
+//! highest bits of the counter are flags:
+//!
+//! | bit | meaning |
+//! |---|---|
+//! | 0x40 | the version of the key's creation and its number of updates follow |
+//! | 0x20 | then its lease follows |
+//! | 0x80 | a [pointer](ValuePointer) replaces the value: file, offset, length there u32, value's length u32, CRC32C u32 |
+//!
+//! Outcomes: 0 applied, 1 not found, 2 mismatch. Later outcomes are encoded as in an entry (postcard), in the
+//! place of the last two fields.
+//!
+//! Version 3 has no history, leases, users or settings, and version 2 no value files either.
+
+mod access;
+mod control;
+mod history;
+mod row;
+
+#[cfg(test)]
+mod tests;
+
+use bytes::{Buf, BufMut, BytesMut};
+use fjall::Slice;
+use quorumkv_protocol::access::Row as AccessRow;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::lease::Lease;
+use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::mutation::Outcome;
+use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version, frame};
+use quorumkv_replica::requests::Row;
+
+pub(crate) use access::{ACCESS, access_key, access_value, decode_access};
+pub(crate) use control::{
+    SETTINGS, attached_key, decode_attached_key, decode_lease, decode_settings, lease_key, lease_value,
+    settings_value,
+};
+pub(crate) use history::{
+    ChangeId, ChangeRow, MAX_TRACKED_LENGTH, decode_past_key, is_tracked, past_bounds, past_key,
+};
+pub(crate) use row::{
+    DataRow, Place, StoredValue, ValuePointer, decode_record, has_pointer, pointer_value, record_value,
+};
+
+/// The version of the format.
+pub(crate) const VERSION: u32 = 4;
+
+/// The oldest version whose databases are valid in this one.
+pub(crate) const OLDEST_VERSION: u32 = 2;
+
+/// Key of the ledger, which differs between nodes.
+pub(crate) const LEDGER: &[u8] = b"L";
+
+/// Key of the last applied entry. The replicated rows of its keyspace come after it.
+pub(crate) const APPLIED: &[u8] = b"a";
+
+/// Key of the configuration.
+pub(crate) const CONFIGURATION: &[u8] = b"c";
+
+/// Key of the request table's horizon.
+pub(crate) const HORIZON: &[u8] = b"h";
+
+/// First byte of the keys of request results.
+const REQUEST: u8 = b'r';
+
+const NUMBER: usize = size_of::<u64>();
+const ID_LENGTH: usize = 3 * NUMBER;
+const ROW_LENGTH: usize = 3 * NUMBER + 1;
+
+/// Malformed bytes. The text names the part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0} is malformed")]
+pub struct Malformed(pub(crate) &'static str);
+
+/// A row of the keyspace `meta`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum MetaRow {
+    Access(Box<AccessRow>),
+    Configuration(Configuration),
+    Horizon(Version),
+    Lease(Lease),
+    Result(Row),
+    Settings(ClusterSettings),
+}
+
+impl MetaRow {
+    pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Self, Malformed> {
+        if key == CONFIGURATION {
+            let configuration = frame::decode::<Configuration>(value).ok();
+            return configuration
+                .filter(Configuration::is_sound)
+                .map(Self::Configuration)
+                .ok_or(Malformed("a configuration"));
+        }
+        if key == HORIZON {
+            let horizon = <[u8; NUMBER]>::try_from(value).map_err(|_| Malformed("a horizon"))?;
+            return Ok(Self::Horizon(Version::new(u64::from_be_bytes(horizon))));
+        }
+        if key == SETTINGS {
+            return decode_settings(value).map(Self::Settings);
+        }
+        if key.first() == Some(&control::LEASE) {
+            return decode_lease(key, value).map(Self::Lease);
+        }
+        if key.first() == Some(&ACCESS) {
+            return decode_access(key, value).map(|row| Self::Access(Box::new(row)));
+        }
+        decode_row(key, value).map(Self::Result).ok_or(Malformed("a request's result"))
+    }
+}
+
+fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
+    let (tag, mut key) = key.split_first()?;
+    if *tag != REQUEST || key.len() != 2 * NUMBER {
+        return None;
+    }
+    let request = RequestId { client: ClientId::new(take(&mut key)?), sequence: take(&mut key)? };
+    let mut value = value;
+    let (floor, version) = (take(&mut value)?, Version::new(take(&mut value)?));
+    let (tag, actual) = value.split_first()?;
+    let outcome = match (*tag, actual.try_into().map(u64::from_be_bytes)) {
+        (0, Ok(0)) => Outcome::Applied,
+        (1, Ok(0)) => Outcome::NotFound,
+        (2, Ok(actual)) => Outcome::Mismatch { actual: Version::new(actual) },
+        (3.., _) => frame::decode(value).ok().filter(|outcome: &Outcome| outcome.plain().is_none())?,
+        _ => return None,
+    };
+    Some(Row { request, floor, version, outcome })
+}
+
+pub(crate) fn request_key(request: RequestId) -> Slice {
+    let mut key = Vec::with_capacity(1 + 2 * NUMBER);
+    key.push(REQUEST);
+    key.extend(request.client.get().to_be_bytes());
+    key.extend(request.sequence.to_be_bytes());
+    key.into()
+}
+
+pub(crate) fn row_value(row: &Row) -> Slice {
+    let mut value = BytesMut::with_capacity(ROW_LENGTH);
+    value.put_u64(row.floor);
+    value.put_u64(row.version.get());
+    let mut put_plain = |tag, actual: Version| {
+        value.put_u8(tag);
+        value.put_u64(actual.get());
+    };
+    match row.outcome {
+        Outcome::Applied => put_plain(0, Version::ZERO),
+        Outcome::NotFound => put_plain(1, Version::ZERO),
+        Outcome::Mismatch { actual } => put_plain(2, actual),
+        // The encoding begins with the index of the variant, which continues the tags above.
+        Outcome::Executed { .. } | Outcome::Rejected(_) => frame::encode_body(&row.outcome, &mut value),
+    }
+    Slice::new(&value)
+}
+
+pub(crate) fn horizon_value(horizon: Version) -> Slice {
+    horizon.get().to_be_bytes().into()
+}
+
+pub(crate) fn configuration_value(configuration: &Configuration) -> Slice {
+    let mut value = BytesMut::new();
+    frame::encode_body(configuration, &mut value);
+    Slice::new(&value)
+}
+
+pub(crate) fn id_value(id: EntryId) -> Slice {
+    id_bytes(id).into()
+}
+
+pub(crate) fn decode_id(value: &[u8]) -> Result<EntryId, Malformed> {
+    split_id(value).filter(|(_, rest)| rest.is_empty()).map(|(id, _)| id).ok_or(Malformed("an entry's id"))
+}
+
+fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
+    let numbers = [id.epoch.counter(), id.epoch.node().get(), id.version.get()];
+    let mut bytes = [0; ID_LENGTH];
+    for (bytes, number) in bytes.chunks_exact_mut(NUMBER).zip(numbers) {
+        bytes.copy_from_slice(&number.to_be_bytes());
+    }
+    bytes
+}
+
+fn split_id(mut bytes: &[u8]) -> Option<(EntryId, &[u8])> {
+    let epoch = Epoch::new(take(&mut bytes)?, NodeId::new(take(&mut bytes)?));
+    let version = Version::new(take(&mut bytes)?);
+    Some((EntryId::new(epoch, version), bytes))
+}
+
+/// Two parts in one allocation.
+fn joined(first: &[u8], second: &[u8]) -> Slice {
+    let mut both = Buf::chain(first, second).reader();
+    Slice::from_reader(&mut both, first.len() + second.len()).expect("memory is always read")
+}
+
+/// Takes a number from the front; `None` if there are too few bytes.
+pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
+    let (number, rest) = bytes.split_first_chunk::<NUMBER>()?;
+    *bytes = rest;
+    Some(u64::from_be_bytes(*number))
+}

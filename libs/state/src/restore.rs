@@ -1,0 +1,187 @@
+//! Restores the state from another node. The snapshot is stored beside the state, and then replaces it.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use bytes::Bytes;
+use quorumkv_protocol::EntryId;
+use quorumkv_protocol::access::Row;
+use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
+
+use crate::error::{InstallError, RestoreError};
+use crate::format::{self, Malformed, MetaRow};
+use crate::snapshot::{self, StoredRow, Table};
+use crate::store::Store;
+use crate::{Record, Shared, State};
+
+/// A snapshot that is being received. If this is dropped before it is installed, nothing remains.
+#[derive(Debug)]
+pub struct Staging {
+    shared: Arc<Shared>,
+    store: Arc<Store>,
+    identity: EntryId,
+    /// The cursor of the next chunk; `None` after the last one.
+    next: Option<Bytes>,
+}
+
+/// The result of writing a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// The chunk is a duplicate or out of order, and was ignored.
+    Ignored,
+    /// The chunk was stored, and others follow.
+    Continues,
+    /// The chunk was stored, and it was the last one.
+    Complete,
+}
+
+/// A crash point in [`Staging::install`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Step {
+    Sealed,
+    Prepared,
+    Switched,
+    Removed,
+}
+
+impl Staging {
+    /// Prepares to receive a snapshot: the state of another node after the entry `identity`.
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn begin(state: &State, identity: EntryId) -> Result<Self, RestoreError> {
+        let shared = state.shared.clone();
+        if !shared.space.permits_restore() {
+            return Err(RestoreError::NoSpace);
+        }
+        let directory = shared.state_dir.database(shared.next_database());
+        directory.remove_on_drop(true);
+        let store = Arc::new(Store::create(directory, shared.options)?);
+        *shared.staged.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&store);
+        Ok(Self { shared, store, identity, next: Some(Bytes::new()) })
+    }
+
+    /// The last entry that the snapshot covers.
+    #[must_use]
+    pub const fn identity(&self) -> EntryId {
+        self.identity
+    }
+
+    /// The position of the next chunk; `None` if the snapshot is complete.
+    #[must_use]
+    pub fn position(&self) -> Option<SnapshotPosition> {
+        self.next.clone().map(|cursor| SnapshotPosition { snapshot: self.identity, cursor })
+    }
+
+    /// Stores a chunk, if it is the next one. Chunks may arrive repeatedly and in any order.
+    ///
+    /// # Errors
+    /// See [`RestoreError`]. After any of them, this snapshot can only be dropped.
+    pub fn write(&mut self, chunk: &SnapshotChunk) -> Result<Progress, RestoreError> {
+        let SnapshotChunk { position, next, data, checksum } = chunk;
+        if position.snapshot != self.identity {
+            return Err(RestoreError::OtherSnapshot { expected: self.identity, found: position.snapshot });
+        }
+        if self.next.as_ref() != Some(&position.cursor) {
+            return Ok(Progress::Ignored);
+        }
+        let found = crc32c::crc32c(data);
+        if found != *checksum {
+            return Err(RestoreError::Checksum { expected: *checksum, found });
+        }
+        // Cursors must grow, so that no source can keep a restore going forever.
+        if next.as_ref().is_some_and(|next| *next <= position.cursor) {
+            return Err(Malformed("a cursor that does not advance").into());
+        }
+        self.store_rows(snapshot::decode(data.clone(), self.identity)?)?;
+        self.next.clone_from(next);
+        Ok(if next.is_some() { Progress::Continues } else { Progress::Complete })
+    }
+
+    /// Stores keys from a source that has no chunks, such as a backup. Each key must be valid, occur once, and be
+    /// no later than the [identity](Self::identity).
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn load(&mut self, records: Vec<(Bytes, Record)>) -> Result<(), RestoreError> {
+        let row = |(key, record)| StoredRow { table: Table::Data(record), key, value: Bytes::new() };
+        self.store_rows(records.into_iter().map(row).collect())
+    }
+
+    /// Stores users and roles from such a source, under the same conditions.
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn load_access(&mut self, rows: Vec<Row>) -> Result<(), RestoreError> {
+        let stored = |row: Row| StoredRow {
+            key: Bytes::copy_from_slice(&format::access_key(&row.record.key())),
+            value: Bytes::copy_from_slice(&format::access_value(&row)),
+            table: Table::Meta(MetaRow::Access(Box::new(row))),
+        };
+        self.store_rows(rows.into_iter().map(stored).collect())
+    }
+
+    /// As [`install`](Self::install), after the last [`load`](Self::load).
+    ///
+    /// # Errors
+    /// See [`InstallError`].
+    pub fn install_loaded(self) -> Result<(), InstallError> {
+        Self { next: None, ..self }.install()
+    }
+
+    /// Makes the snapshot the state, durably. All handles to the state see it from then on. Open views
+    /// continue with the old state, which is removed after the last of them.
+    ///
+    /// # Errors
+    /// See [`InstallError`].
+    pub fn install(self) -> Result<(), InstallError> {
+        self.install_in_steps(|_| ())
+    }
+
+    fn store_rows(&self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
+        if !self.shared.space.permits_restore() {
+            return Err(RestoreError::NoSpace);
+        }
+        match self.store.restore(rows) {
+            Err(RestoreError::Database(error)) if self.shared.space.explains(&error) => {
+                Err(RestoreError::NoSpace)
+            }
+            restored => restored,
+        }
+    }
+
+    /// Calls `after` at each point where a crash would leave something different.
+    pub(crate) fn install_in_steps(self, mut after: impl FnMut(Step)) -> Result<(), InstallError> {
+        let Self { shared, store, identity, next } = self;
+        if next.is_some() {
+            return Err(InstallError::Incomplete);
+        }
+        let writer = shared.lock_writer();
+        let applied = shared.store().applied();
+        if identity.version < applied.version {
+            return Err(InstallError::Behind { snapshot: identity.version, applied: applied.version });
+        }
+        // Only little is written here, so the reserve is enough.
+        shared.space.suffices();
+        store.seal(identity)?;
+        after(Step::Sealed);
+        shared.state_dir.prepare_current(store.directory().number()).map_err(InstallError::Switch)?;
+        after(Step::Prepared);
+        // From here on, the files may be the state after a restart, even if the switch reports an error.
+        store.directory().remove_on_drop(false);
+        shared.state_dir.switch_current().map_err(InstallError::Switch)?;
+        after(Step::Switched);
+        shared.adopt_settings_and_users(&store);
+        let mut current = shared.store.write().unwrap_or_else(PoisonError::into_inner);
+        let old = current.replace(store);
+        drop(current);
+        shared.is_reopen_pending.store(false, Ordering::Relaxed);
+        if let Some(old) = &old {
+            old.directory().remove_on_drop(true);
+        }
+        drop(old);
+        after(Step::Removed);
+        drop(writer);
+        Ok(())
+    }
+}

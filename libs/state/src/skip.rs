@@ -1,0 +1,22 @@
+//! Leaves a gap in the versions of a new cluster's state, offline.
+
+use quorumkv_protocol::{EntryId, Version};
+
+use crate::{PersistError, State};
+
+impl State {
+    /// Makes `version` the last applied one, durably, as if entries without effects had led there. Nothing else may
+    /// use the state meanwhile.
+    ///
+    /// # Errors
+    /// As for [`persist`](Self::persist).
+    ///
+    /// # Panics
+    /// If a later version is applied.
+    pub fn skip_to(&self, version: Version) -> Result<(), PersistError> {
+        let applied = self.persist()?;
+        assert!(version >= applied.version, "version {version} is before {applied}");
+        let _writer = self.shared.lock_writer();
+        Ok(self.store().seal(EntryId::new(applied.epoch, version))?)
+    }
+}

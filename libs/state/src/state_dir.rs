@@ -1,0 +1,248 @@
+//! The directory of the state. It records which database is current, and switches to another one atomically.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use quorumkv_server::data_dir::is_system_entry;
+
+use crate::error::OpenStateError;
+use crate::format::{OLDEST_VERSION, VERSION};
+
+const CURRENT: &str = "CURRENT";
+const CURRENT_NEW: &str = "CURRENT.new";
+const DATABASE_PREFIX: &str = "state-";
+const DAMAGED_SUFFIX: &str = ".damaged";
+const FORMAT_LINE: &str = "quorumkv state format ";
+
+/// The content of `CURRENT` until the first database is complete.
+const NONE: u64 = 0;
+
+/// The directory of the state.
+#[derive(Debug)]
+pub(crate) struct StateDir {
+    path: PathBuf,
+}
+
+impl StateDir {
+    /// Opens `path`, which is created if necessary.
+    pub(crate) fn open(path: &Path) -> Result<Self, OpenStateError> {
+        let state_dir = Self { path: path.to_owned() };
+        fs::create_dir_all(path).map_err(|source| state_dir.failed("", source))?;
+        Ok(state_dir)
+    }
+
+    /// The path of a database.
+    pub(crate) fn database(&self, number: u64) -> Directory {
+        let path = self.path.join(format!("{DATABASE_PREFIX}{number}"));
+        Directory { path, number, is_doomed: AtomicBool::new(false) }
+    }
+
+    /// The number of the database that is the state; `None` if there has never been one.
+    pub(crate) fn current(&self) -> Result<Option<u64>, OpenStateError> {
+        let damaged = |problem| OpenStateError::Damaged { path: self.path.join(CURRENT), problem };
+        let text = match fs::read_to_string(self.path.join(CURRENT)) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The first database is created after `CURRENT`, so a database without `CURRENT` is not a new
+                // state.
+                return match self.databases()?.as_slice() {
+                    [] => self.set_current(NONE).map(|()| None),
+                    _ => Err(damaged("it is missing, but there are databases")),
+                };
+            }
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(damaged("it is not text"));
+            }
+            Err(source) => return Err(self.failed(CURRENT, source)),
+        };
+        let (format, number) = parse_current(&text).map_err(|unfit| match unfit {
+            InvalidCurrent::Format(found) => OpenStateError::Format { found },
+            InvalidCurrent::Damaged(problem) => damaged(problem),
+        })?;
+        if number != NONE && !self.database(number).path.is_dir() {
+            return Err(damaged("the database that it names is missing"));
+        }
+        if format != VERSION {
+            // The database is about to get rows that earlier releases would misread.
+            self.set_current(number)?;
+        }
+        Ok(Some(number).filter(|number| *number != NONE))
+    }
+
+    /// Makes a database the state, durably. The database must be durable itself.
+    pub(crate) fn set_current(&self, number: u64) -> Result<(), OpenStateError> {
+        self.prepare_current(number)
+            .and_then(|()| self.switch_current())
+            .map_err(|source| self.failed(CURRENT, source))
+    }
+
+    /// Makes no database the state, durably.
+    pub(crate) fn forget_current(&self) -> Result<(), OpenStateError> {
+        self.set_current(NONE)
+    }
+
+    /// The first half of [`Self::set_current`], which changes nothing yet.
+    pub(crate) fn prepare_current(&self, number: u64) -> io::Result<()> {
+        let mut file = File::create(self.path.join(CURRENT_NEW))?;
+        file.write_all(current_text(number).as_bytes())?;
+        file.sync_all()
+    }
+
+    /// The second half of [`Self::set_current`].
+    pub(crate) fn switch_current(&self) -> io::Result<()> {
+        fs::rename(self.path.join(CURRENT_NEW), self.path.join(CURRENT))?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Records durably that a database is damaged.
+    pub(crate) fn mark_damaged(&self, number: u64) -> io::Result<()> {
+        File::create(self.damage_mark(number))?.sync_all()?;
+        File::open(&self.path)?.sync_all()
+    }
+
+    /// Whether a database was recorded as damaged.
+    pub(crate) fn is_marked_damaged(&self, number: u64) -> bool {
+        self.damage_mark(number).exists()
+    }
+
+    fn damage_mark(&self, number: u64) -> PathBuf {
+        self.path.join(format!("{DATABASE_PREFIX}{number}{DAMAGED_SUFFIX}"))
+    }
+
+    /// Removes all databases but one. The others are left from interrupted restores and removals. Records of
+    /// damage are removed as well, because later databases can have the same numbers.
+    pub(crate) fn remove_all_but(&self, kept: Option<u64>) -> Result<(), OpenStateError> {
+        for number in self.numbers(DAMAGED_SUFFIX)? {
+            if Some(number) != kept {
+                let mark = self.damage_mark(number);
+                fs::remove_file(&mark).map_err(|source| OpenStateError::Io { path: mark, source })?;
+            }
+        }
+        for number in self.databases()? {
+            if Some(number) != kept {
+                let directory = self.database(number);
+                fs::remove_dir_all(directory.path())
+                    .map_err(|source| OpenStateError::Io { path: directory.path.clone(), source })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The numbers of the existing databases.
+    fn databases(&self) -> Result<Vec<u64>, OpenStateError> {
+        self.numbers("")
+    }
+
+    /// The numbers in the names of databases that end with `suffix`.
+    fn numbers(&self, suffix: &str) -> Result<Vec<u64>, OpenStateError> {
+        let number =
+            |name: &str| name.strip_prefix(DATABASE_PREFIX)?.strip_suffix(suffix)?.parse::<u64>().ok();
+        let mut numbers = Vec::new();
+        for file in fs::read_dir(&self.path).map_err(|source| self.failed("", source))? {
+            let name = file.map_err(|source| self.failed("", source))?.file_name();
+            numbers.extend(name.to_str().and_then(number));
+        }
+        Ok(numbers)
+    }
+
+    /// The size of the directory on disk in bytes. Files that vanish during the call do not count.
+    pub(crate) fn disk_bytes(&self) -> io::Result<u64> {
+        fn of(path: &Path) -> io::Result<u64> {
+            let metadata = fs::symlink_metadata(path)?;
+            // Blocks of 512 bytes. The length would be wrong, because journals are longer than what is
+            // written to them.
+            let mut total = metadata.blocks() * 512;
+            if metadata.is_dir() {
+                for file in fs::read_dir(path)? {
+                    let path = file?.path();
+                    if path.file_name().is_some_and(is_system_entry) {
+                        continue;
+                    }
+                    match of(&path) {
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                        bytes => total += bytes?,
+                    }
+                }
+            }
+            Ok(total)
+        }
+        of(&self.path)
+    }
+
+    fn failed(&self, name: &str, source: io::Error) -> OpenStateError {
+        OpenStateError::Io { path: self.path.join(name), source }
+    }
+}
+
+/// The content of `CURRENT` for this database.
+pub(crate) fn current_text(number: u64) -> String {
+    text_of(VERSION, number)
+}
+
+fn text_of(format: u32, number: u64) -> String {
+    format!("{FORMAT_LINE}{format}\n{number}\n")
+}
+
+/// Why the content of `CURRENT` is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum InvalidCurrent {
+    /// It has another version of the format.
+    Format(u32),
+    /// It is malformed.
+    Damaged(&'static str),
+}
+
+/// Parses the content of `CURRENT`: the version of the format, and the number of the database.
+pub(crate) fn parse_current(text: &str) -> Result<(u32, u64), InvalidCurrent> {
+    let mut lines = text.lines();
+    let format = lines.next().and_then(|line| line.strip_prefix(FORMAT_LINE)?.parse().ok());
+    let format = match format {
+        Some(known @ OLDEST_VERSION..=VERSION) => known,
+        Some(found) => return Err(InvalidCurrent::Format(found)),
+        None => return Err(InvalidCurrent::Damaged("its first line does not name a format")),
+    };
+    let number = lines.next().and_then(|line| line.parse().ok());
+    let number = number.ok_or(InvalidCurrent::Damaged("its second line does not name a database"))?;
+    if text == text_of(format, number) {
+        Ok((format, number))
+    } else {
+        Err(InvalidCurrent::Damaged("it has unexpected content"))
+    }
+}
+
+/// The directory of one database. It is the last field of the database's owner, so it is dropped when nothing
+/// uses the directory any more.
+#[derive(Debug)]
+pub(crate) struct Directory {
+    path: PathBuf,
+    number: u64,
+    is_doomed: AtomicBool,
+}
+
+impl Directory {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(crate) const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether to remove the directory and its content when this is dropped.
+    pub(crate) fn remove_on_drop(&self, is_doomed: bool) {
+        self.is_doomed.store(is_doomed, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if self.is_doomed.load(Ordering::Relaxed)
+            && let Err(error) = fs::remove_dir_all(&self.path)
+        {
+            tracing::warn!(target: crate::LOG_TARGET, path = %self.path.display(), %error, "cannot remove an old database; the next start will");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Large values are reclaimed on a file system without a free byte.
+
+use quorumkv_disks::volume::Volume;
+
+use super::*;
+use crate::reserve::RELEASE_BYTES;
+
+const VALUES: u64 = 64;
+const VALUE_BYTES: usize = 1 << 20;
+
+/// A state with so many parts of a reserve, in which every second value is deleted and none is reclaimed.
+fn half_deleted(volume: &Volume, reserved_parts: u64) -> State {
+    let options = Options { reserve_bytes: reserved_parts * RELEASE_BYTES, ..Options::default() };
+    let state = State::open(&volume.path().join("state"), options).expect("open");
+    state.maintain_disk_space();
+    let mut value = vec![0; VALUE_BYTES];
+    fastrand::fill(&mut value);
+    let puts = (0..VALUES).map(|number| put(format!("key-{number:02}"), value.clone()));
+    let deletes = (0..VALUES).step_by(2).map(|number| delete(format!("key-{number:02}")));
+    for (version, effect) in (1..).zip(puts.chain(deletes)) {
+        state.apply(&[write_entry(version, vec![effect], Outcome::Applied)]).expect("apply");
+        state.persist().expect("persist");
+    }
+    state
+}
+
+/// Reclaims what it can, as a node with a full disk would. Returns the bytes that are left in value files.
+fn reclaim(state: &State) -> u64 {
+    assert!(state.disk_status(u64::MAX).expect("measure").shortage.is_some());
+    while state.clean().expect("clean") {}
+    state.store().values().files().bytes()
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn the_rest_of_the_reserve_is_used_after_its_first_part_was_lost() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let state = half_deleted(&volume, 4);
+    volume.take_all_bytes().expect("fill");
+    state.share_reserve();
+    volume.take_all_bytes().expect("fill");
+    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
+    assert!(!state.needs_log_space());
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn the_log_is_asked_for_space_until_the_live_values_are_copied() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let (state, log) = (half_deleted(&volume, 0), volume.path().join("log"));
+    fs::write(&log, vec![1; 48 << 20]).expect("write");
+    volume.take_all_bytes().expect("fill");
+    assert_eq!(reclaim(&state), VALUES * VALUE_BYTES as u64);
+    assert!(state.needs_log_space());
+    fs::remove_file(log).expect("remove");
+    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
+    assert!(!state.needs_log_space());
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn the_log_is_asked_for_space_while_a_delete_cannot_be_stored() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let state = half_deleted(&volume, 0);
+    volume.take_all_bytes().expect("fill");
+    assert!(state.disk_status(1).expect("measure").shortage.is_some() && !state.needs_log_space());
+    let version = state.applied().version.get() + 1;
+    state.apply(&[write_entry(version, vec![delete("key-01")], Outcome::Applied)]).expect("apply");
+    assert!(state.persist().is_err() && state.needs_log_space());
+    fs::remove_file(volume.path().join("other")).expect("remove");
+    state.persist().expect("persist");
+    assert!(!state.needs_log_space());
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn a_file_with_one_live_value_is_emptied_in_less_space_than_a_whole_step() {
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let (state, spare) = (half_deleted(&volume, 0), volume.path().join("spare"));
+    // One value is left in each of the two files.
+    let deletes =
+        (0..VALUES).filter(|number| number % 32 != 1).map(|number| delete(format!("key-{number:02}")));
+    let version = state.applied().version.get() + 1;
+    state.apply(&[write_entry(version, deletes.collect(), Outcome::Applied)]).expect("apply");
+    state.persist().expect("persist");
+    fs::write(&spare, vec![1; 9 << 19]).expect("write");
+    volume.take_all_bytes().expect("fill");
+    fs::remove_file(spare).expect("remove");
+    // An estimate is sometimes too high to fit. A node then waits for the next one.
+    let is_reclaimed = |_| {
+        state.store().values_changed();
+        reclaim(&state) == 2 * VALUE_BYTES as u64
+    };
+    assert!((0..10).any(is_reclaimed), "{}", volume.usage());
+}

@@ -1,0 +1,28 @@
+//! Reads the users and roles of a view, as they are after its last entry.
+
+use fjall::Readable;
+use quorumkv_protocol::access::AccessTable;
+
+use super::View;
+use crate::error::ReadError;
+use crate::format;
+
+impl View {
+    /// All users and roles, for a backup. Checks of rights use [`State::access`](crate::State::access).
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn access(&self) -> Result<AccessTable, ReadError> {
+        let stored = self.snapshot().prefix(self.store().meta(), [format::ACCESS]).map(|row| {
+            let (key, value) = row.into_inner()?;
+            Ok(format::decode_access(&key, &value)?)
+        });
+        let mut table = stored.collect::<Result<AccessTable, ReadError>>()?;
+        for handle in &self.sources.batches {
+            self.store().with_batch(handle, |batch| {
+                batch.access_upto(self.applied().version).for_each(|change| table.apply(change));
+            });
+        }
+        Ok(table)
+    }
+}

@@ -1,0 +1,280 @@
+//! Reads the state as it was after one entry.
+//!
+//! A view is a snapshot of the database, with the batches of the write buffer on top that the snapshot lacks.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `stored` | the keys of the database at a version |
+//! | `overlay` | merges them with those of the batches |
+//! | `page` | pages and counts |
+//! | `history` | the changes after a version, and those of one key |
+//! | `leases` | leases and their keys |
+//! | `access` | users and roles |
+
+mod access;
+mod history;
+mod leases;
+mod overlay;
+mod page;
+mod stored;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fjall::{Readable, Snapshot};
+use quorumkv_kv::{KeyView, Visitor};
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::{EntryId, Rejection, Version};
+
+pub use history::HistoryError;
+pub use page::Page;
+
+use crate::Record;
+use crate::batch::Change;
+use crate::error::ReadError;
+use crate::format::{self, DataRow, Malformed};
+use crate::live::Interval;
+use crate::recent::BatchHandle;
+use crate::store::{Checkpoint, Store, is_key};
+use crate::tombstone_ranges::after;
+use crate::values::Files;
+use overlay::{Layer, overlay};
+
+/// Keys with their rows; `None` for a key that is deleted.
+type Keys<'a> = Layer<'a, Bytes, Option<DataRow>>;
+
+/// The state after one entry. It does not change, even if another state is installed. Clones are cheap.
+#[derive(Clone)]
+pub struct View {
+    sources: Arc<Sources>,
+    /// The version at which keys are read.
+    version: Version,
+}
+
+/// What the views of one moment read from. The fields must be dropped in this order.
+struct Sources {
+    checkpoint: Checkpoint,
+    /// The batches that it lacks, oldest first. The last one may get entries after `applied`.
+    batches: Vec<BatchHandle>,
+    applied: EntryId,
+    settings: ClusterSettings,
+    /// The first version from which on all changes are there, if history is on.
+    complete_from: Option<Version>,
+    store: Arc<Store>,
+}
+
+/// Whether a read returns values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Values {
+    /// Records have their values.
+    Read,
+    /// Records have empty values, and no value file is read.
+    Omit,
+}
+
+impl From<Projection> for Values {
+    fn from(projection: Projection) -> Self {
+        if projection == Projection::Values { Self::Read } else { Self::Omit }
+    }
+}
+
+impl std::fmt::Debug for View {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("View").field("version", &self.version).field("store", self.store()).finish()
+    }
+}
+
+impl View {
+    /// A view of the database alone.
+    pub(crate) fn open(store: Arc<Store>) -> Result<Self, ReadError> {
+        let checkpoint = store.checkpoint();
+        let meta = |key| checkpoint.snapshot.get(store.meta(), key);
+        let applied = meta(format::APPLIED)?.ok_or(Malformed("a state without an applied entry"))?;
+        let applied = format::decode_id(&applied)?;
+        let settings = meta(format::SETTINGS)?.map(|row| format::decode_settings(&row)).transpose()?;
+        let settings = settings.unwrap_or_default();
+        let (batches, complete_from) = (Vec::new(), settings.history.map(|_| settings.compacted));
+        Ok(Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store }))
+    }
+
+    /// A view of the database and of the write buffer.
+    pub(crate) fn with_recent(store: Arc<Store>) -> Self {
+        // No move begins or ends under this lock, so the checkpoint lacks at most the batches that are there.
+        let recent = store.read_recent();
+        let checkpoint = store.checkpoint();
+        let (batches, applied) = (recent.share(checkpoint.stored), recent.applied());
+        let (settings, complete_from) = (recent.settings(), recent.complete_from());
+        drop(recent);
+        Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store })
+    }
+
+    fn of(sources: Sources) -> Self {
+        Self { version: sources.applied.version, sources: Arc::new(sources) }
+    }
+
+    /// Whether a part of this view is only in memory. It can then be neither copied nor compared.
+    #[must_use]
+    pub fn has_recent(&self) -> bool {
+        !self.sources.batches.is_empty()
+    }
+
+    /// The last entry in this view.
+    #[must_use]
+    pub fn applied(&self) -> EntryId {
+        self.sources.applied
+    }
+
+    /// The version at which keys are read: the applied one, unless the view is from [`at`](Self::at) or
+    /// [`before`](Self::before).
+    #[must_use]
+    pub const fn version(&self) -> Version {
+        self.version
+    }
+
+    /// The settings after the last entry.
+    #[must_use]
+    pub fn settings(&self) -> ClusterSettings {
+        self.sources.settings
+    }
+
+    /// The number of the view's database.
+    #[must_use]
+    pub fn database(&self) -> u64 {
+        self.store().directory().number()
+    }
+
+    /// The keys at a version.
+    ///
+    /// # Errors
+    /// [`Rejection::FutureVersion`]; before the applied version also [`Rejection::HistoryOff`] and
+    /// [`Rejection::Compacted`].
+    pub fn at(&self, version: Version) -> Result<Self, Rejection> {
+        if version != self.applied().version {
+            self.check_version(version, self.history_start())?;
+        }
+        Ok(Self { sources: Arc::clone(&self.sources), version })
+    }
+
+    /// The keys just before the entry at a version. This also works for some seconds after that was compacted,
+    /// so the result may differ between nodes.
+    ///
+    /// # Errors
+    /// [`Rejection::FutureVersion`], [`Rejection::HistoryOff`] or [`Rejection::Compacted`].
+    pub fn before(&self, version: Version) -> Result<Self, Rejection> {
+        self.check_version(version, self.sources.complete_from)?;
+        Ok(Self { sources: Arc::clone(&self.sources), version: version.previous() })
+    }
+
+    /// The compaction mark, if history is on.
+    pub(crate) fn history_start(&self) -> Option<Version> {
+        self.settings().history.map(|_| self.settings().compacted)
+    }
+
+    fn check_version(&self, version: Version, first: Option<Version>) -> Result<(), Rejection> {
+        let newest = self.applied().version;
+        if version > newest {
+            return Err(Rejection::FutureVersion { newest });
+        }
+        if version < first.ok_or(Rejection::HistoryOff)? {
+            return Err(Rejection::Compacted { oldest: self.settings().compacted });
+        }
+        Ok(())
+    }
+
+    /// The record of `key`.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
+        self.row(key, self.version)?.map(|row| self.files().record(row, Values::Read)).transpose()
+    }
+
+    fn row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
+        match self.buffered(key, at) {
+            Some(change) => Ok(change.record.map(DataRow::from)),
+            None if is_key(key) => self.sources.stored_row(key, at),
+            None => Ok(None),
+        }
+    }
+
+    /// The last change of a key up to a version, if that is in the write buffer.
+    fn buffered(&self, key: &[u8], at: Version) -> Option<Change> {
+        let change = |handle| self.store().with_batch(handle, |batch| batch.change_at(key, at).cloned());
+        self.sources.batches.iter().rev().find_map(change)
+    }
+
+    /// The keys of a span with their rows.
+    fn rows(&self, span: &Span, order: Order) -> impl Iterator<Item = Result<(Bytes, DataRow), ReadError>> {
+        let interval = match span {
+            Span::Key(key) => (key.clone(), Some(after(key))),
+            Span::Range { from, to } => (from.clone(), to.clone()),
+        };
+        let stored = self.sources.stored_keys(interval.clone(), order, self.version);
+        let batches = self.sources.batches.iter().filter(|_| !span.is_empty());
+        let buffered = batches.map(|handle| self.buffered_keys(handle, interval.clone(), order));
+        let keys = buffered.fold(stored, |lower, upper| overlay(order, lower, upper));
+        keys.filter_map(|found| found.map(|(key, row)| Some((key, row??))).transpose())
+    }
+
+    /// The keys of a batch in an interval that is not empty. The batch is locked only for each step.
+    fn buffered_keys<'a>(&'a self, handle: &'a BatchHandle, (from, to): Interval, order: Order) -> Keys<'a> {
+        self.store().sort_keys(handle);
+        let (mut begin, mut end) = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
+        Box::new(std::iter::from_fn(move || {
+            let bounds = (begin.as_ref().map(|key| &**key), end.as_ref().map(|key| &**key));
+            let (key, change) = self.store().with_batch(handle, |batch| {
+                let key = batch.next_key(bounds, order)?;
+                Some((key.clone(), batch.change_at(key, self.version).cloned()))
+            })?;
+            *(if order == Order::Ascending { &mut begin } else { &mut end }) = Bound::Excluded(key.clone());
+            Some(Ok((key, change.map(|change| change.record.map(DataRow::from)))))
+        }))
+    }
+
+    fn key_value(&self, key: Bytes, row: DataRow, values: Values) -> Result<KeyValue, ReadError> {
+        Ok(row.meta.item(key, self.files().value(row.value, values)?, row.id.version))
+    }
+
+    pub(crate) fn snapshot(&self) -> &Snapshot {
+        &self.sources.checkpoint.snapshot
+    }
+
+    pub(crate) fn files(&self) -> &Files {
+        &self.sources.checkpoint.files
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.sources.store
+    }
+}
+
+impl KeyView for View {
+    type Error = ReadError;
+
+    fn scan(
+        &self,
+        span: &Span,
+        order: Order,
+        projection: Projection,
+        visit: Visitor,
+    ) -> Result<(), ReadError> {
+        if let Span::Key(key) = span {
+            let _ = self.item(key, projection)?.map(visit);
+            return Ok(());
+        }
+        for row in self.rows(span, order) {
+            let (key, row) = row?;
+            if visit(self.key_value(key, row, projection.into())?).is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, ReadError> {
+        let row = self.row(key, self.version)?;
+        row.map(|row| self.key_value(key.clone(), row, projection.into())).transpose()
+    }
+}
