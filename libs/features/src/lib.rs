@@ -1,0 +1,2 @@
+//! No code: the manifest gives the dependencies of all programs the same features, so that each is compiled
+//! once (docs/testing/builds.md).
