@@ -17,6 +17,9 @@ pub const KVCTL_VARIABLE: &str = "KVCTL_BIN";
 /// The variable that names the `keeperd` to test, instead of the one of this workspace.
 pub const KEEPERD_VARIABLE: &str = "KEEPERD_BIN";
 
+/// The variable by which `scripts/test` says that it has built the programs, so that no test calls cargo.
+const BUILT_VARIABLE: &str = "KV_TEST_BUILT";
+
 /// A program, and the variable that names another build of it.
 type Program = (&'static str, &'static str);
 
@@ -86,25 +89,20 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf> {
             "{executable:?} is in no directory of cargo's: set KVD_BIN and KVCTL_BIN to the binaries to test"
         )
     })?;
+    if env::var_os(BUILT_VARIABLE).is_some() {
+        return Ok(layout.folder);
+    }
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     // With `--workspace`, dependencies keep the features of the test build and are not recompiled.
     command.args(["build", "--quiet", "--workspace", "--profile", &layout.profile]);
-    // Dependencies of tests add features too, and count only if a test is among the targets. This one is
-    // small.
-    if layout.profile == "dev" {
-        command.args(["--test", "zookeeper_harness"]);
-    }
     command.args(names.iter().flat_map(|name| [kind, name]));
     command.arg("--target-dir").arg(&layout.target);
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    // Cargo and `.ci/test-runner` set these for the test alone. Build scripts watch them, so all would be
+    // Cargo sets these for the test alone. Build scripts watch them, so all would be
     // compiled again.
-    let is_of_test = |name: &str| {
-        ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR", "RUSTC_BOOTSTRAP"]
-            .iter()
-            .any(|start| name.starts_with(start))
-    };
+    let is_of_test =
+        |name: &str| ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"].iter().any(|start| name.starts_with(start));
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_of_test)) {
         command.env_remove(name);
     }

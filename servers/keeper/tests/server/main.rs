@@ -6,6 +6,7 @@ mod bad_input;
 mod durability;
 mod ensemble;
 mod health;
+mod keeperd;
 mod limits;
 mod membership;
 mod raw;

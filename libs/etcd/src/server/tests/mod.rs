@@ -1,4 +1,4 @@
-//! Connections to a store that the tests control, with low limits. The tests with a real node are in `tests/tests/etcd`.
+//! Connections to a store that the tests control, with low limits. The tests with a real node are in `tests/tests/system/etcd`.
 
 mod fuzz;
 mod logins;
