@@ -191,16 +191,6 @@ async fn a_partitioned_node_is_bypassed_and_avoided() {
 }
 
 #[tokio::test]
-async fn a_stalled_handshake_delays_no_read() {
-    let (mute, fine) = (FakeNode::start_with(None, |_| silence()).await, healthy().await);
-    let client = fake::builder(&[&mute, &fine]).connect().unwrap();
-    let begun = Instant::now();
-    let results = join_all((0..32).map(|_| client.get("key"))).await;
-    assert!(results.iter().all(Result::is_ok));
-    assert!(begun.elapsed() < 3 * SHORT_DEADLINE, "{:?}", begun.elapsed());
-}
-
-#[tokio::test]
 async fn if_all_nodes_are_slow_each_is_tried_once() {
     let slow = async || {
         let (mut waiting, mut probes) = (Vec::new(), 0);
@@ -314,4 +304,18 @@ async fn an_empty_page_that_promises_more_is_refused() {
     let node = FakeNode::start(|request| answer(request, page(&[], true))).await;
     let error = client(&[&node]).scan("", ScanOptions::default()).await.unwrap_err();
     assert!(matches!(error, ReadError::UnexpectedAnswer(_)), "{error:?}");
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stalled_handshake_delays_no_read() {
+        let (mute, fine) = (FakeNode::start_with(None, |_| silence()).await, healthy().await);
+        let client = fake::builder(&[&mute, &fine]).connect().unwrap();
+        let begun = Instant::now();
+        let results = join_all((0..32).map(|_| client.get("key"))).await;
+        assert!(results.iter().all(Result::is_ok));
+        assert!(begun.elapsed() < 3 * SHORT_DEADLINE, "{:?}", begun.elapsed());
+    }
 }

@@ -107,25 +107,29 @@ mod tests {
         assert!(begun.elapsed() >= 2 * HEAD_START, "the silent ones were tried first");
     }
 
-    #[tokio::test]
-    async fn a_refusing_address_is_skipped_at_once_and_reported_if_all_fail() {
-        let (gone, _) = listening();
-        let (listening, _listener) = listening();
-        let begun = Instant::now();
-        race(vec![gone, gone, listening]).await.expect("the third is there");
-        assert!(begun.elapsed() < 2 * HEAD_START, "it waited for an address that had refused");
-        // Nothing can be sent from this machine to an address of this kind.
-        let nowhere = addresses(&["255.255.255.255:1"])[0];
-        for all in [vec![gone, nowhere], vec![nowhere, gone]] {
-            assert_eq!(race(all).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-        }
-    }
-
     #[test]
     fn families_are_interleaved_starting_with_the_preferred_one() {
         let given = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "127.0.0.1:1"]);
         let interleaved = addresses(&["[::1]:1", "127.0.0.1:1", "[::2]:1", "[::3]:1"]);
         assert_eq!(interleave(given), interleaved);
         assert_eq!(interleave(Vec::new()), []);
+    }
+
+    mod timed {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_refusing_address_is_skipped_at_once_and_reported_if_all_fail() {
+            let (gone, _) = listening();
+            let (listening, _listener) = listening();
+            let begun = Instant::now();
+            race(vec![gone, gone, listening]).await.expect("the third is there");
+            assert!(begun.elapsed() < 2 * HEAD_START, "it waited for an address that had refused");
+            // Nothing can be sent from this machine to an address of this kind.
+            let nowhere = addresses(&["255.255.255.255:1"])[0];
+            for all in [vec![gone, nowhere], vec![nowhere, gone]] {
+                assert_eq!(race(all).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+            }
+        }
     }
 }

@@ -55,21 +55,25 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_task_that_never_yields_blocks_no_other_thread() {
-        let release = Arc::new(AtomicBool::new(false));
-        let released = Arc::clone(&release);
-        let thread = ClientThread::start(false).expect("a thread");
-        let stuck = thread.run(async move {
-            while !released.load(Ordering::Relaxed) {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        });
-        let behind = thread.run(async {});
-        assert!(timeout(Duration::from_millis(50), behind).await.is_err(), "the thread is taken");
-        let started = Instant::now();
-        drop((stuck, thread));
-        assert!(started.elapsed() < Duration::from_secs(1), "nobody waits for it");
-        release.store(true, Ordering::Relaxed);
+    mod timed {
+        use super::*;
+
+        #[tokio::test]
+        async fn a_task_that_never_yields_blocks_no_other_thread() {
+            let release = Arc::new(AtomicBool::new(false));
+            let released = Arc::clone(&release);
+            let thread = ClientThread::start(false).expect("a thread");
+            let stuck = thread.run(async move {
+                while !released.load(Ordering::Relaxed) {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            });
+            let behind = thread.run(async {});
+            assert!(timeout(Duration::from_millis(50), behind).await.is_err(), "the thread is taken");
+            let started = Instant::now();
+            drop((stuck, thread));
+            assert!(started.elapsed() < Duration::from_secs(1), "nobody waits for it");
+            release.store(true, Ordering::Relaxed);
+        }
     }
 }

@@ -12,8 +12,11 @@ use crate::certs::Certs;
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, ZooKeeper};
 
-/// Sessions that are short enough for a test and long enough for a machine that stalls.
-const SESSION_TIMEOUT: &str = "2s";
+/// So long that a leader which other tests starve is not replaced. A killed one is still replaced at once.
+const PATIENT_FAILOVER: [&str; 2] = ["--session-timeout=8s", "--failover-timeout=5s"];
+
+/// A short session, with kvd's own failover timeout.
+const FAST_FAILOVER: [&str; 1] = ["--session-timeout=2s"];
 
 /// Settings of a [`Cluster`] that is about to be started.
 #[derive(Clone, Debug)]
@@ -23,6 +26,7 @@ pub struct ClusterBuilder {
     spares: usize,
     memory: bool,
     root: String,
+    failover: &'static [&'static str],
     proxied: bool,
     etcd: bool,
     secure: bool,
@@ -39,6 +43,7 @@ impl Default for ClusterBuilder {
             spares: 0,
             memory: false,
             root: "/cluster".to_owned(),
+            failover: &PATIENT_FAILOVER,
             proxied: false,
             etcd: false,
             secure: false,
@@ -91,6 +96,13 @@ impl ClusterBuilder {
     /// more than one thread.
     pub fn proxied(mut self) -> Self {
         self.proxied = true;
+        self
+    }
+
+    /// Replaces a silent leader after half a second, for a test that pauses or cuts off leaders. On a loaded machine,
+    /// the leader may then change at any time.
+    pub fn fast_failover(mut self) -> Self {
+        self.failover = &FAST_FAILOVER;
         self
     }
 
@@ -164,6 +176,7 @@ impl ClusterBuilder {
             let advertised = proxy.as_ref().unwrap_or(&port).port();
             let data_dir = directory.path().join(format!("node-{i}"));
             let mut own = self.own_arguments(&connect_string, &data_dir);
+            own.extend(self.failover.iter().map(|&flag| flag.to_owned()));
             if let Some(certs) = &certs {
                 own.extend([certs.flag(), format!("--audit-log={}", audit_file(&data_dir).display())]);
                 own.extend(self.certs.is_none().then(|| "--zookeeper-tls=off".to_owned()));
@@ -202,7 +215,6 @@ impl ClusterBuilder {
     fn own_arguments(&self, connect_string: &str, data_dir: &Path) -> Vec<String> {
         vec![
             format!("--zookeeper={connect_string}"),
-            format!("--session-timeout={SESSION_TIMEOUT}"),
             format!("--cluster-size={}", self.nodes),
             if self.memory {
                 "--storage=memory".to_owned()

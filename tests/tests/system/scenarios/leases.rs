@@ -95,7 +95,7 @@ async fn a_put_that_meets_the_expiry_of_its_lease_never_stays() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_paused_leader() -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let cluster = Cluster::builder().fast_failover().nodes(3).start_with_zookeeper().await?;
     let ttl = Duration::from_secs(2);
     for is_killed in [false, true] {
         let leader = cluster.leader().await?;
@@ -127,7 +127,7 @@ async fn a_lease_lasts_its_ttl_from_the_last_renewal_across_a_killed_and_a_pause
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked() -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).proxied().start_with_zookeeper().await?;
+    let cluster = Cluster::builder().fast_failover().nodes(3).proxied().start_with_zookeeper().await?;
     let lease = cluster.client().grant(LONG).await?;
     let leader = cluster.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];

@@ -12,14 +12,14 @@ const IMPEACHMENTS: &str = "kvd_impeachments_total";
 
 /// The longest session that the harness's ZooKeepers grant, so that any earlier failover comes from deposing
 /// the leader.
-const SESSION: &str = "--session-timeout=4s";
+const SESSION: &str = "--session-timeout=60s";
 
 /// The duration of the partition: several failover timeouts.
 const CUT: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_or_silent_leader_is_deposed_by_its_successor() -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).arg(SESSION).start_with_zookeeper().await?;
+    let cluster = Cluster::builder().fast_failover().nodes(3).arg(SESSION).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 2, 20);
     let counter = Counter::start(&cluster, 2);
     load.progress(50).await?;

@@ -12,7 +12,8 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 async fn a_leader_that_wakes_up_after_another_was_elected_is_fenced() -> Result<()> {
     let zookeeper = ZooKeeper::start(3)?;
     // Its session must expire before the majority deposes it (`impeachment` tests that).
-    let cluster = Cluster::builder().nodes(3).arg("--failover-timeout=1min").start(&zookeeper).await?;
+    let cluster =
+        Cluster::builder().fast_failover().nodes(3).arg("--failover-timeout=1min").start(&zookeeper).await?;
     let load = Load::start(&cluster, "load", 2, 20);
     let counter = Counter::start(&cluster, 2);
     load.progress(50).await?;
