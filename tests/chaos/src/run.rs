@@ -39,6 +39,9 @@ const FORMATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// voter again.
 const FAULT_END_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// How long a kind of fault may keep being skipped while no other fault is active.
+const MISSING_KIND_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// How long ZooKeepers may take to rejoin their ensemble before it is repaired.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -55,7 +58,7 @@ pub struct Options {
     pub nodes: usize,
     /// The seed of the fault schedule and of the clients' choices.
     pub seed: u64,
-    /// Stops after this many faults.
+    /// Stops after this many faults, and after the kinds that were only skipped until then.
     pub faults: Option<u64>,
     /// Stops after this time.
     pub duration: Option<Duration>,
@@ -190,7 +193,7 @@ impl Scheduler {
                     || options.duration.is_some_and(|duration| begun.elapsed() >= duration);
                 if enough {
                     self.quiet().await?;
-                    return Ok(false);
+                    return self.inject_missing_kinds(&interrupted).await;
                 }
                 let plan = self.plan();
                 tokio::select! {
@@ -202,10 +205,49 @@ impl Scheduler {
                 }
             }
             self.quiet().await?;
-            if !self.problems.is_empty() || !self.cluster.problems().is_empty() {
+            if self.has_problems() {
                 return Ok(false);
             }
         }
+    }
+
+    /// Injects each kind that has only been skipped, one at a time; returns whether it was interrupted.
+    ///
+    /// Membership changes and damage need every voter to be caught up, which is rare while faults overlap.
+    async fn inject_missing_kinds(&mut self, interrupted: &watch::Receiver<bool>) -> Result<bool> {
+        let skipped: BTreeSet<Kind> = self.skipped.keys().map(|&(kind, _)| kind).collect();
+        for kind in skipped {
+            let deadline = Instant::now() + MISSING_KIND_TIMEOUT;
+            while !self.log.has(kind) && !self.has_problems() {
+                if *interrupted.borrow() {
+                    return Ok(true);
+                }
+                if Instant::now() < deadline {
+                    self.inject_alone(kind).await?;
+                } else {
+                    self.problems.push(format!(
+                        "{} was skipped for {MISSING_KIND_TIMEOUT:?} although no fault is active",
+                        kind.name()
+                    ));
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// A burst of one fault, and its quiet period.
+    async fn inject_alone(&mut self, kind: Kind) -> Result<()> {
+        let plan = Plan { kind, ..self.schedule.next().expect("the schedule is infinite") };
+        self.next_fault(plan).await?;
+        // The quiet period would cut the fault short. It still waits for one that must run to completion.
+        if let Ok(ended) = timeout(plan.length, self.one_over()).await {
+            ended?;
+        }
+        self.quiet().await
+    }
+
+    fn has_problems(&self) -> bool {
+        !self.problems.is_empty() || !self.cluster.problems().is_empty()
     }
 
     /// The next fault: the scheduled kind, or a skipped one once every kind has had a turn.

@@ -45,12 +45,6 @@ macro_rules! kinds {
                 match self { $(Self::$kind => $weight,)* }
             }
 
-            /// The name of its category.
-            #[must_use]
-            pub const fn group(self) -> &'static str {
-                match self { $(Self::$kind => stringify!($module),)* }
-            }
-
             /// Injects the fault, and waits for its end.
             ///
             /// # Errors
