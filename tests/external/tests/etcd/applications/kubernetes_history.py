@@ -16,7 +16,7 @@ PAGE = 4
 WRITER_PAUSE, READER_PAUSE = 0.04, 0.5
 
 # `step` is the number of the write that made the object. A delete's response has no version.
-Write = namedtuple("Write", "type name step version sent")
+Write = namedtuple("Write", "type name step version")
 Event = namedtuple("Event", "type name step version")
 
 
@@ -68,20 +68,20 @@ class History:
         self.write_one(present, LAST)
 
     def write_one(self, present, name):
-        api, step, sent = random.choice(self.world.servers), len(self.writes), time.monotonic()
+        api, step = random.choice(self.world.servers), len(self.writes)
         body = {**self.template, **named(name, annotations={"step": str(step)})}
         if name not in present:
             kind, present[name] = "ADDED", api.create(self.path, body)
         elif random.random() < 0.3:
             api.delete(f"{self.path}/{name}")
-            self.writes.append(Write("DELETED", name, step_of(present.pop(name)), None, sent))
+            self.writes.append(Write("DELETED", name, step_of(present.pop(name)), None))
             return
         else:
             body["metadata"]["resourceVersion"] = str(version(present[name]))
             kind, present[name] = "MODIFIED", self.update(api, f"{self.path}/{name}", body)
         assert step_of(present[name]) == step, f"step {step} resulted in {present[name]}"
         self.acknowledged = version(present[name])
-        self.writes.append(Write(kind, name, step, self.acknowledged, sent))
+        self.writes.append(Write(kind, name, step, self.acknowledged))
 
     def update(self, api, path, body):
         try:
@@ -111,19 +111,12 @@ class History:
         for reader in itertools.cycle(readers):
             if self.world.done.wait(READER_PAUSE):
                 break
-            recent = [(i, write) for i, write in enumerate(self.writes[:-1]) if write.version][-30:]
+            recent = [i for i, write in enumerate(self.writes[:-1]) if write.version][-30:]
             if not recent:
                 continue
-            index, write = random.choice(recent)
-            try:
-                reader(api, index)
-                succeeded.add(reader)
-            except ApiError as error:
-                if reader == self.list_as_stream and api is self.world.cached and error.code == 504:
-                    self.world.late_streams.append(error)
-                # On a slow machine, a compaction may overtake the reader.
-                elif error.code != 410 or time.monotonic() - write.sent < self.world.compaction_interval:
-                    raise
+            index = random.choice(recent)
+            reader(api, index)
+            succeeded.add(reader)
         assert len(succeeded) == len(readers), f"{api.name}: only {succeeded} ever succeeded"
 
     def list_in_pages(self, api, _):

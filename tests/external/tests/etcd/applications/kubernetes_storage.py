@@ -77,7 +77,7 @@ def selections(world):
         assert [name_of(item) for page in pages for item in page["items"]] == ["t-03", "t-19"]
         assert len(api.items(path, fieldSelector="metadata.name=t-07")) == 1
         assert api.items(path, fieldSelector="metadata.name=t-0") == []
-        kind, item = next(api.watch(path, fieldSelector="metadata.name=t-07", resourceVersion=0))
+        kind, item = next(api.watch(path, fieldSelector="metadata.name=t-07"))
         assert (kind, name_of(item)) == ("ADDED", "t-07")
     world.uncached.delete(path, labelSelector="rare=no")
     for api in world.servers:

@@ -22,9 +22,6 @@ MIN_KILLS = 6
 # Seconds for which a killed node stays away, and for which all three then run. A new leader restarts the TTL of a
 # young lease, so an event can expire only if leaders last longer than that.
 DOWNTIME, UPTIME = 1, 2.5
-# A read waits 3 s for the cache, and no setting changes that. With more runnable threads per core than this, a takeover
-# alone can take as long. Only then may this share of the reads miss the limit.
-OVERLOAD, LATE_SHARE = 6, 0.05
 SOAK = "KV_TEST_KUBERNETES_SOAK" in os.environ
 CHECKS = "apiserver_storage_consistency_checks_total"
 
@@ -40,9 +37,7 @@ class World:
         self.store, self.plane = store, plane
         # Set when the scenarios of a fixed length have ended.
         self.done = threading.Event()
-        self.kills, self.load = 0, 0
-        # Streaming lists that gave up waiting for the cache. Other lists fall back to the store instead.
-        self.late_streams = []
+        self.kills = 0
         self.widget = {"apiVersion": "example.com/v1", "kind": "Widget"}
         self.login = add_api_server_user(store)
         # They do not compact. With an interval of 0, they would not notice compactions either.
@@ -94,7 +89,6 @@ def kill_nodes(world):
             return
         store.check_running()
         world.plane.check_running()
-        world.load = max(world.load, os.getloadavg()[0] / os.cpu_count())
         leader = store.leader()
         victim = leader if kills_leader else random.choice([port for port in store.ports() if port != leader])
         store.kill(str(victim))
@@ -128,11 +122,10 @@ def run_scenarios(world):
 def check_metrics(world, initializations):
     assert world.cached.metric("apiserver_watch_cache_initializations_total") == initializations, "a cache was refilled"
     reads = "apiserver_watch_cache_consistent_read_total"
-    served, checked = world.total(reads, fallback="false"), world.total(CHECKS, status="success")
+    served, checked = world.total(reads, success="true"), world.total(CHECKS, status="success")
     assert served > 0, "the API server does not trust the store's progress notifications"
-    late = world.total(reads, fallback="true") + len(world.late_streams)
-    say(f"{late:.0f} reads waited for a cache in vain, at a load of up to {world.load:.1f} per core")
-    assert late <= (served * LATE_SHARE if world.load > OVERLOAD else 0), (world.late_streams, world.cached.metric(reads))
+    # A read waits 3 s for the cache, and no setting changes that. So this test runs alone.
+    assert world.total(reads, fallback="true") == 0, world.cached.metric(reads)
     assert world.total(CHECKS) == checked, world.cached.metric(CHECKS)
     say(f"{len(initializations)} caches, {served:.0f} consistent lists from them, {checked:.0f} own checks")
     waits = "apiserver_watch_cache_read_wait_seconds_bucket"
