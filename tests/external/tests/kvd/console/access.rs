@@ -10,22 +10,10 @@ use super::{curl, kvctl};
 
 const FORM: [&str; 2] = ["--data", "version=0&value=written"];
 
-/// Waits until a page has this status, and returns its body. A loaded node may be unavailable for a moment.
-async fn expect(status: u16, address: &str, options: &[&str]) -> Result<String> {
-    let mut was_repeated = false;
-    let is_available = async || {
-        let (found, body) = curl(address, options)?;
-        was_repeated |= found == 503;
-        ensure!(found != 503, "{body}");
-        Ok((found, body))
-    };
-    let (found, body) = wait_until(WAIT_TIMEOUT, "the page is available", is_available).await?;
-    // The first attempt of a write may have been applied after all.
-    let is_repeated_write = was_repeated && (status, found) == (303, 409);
-    ensure!(
-        found == status || is_repeated_write,
-        "{address} with {options:?}: {found}, not {status}\n{body}"
-    );
+/// Checks that a page has this status, and returns its body.
+fn expect(status: u16, address: &str, options: &[&str]) -> Result<String> {
+    let (found, body) = curl(address, options)?;
+    ensure!(found == status, "{address} with {options:?}: {found}, not {status}\n{body}");
     Ok(body)
 }
 
@@ -42,24 +30,23 @@ async fn without_logins_only_its_own_pages_on_loopback_write() -> Result<()> {
         ("Origin: http://other.example", 403),
         ("Sec-Fetch-Site: same-site", 403),
     ] {
-        expect(status, &edit, &[FORM[0], FORM[1], "--header", header]).await?;
-        expect(status, &format!("{url}/delete?key=a"), &["--data", "", "--header", header]).await?;
+        expect(status, &edit, &[FORM[0], FORM[1], "--header", header])?;
+        expect(status, &format!("{url}/delete?key=a"), &["--data", "", "--header", header])?;
     }
     ensure!(cluster.client().get("a").await?.value.is_none());
-    expect(303, &edit, &FORM).await?;
-    expect(409, &edit, &FORM).await?;
-    expect(400, &edit, &["--data", "version=0&format=hex&value=abc"]).await?;
-    let page =
-        expect(200, &format!("{url}/key?key=a"), &["--header", "Host: kv.example", "--include"]).await?;
+    expect(303, &edit, &FORM)?;
+    expect(409, &edit, &FORM)?;
+    expect(400, &edit, &["--data", "version=0&format=hex&value=abc"])?;
+    let page = expect(200, &format!("{url}/key?key=a"), &["--header", "Host: kv.example", "--include"])?;
     ensure!(page.contains("written") && page.contains("read-only") && !page.contains("/edit"), "{page}");
     ensure!(page.contains("content-security-policy: default-src 'none'"), "{page}");
-    expect(404, &format!("{url}/control?action=kill"), &["--data", ""]).await?;
-    expect(303, &format!("{url}/edit?prefix=%FF/"), &["--data", "version=0&name=x&value=1"]).await?;
+    expect(404, &format!("{url}/control?action=kill"), &["--data", ""])?;
+    expect(303, &format!("{url}/edit?prefix=%FF/"), &["--data", "version=0&name=x&value=1"])?;
     ensure!(cluster.client().get(&b"\xff/x"[..]).await?.value.is_some());
-    ensure!(expect(200, &format!("{url}/edit?prefix=%FF/"), &[]).await?.contains("/edit?prefix=%FF/"));
+    ensure!(expect(200, &format!("{url}/edit?prefix=%FF/"), &[])?.contains("/edit?prefix=%FF/"));
     let id = cluster.status(0).await?.cluster.context("no cluster")?;
-    expect(204, &format!("{url}/alive?cluster={id}"), &[]).await?;
-    expect(409, &format!("{url}/alive?cluster=another"), &[]).await?;
+    expect(204, &format!("{url}/alive?cluster={id}"), &[])?;
+    expect(409, &format!("{url}/alive?cluster=another"), &[])?;
 
     // Only a port that was asked for is worth a failed start.
     cluster.stop(&[0]).await?;
@@ -92,32 +79,29 @@ async fn pages_follow_the_users_and_rights_of_the_cluster() -> Result<()> {
     let ca = cluster.certs().ca().display().to_string();
     let (stranger, web) = (["--cacert", &ca], ["--cacert", &ca, "--user", &login]);
 
-    expect(403, &url.replace("https", "http"), &[]).await?;
+    expect(403, &url.replace("https", "http"), &[])?;
     for path in ["/", "/keys", "/leases", "/report", "/why?key=app/a"] {
-        expect(401, &format!("{url}{path}"), &stranger).await?;
+        expect(401, &format!("{url}{path}"), &stranger)?;
     }
     for page in
         ["key?key", "history?key", "why?key", "edit?key", "delete?key", "keys?prefix", "changes?prefix"]
     {
-        ensure!(expect(200, &format!("{url}/{page}=app/a"), &web).await?.contains("mine"), "{page}");
-        ensure!(
-            !expect(403, &format!("{url}/{page}=private/a"), &web).await?.contains("classified"),
-            "{page}"
-        );
+        ensure!(expect(200, &format!("{url}/{page}=app/a"), &web)?.contains("mine"), "{page}");
+        ensure!(!expect(403, &format!("{url}/{page}=private/a"), &web)?.contains("classified"), "{page}");
     }
-    ensure!(expect(403, &format!("{url}/keys?q=a"), &web).await?.contains("/keys?prefix=shared/"));
+    ensure!(expect(403, &format!("{url}/keys?q=a"), &web)?.contains("/keys?prefix=shared/"));
     for path in ["/leases", "/keys?prefix=shared/&from=private/", "/keys?prefix=app/&from=private/&q=a"] {
-        ensure!(!expect(200, &format!("{url}{path}"), &web).await?.contains("private/"), "{path}");
+        ensure!(!expect(200, &format!("{url}{path}"), &web)?.contains("private/"), "{path}");
     }
     let writes = [&web[..], &FORM].concat();
-    expect(303, &format!("{url}/edit?key=app/b"), &writes).await?;
-    expect(403, &format!("{url}/edit?key=shared/b"), &writes).await?;
+    expect(303, &format!("{url}/edit?key=app/b"), &writes)?;
+    expect(403, &format!("{url}/edit?key=shared/b"), &writes)?;
     ensure!(client.get("shared/b").await?.value.is_none());
 
     let [cert, key] =
         ["cert.pem", "key.pem"].map(|name| cluster.certs().admin().join(name).display().to_string());
     let admin = ["--cacert", &ca, "--cert", &cert, "--key", &key];
-    ensure!(expect(200, &format!("{url}/leases"), &admin).await?.contains("private/classified"));
+    ensure!(expect(200, &format!("{url}/leases"), &admin)?.contains("private/classified"));
     let has_all_reports = async || {
         let page = curl(&url, &admin)?.1;
         ensure!(page.contains("3 of 3") && !page.contains("Disk free</dt><dd>–"), "{page}");
@@ -125,15 +109,15 @@ async fn pages_follow_the_users_and_rights_of_the_cluster() -> Result<()> {
     };
     wait_until(WAIT_TIMEOUT, "the nodes report to each other over TLS", has_all_reports).await?;
 
-    expect(401, &format!("{url}/login?not=web"), &web).await?;
-    expect(303, &format!("{url}/login?not=another"), &web).await?;
+    expect(401, &format!("{url}/login?not=web"), &web)?;
+    expect(303, &format!("{url}/login?not=another"), &web)?;
     let page = format!("{url}/key?key=app/a");
     kvctl(&cluster, "role revoke app --read app/").await?;
-    expect(403, &page, &web).await?;
+    expect(403, &page, &web)?;
     let renewed = format!("web:{}", kvctl(&cluster, "user passwd web").await?);
-    expect(401, &url, &web).await?;
-    expect(200, &url, &["--cacert", &ca, "--user", &renewed]).await?;
+    expect(401, &url, &web)?;
+    expect(200, &url, &["--cacert", &ca, "--user", &renewed])?;
     kvctl(&cluster, "user remove web").await?;
-    expect(401, &url, &["--cacert", &ca, "--user", &renewed]).await?;
+    expect(401, &url, &["--cacert", &ca, "--user", &renewed])?;
     Ok(cluster.end().await?)
 }
