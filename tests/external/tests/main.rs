@@ -5,6 +5,7 @@
 
 mod brokerd;
 mod browser;
+mod cache;
 mod chaos;
 mod chart;
 mod containers;

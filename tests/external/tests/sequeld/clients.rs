@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::command::run;
 use quorumkv_tests::postgres::Postgres;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
+use crate::cache::cached;
 use crate::python::python;
 
 pub(super) const PYTHON: &[&str] = &["psycopg[binary]==3.3.10", "psycopg2-binary==2.9.13", "asyncpg==0.32.0"];
@@ -30,25 +30,12 @@ const NODE_PACKAGES: &[&str] = &[
     "node-safe-buffer",
 ];
 
-/// Populates a directory once, and caches it in cargo's temporary directory.
-fn made(name: &str, make: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    static MAKING: Mutex<()> = Mutex::new(());
-    let _making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    if !folder.join("complete").exists() {
-        std::fs::create_dir_all(&folder)?;
-        make(&folder)?;
-        std::fs::write(folder.join("complete"), "")?;
-    }
-    Ok(folder)
-}
-
 /// Where Node.js finds node-postgres.
 pub(super) fn node_modules() -> Result<PathBuf> {
     if Path::new(NODE).join("pg").exists() {
         return Ok(NODE.into());
     }
-    let folder = made("node-pg", |folder| {
+    let folder = cached("node-pg", |folder| {
         let download = run(Command::new("apt-get").arg("download").args(NODE_PACKAGES).current_dir(folder));
         download.context("install node-pg, or run apt-get update")?;
         for file in std::fs::read_dir(folder)? {

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::command::run;
 use serde_json::Value;
 
+use crate::cache::cached;
 use crate::isolated::namespaces::{isolated, until};
 
 const VERSION: &str = "0.21.1";
@@ -33,7 +34,7 @@ const REFUSED: &[&str] = &[
 
 #[test]
 fn the_tests_of_the_crate_etcd_client_pass_unless_their_calls_are_refused() -> Result<()> {
-    let directory = build()?;
+    let directory = cached(&format!("etcd-client-{VERSION}"), build)?;
     isolated(&["kvd", "keeperd"], |sandbox| {
         let kvd = sandbox.spawn("kvd dev --etcd")?;
         let health = ["--endpoints=127.0.0.1:2379", "endpoint", "health"];
@@ -60,12 +61,8 @@ fn the_tests_of_the_crate_etcd_client_pass_unless_their_calls_are_refused() -> R
     })
 }
 
-/// Fetches the crate and compiles its tests, once, in cargo's temporary directory. Returns where they are.
-fn build() -> Result<PathBuf> {
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("etcd-client-{VERSION}"));
-    if SUITES.iter().all(|suite| directory.join(suite).exists()) {
-        return Ok(directory);
-    }
+/// Fetches the crate, and compiles its tests into the directory.
+fn build(directory: &Path) -> Result<()> {
     let work = directory.join("work");
     let source = fetch(&work)?;
     // Other tests run meanwhile, and have timeouts.
@@ -82,7 +79,7 @@ fn build() -> Result<PathBuf> {
         }
     }
     fs::remove_dir_all(work)?;
-    Ok(directory)
+    Ok(())
 }
 
 /// Has cargo download the crate, as the dependency of an empty package. Returns a copy of it.
