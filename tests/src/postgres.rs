@@ -4,6 +4,7 @@
 
 use std::env;
 use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -16,11 +17,14 @@ use rustix::process::{Pid, Signal, geteuid, kill_process_group};
 use tempfile::TempDir;
 
 use crate::command::run;
-use crate::process::reserve::ReservedPort;
+use crate::process::reserve::{Lock, ReservedPort};
 
 /// How long a server may take to start, also after a crash.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
+
+const INITDB_OPTIONS: [&str; 5] =
+    ["--auth=trust", "--username=postgres", "--no-sync", "--encoding=UTF8", "--locale=C"];
 
 /// A server with a data directory of its own. Dropping it kills it and deletes the directory.
 #[derive(Debug)]
@@ -52,21 +56,35 @@ impl Postgres {
         if geteuid().is_root() {
             run(Command::new("chown").arg("postgres").arg(server.directory.path()))?;
         }
-        let data = server.data();
-        server.run(
-            "initdb",
-            &[
-                "--auth=trust",
-                "--username=postgres",
-                "--no-sync",
-                "--encoding=UTF8",
-                "--locale=C",
-                "-D",
-                &data,
-            ],
-        )?;
+        server.create_data()?;
         server.restart()?;
         Ok(server)
+    }
+
+    /// Creates the data directory from an archive of one `initdb` result, which is kept beside the test program.
+    ///
+    /// The copies have one system identifier. sequeld can take two of them for one PostgreSQL only if the
+    /// servers of a log have databases of different names.
+    fn create_data(&self) -> Result<()> {
+        let built = fs::metadata(self.binaries.join("postgres"))
+            .with_context(|| format!("there is no PostgreSQL in {}", self.binaries.display()))?;
+        let mut hasher = DefaultHasher::new();
+        (&self.binaries, built.mtime(), INITDB_OPTIONS, env::var_os("TZ"), geteuid().as_raw())
+            .hash(&mut hasher);
+        let name = format!("initdb-{:016x}.tar", hasher.finish());
+        let archive = env::current_exe()?.with_file_name(&name);
+        let tar = |mode: &str, file: &Path| {
+            run(Command::new("tar").arg(mode).arg(file).arg("-C").arg(self.directory.path()).arg("data"))
+        };
+        let lock = Lock::acquire(&name)?;
+        if archive.exists() {
+            drop(lock);
+            return tar("-xf", &archive).map(drop);
+        }
+        run(command(&self.binaries.join("initdb")).args(INITDB_OPTIONS).arg("-D").arg(self.data()))?;
+        let partial = archive.with_extension("partial");
+        tar("-cf", &partial)?;
+        Ok(fs::rename(partial, archive)?)
     }
 
     fn data(&self) -> String {
