@@ -33,16 +33,19 @@ fn a_slow_sync_is_slow_and_everything_else_is_not() -> Result<()> {
     disk.slow_syncs(Duration::from_millis(700));
     let slow = time(&|| file.sync_data())?;
     ensure!(slow >= Duration::from_millis(700) && quick < slow, "syncs took {quick:?} and {slow:?}");
+    let stall = Duration::from_secs(60);
+    disk.slow_syncs(stall);
     std::thread::scope(|scope| -> Result<()> {
         let started = Instant::now();
         let syncing = scope.spawn(|| file.sync_data());
         std::thread::sleep(Duration::from_millis(50));
         // The kernel lets nobody write to a file that is being synced.
         let write = time(&|| other.write_all_at(b"y", 1))?;
-        ensure!(started.elapsed() < Duration::from_millis(600), "a write took {write:?}");
+        ensure!(!syncing.is_finished(), "a write took {write:?}");
         // A healed disk completes its pending requests.
         disk.heal();
         syncing.join().expect("no panic")?;
+        ensure!(started.elapsed() < stall, "the sync has outlasted its fault");
         Ok(())
     })?;
     drop((file, other));

@@ -102,10 +102,17 @@ async fn without_turns_a_write_has_to_be_one_small_message() -> Result<()> {
         ensure!(code(&error) == "54000", "{error:?}");
     }
     let cancel = one.cancel_token();
-    let (ended, _) = tokio::join!(one.batch_execute("SELECT pg_sleep(60)"), async {
-        sleep(Duration::from_millis(200)).await;
+    let (directly, _) = connect(&servers.database(0)).await?;
+    let cancel_when_running = async {
+        let running = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        while directly.query(running, &[]).await?.is_empty() {
+            sleep(Duration::from_millis(20)).await;
+        }
         cancel.cancel_query(NoTls).await
-    });
+    };
+    let (ended, cancelled) =
+        tokio::join!(one.batch_execute("SELECT pg_sleep(60)"), timeout(WAIT_TIMEOUT, cancel_when_running));
+    cancelled??;
     ensure!(ended.is_err_and(|error| code(&error) == "57014"));
     ensure!(count(&one).await? == 2, "the session continues");
     Ok(())

@@ -2,8 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
@@ -84,11 +82,9 @@ fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
     log.runtime.spawn(connection);
     let slow = log.client(&servers, 0)?;
     let writing =
-        log.runtime.spawn(async move { slow.batch_execute("INSERT INTO t SELECT 1 FROM pg_sleep(1)").await });
-    thread::sleep(Duration::from_millis(400));
-    let cancel = "SELECT count(*) FROM (SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query LIKE 'INSERT INTO t SELECT%') c";
-    let cancelled: i64 = log.runtime.block_on(directly.query_one(cancel, &[]))?.get(0);
-    assert_eq!(cancelled, 1);
+        log.runtime.spawn(async move { slow.batch_execute("INSERT INTO t SELECT 1 FROM pg_sleep(3)").await });
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    until("the write is cancelled", || Ok(log.runtime.block_on(directly.query(cancel, &[]))?.len() == 1))?;
     log.runtime.block_on(writing)??;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     until("the server has said so", || Ok(servers.log(1).contains("57014")))?;

@@ -228,7 +228,7 @@ def expiry(other):
 
 
 def silent_child():
-    client = connect(timeout=1.0)
+    client = connect(timeout=3.0)
     lost = threading.Event()
     client.add_listener(lambda state: state == KazooState.LOST and lost.set())
     session = client.client_id[0]

@@ -154,7 +154,7 @@ async fn locks(client: &Client, other: &Client) -> Result<()> {
 
 /// A session resumes on another connection, and expires once its client is silent.
 async fn sessions(server: &Server, other: &Client) -> Result<()> {
-    let short = Duration::from_secs(1);
+    let short = Duration::from_secs(3);
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     let detached = Client::connector().with_session_timeout(short).with_detached();
     let client = detached.connect(&server.address).await?;

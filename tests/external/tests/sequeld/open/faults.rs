@@ -92,11 +92,7 @@ fn a_client_that_pauses_is_named_and_then_disconnected() -> Result<()> {
     converse(&log, &client, &[("BEGIN", ""), ("SET LOCAL sequel.turn_idle_timeout = '1min'", ""), insert]);
     let names_it = |line: &str| line.contains("open transaction") && line.ends_with("at server1");
     until("the status names the holder", || Ok(status(&servers)?.lines().any(names_it)))?;
-    converse(
-        &log,
-        &client,
-        &[("COMMIT", ""), ("SET sequel.turn_timeout = '500ms'", ""), ("BEGIN", ""), insert],
-    );
+    converse(&log, &client, &[("COMMIT", ""), ("SET sequel.turn_timeout = '3s'", ""), ("BEGIN", ""), insert]);
     converse(&log, &client, &[("SELECT pg_sleep(600)", "25P04")]);
 
     drop(holder(&log, &servers, 0)?);
