@@ -34,7 +34,7 @@ fn the_java_client_produces_and_consumes_unchanged() -> Result<()> {
     let jars = jars()?;
     let cluster = Cluster::start(3)?;
     let mut java = Command::new("java");
-    java.args(["-cp", jars.trim(), JAVA_SOURCE, &cluster.addresses()]);
+    java.args(["-XX:TieredStopAtLevel=1", "-cp", jars.trim(), JAVA_SOURCE, &cluster.addresses()]);
     let printed = run(&mut java)?;
     ensure!(printed.ends_with("all is well\n"), "{printed}");
     Ok(())

@@ -67,11 +67,11 @@ async fn lose_the_route() -> Result<()> {
         ensure!(cluster.http(i, "/health/live").await?.status == 200);
     }
     let record = load.stop().await?;
-    for i in 0..3 {
-        let busy = processor_time(cluster.pid(i)?)?;
-        let started = Instant::now();
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let busy = processor_time(cluster.pid(i)?)? - busy;
+    let started = Instant::now();
+    let before = (0..3).map(|i| processor_time(cluster.pid(i)?)).collect::<Result<Vec<_>>>()?;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    for (i, before) in before.into_iter().enumerate() {
+        let busy = processor_time(cluster.pid(i)?)? - before;
         ensure!(busy < started.elapsed() / 2, "node {i} has nothing to do, and was busy for {busy:?}");
     }
     // It must stop within a service manager's timeout, well before the harness's deadline.

@@ -113,6 +113,7 @@ fn a_log_outlives_the_counter_of_apache_zookeeper() -> Result<()> {
     let folder = tempfile::tempdir()?;
     // It exits when its input closes.
     let mut zookeeper = Command::new("java")
+        .arg("-XX:TieredStopAtLevel=1")
         .args(["-Xmx256m", "-Dzookeeper.forceSync=no", "-cp", "/usr/share/java/zookeeper.jar"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sequeld/EndingCounter.java"))
         .arg(folder.path())
