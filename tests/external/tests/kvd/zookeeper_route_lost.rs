@@ -17,7 +17,7 @@ const INSIDE: &str = "QUORUMKV_TEST_INSIDE_NAMESPACE";
 /// Where ZooKeeper is: an address of this machine that can be taken away.
 const ZOOKEEPER: &str = "10.77.0.1";
 
-/// The duration of the outage: several times the harness's session timeout of two seconds.
+/// The duration of the outage: several times the session timeout of two seconds.
 const OUTAGE: Duration = Duration::from_secs(8);
 
 #[test]
@@ -48,7 +48,8 @@ async fn lose_the_route() -> Result<()> {
     ip(&["address", "add", &address, "dev", "lo"])?;
     let keeper = Keeperd::start(&["--host=0.0.0.0", "--insecure"])?;
     let zookeeper = ZooKeeper::at(&keeper.address().replace("127.0.0.1", ZOOKEEPER))?;
-    let cluster = Cluster::builder().nodes(3).arg("--failover-timeout=10s").start(&zookeeper).await?;
+    let builder = Cluster::builder().nodes(3).arg("--session-timeout=2s").arg("--failover-timeout=10s");
+    let cluster = builder.start(&zookeeper).await?;
     let leader = cluster.leader().await?;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let load = Load::start(&cluster, "load", 2, 20);

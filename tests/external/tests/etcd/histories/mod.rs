@@ -46,7 +46,7 @@ enum Fault {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
-    let cluster = Cluster::builder().etcd().start(&zookeeper).await?;
+    let cluster = Cluster::builder().etcd().fast_failover().start(&zookeeper).await?;
     let shared = Arc::new(Shared { urls: cluster.etcd_urls(), writes: 0.into(), resumptions: 0.into() });
     let mut mark = revision(&cluster, 0).await?.1;
     let settings = Settings {
