@@ -23,7 +23,7 @@ async fn the_buttons_of_kvd_dev_show_a_takeover_and_the_page_continues_with_anot
     browser.check_layouts("cluster")?;
 
     browser.open(&format!("{url}/why?key=greeting"))?;
-    browser.reload_until("#verdict", "hello")?;
+    browser.wait_for_text("#verdict", "hello")?;
     ensure!(browser.eval("document.querySelectorAll('.cards > li').length")? == 3);
     ensure!(browser.eval("document.querySelectorAll('.cards > .leads').length")? == 1);
     ensure!(browser.eval("document.querySelectorAll('.cards > :not(.away)').length >= 2")? == true);
