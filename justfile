@@ -13,6 +13,7 @@ check:
     cargo clippy --workspace --all-targets --all-features -- -D warnings
     .ci/script-lints
     .ci/dependency-rules
+    scripts/features --check
     .ci/references
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --quiet
 
@@ -26,8 +27,12 @@ demo *ARGS:
     scripts/demo {{ ARGS }}
 
 # The tests that need only Rust, or those of them whose names contain a word.
-test *ARGS:
-    cargo test --workspace {{ ARGS }}
+test *WORDS:
+    scripts/test --rust {{ WORDS }}
+
+# The tests of one crate: `just t kvd`, `just t state reclaim`, `just t system etcd::`.
+t CRATE *WORDS:
+    scripts/test --crate {{ CRATE }} {{ WORDS }}
 
 # All tests, also those with Docker, real clients, PostgreSQL and chaos; as root.
 test-all *ARGS:

@@ -1,30 +1,23 @@
 # shellcheck shell=bash
 # Installs and starts what the tests of `scripts/test` need. It is sourced after `sections.sh`.
 
-# The Debian packages that are missing, one a line.
-missing_packages() {
-    local pair
-    for pair in docker=docker.io jlink=openjdk-17-jdk-headless strace=strace cc=gcc python3=python3 \
-        ip=iproute2 nft=nftables umount=mount etcd=etcd-server redis-server=redis-server chromium=chromium \
-        dpkg-shlibdeps=dpkg-dev groff=groff-base systemd-analyze=systemd \
-        etcdctl=etcd-client curl=curl protoc=protobuf-compiler \
-        node=nodejs mkfs.btrfs=btrfs-progs promtool=prometheus shellcheck=shellcheck go=golang-go; do
-        command -v "${pair%%=*}" >/dev/null || echo "${pair#*=}"
-    done
-    python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
-    command -v openssl >/dev/null || echo openssl
-    [[ -e /usr/share/java/zookeeper.jar ]] || echo libzookeeper-java
-    [[ -e /usr/include/zookeeper/zookeeper.h ]] || printf '%s\n' libzookeeper-mt-dev libc6-dev
-    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || echo postgresql-15
-    [[ -e /usr/share/java/postgresql.jar ]] || echo libpostgresql-jdbc-java
-    [[ -e /usr/include/google/protobuf/descriptor.proto ]] || echo libprotobuf-dev
-    [[ -e /usr/share/gocode/src/github.com/Shopify/sarama ]] || echo golang-github-shopify-sarama-dev
+# Programs that machines often have from elsewhere than Debian's package.
+declare -rA PROGRAM_OF=([docker.io]=docker [nodejs]=node [golang-go]=go [openjdk-17-jdk-headless]=jlink)
+
+is_installed() { # PACKAGE
+    if [[ $1 == python3-venv ]]; then
+        python3 -c 'import ensurepip, tomllib, venv' 2>/dev/null
+    elif [[ -v PROGRAM_OF[$1] ]]; then
+        command -v "${PROGRAM_OF[$1]}" >/dev/null
+    else
+        [[ $(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null) == installed ]]
+    fi
 }
 
-install_packages() {
-    local missing
-    mapfile -t missing < <(missing_packages)
-    ((${#missing[@]})) || { echo "nothing is missing"; return; }
+install_packages() { # PACKAGE...
+    local package missing=()
+    for package; do is_installed "$package" || missing+=("$package"); done
+    ((${#missing[@]})) || return 0
     command -v apt-get >/dev/null || fail "not a Debian machine; install what these packages hold: ${missing[*]}"
     echo "installing ${missing[*]}"
     # A broken third-party source is not fatal; the installation below fails if a package is unavailable.
@@ -99,18 +92,46 @@ start_docker() {
     echo "started Docker $(docker version --format '{{.Server.Version}}')"
 }
 
-prepare_machine() {
-    [[ $EUID -eq 0 ]] || fail "run this as root: its tests mount disks and cut networks. 'cargo test --workspace' needs no root"
-    section "Debian packages" install_packages
-    KV_TEST_POSTGRES_18=${KV_TEST_POSTGRES_18:-$(postgres_18_directory)}
-    export KV_TEST_POSTGRES_18
-    section "PostgreSQL 18" install_postgres_18
-    KV_TEST_KUBERNETES=${KV_TEST_KUBERNETES:-$(kubernetes_directory)}
-    export KV_TEST_KUBERNETES
-    section "Kubernetes 1.34" install_kubernetes
-    KV_TEST_HELM=${KV_TEST_HELM:-$(helm_directory)}
-    export KV_TEST_HELM
-    section "Helm 4" install_helm
-    start_docker
-    section "ZooKeeper image" tests/zookeeper-image/build
+install_nextest() {
+    has_nextest && return
+    command -v micromamba >/dev/null || fail "cargo-nextest is missing: install micromamba, or run 'cargo install --locked cargo-nextest'"
+    micromamba create -q -y -p "$CARGO_TARGET_DIR/nextest" -c conda-forge cargo-nextest=0.9.132 </dev/null
+    hash -r
+}
+
+# Whether cargo-nextest is installed, and new enough for .config/nextest.toml.
+has_nextest() { cargo-nextest nextest show-config version >/dev/null 2>&1; }
+export PATH=$CARGO_TARGET_DIR/nextest/bin:$PATH
+
+# A need is a Debian package, or one of the names below.
+prepare_machine() { # NEED...
+    local need packages=() others=()
+    [[ $EUID -eq 0 ]] || fail "run this as root: its tests mount disks and cut networks. 'scripts/test --rust' needs no root"
+    for need; do
+        case $need in
+            nextest | kubernetes | helm | package-lists) others+=("$need") ;;
+            postgresql-18) others+=("$need") packages+=(postgresql-15) ;;
+            docker) others+=("$need") packages+=(docker.io) ;;
+            zookeeper) others+=(docker "$need") packages+=(docker.io openjdk-17-jdk-headless libzookeeper-java) ;;
+            *) packages+=("$need") ;;
+        esac
+    done
+    section "Debian packages" install_packages "${packages[@]}"
+    for need in "${others[@]}"; do
+        case $need in
+            nextest) install_nextest ;;
+            docker) start_docker ;;
+            zookeeper) section "ZooKeeper image" tests/zookeeper-image/build ;;
+            package-lists) compgen -G '/var/lib/apt/lists/*_Packages*' >/dev/null || apt-get -q -q update ;;
+            postgresql-18)
+                export KV_TEST_POSTGRES_18=${KV_TEST_POSTGRES_18:-$(postgres_18_directory)}
+                section "PostgreSQL 18" install_postgres_18 ;;
+            kubernetes)
+                export KV_TEST_KUBERNETES=${KV_TEST_KUBERNETES:-$(kubernetes_directory)}
+                section "Kubernetes 1.34" install_kubernetes ;;
+            helm)
+                export KV_TEST_HELM=${KV_TEST_HELM:-$(helm_directory)}
+                section "Helm 4" install_helm ;;
+        esac
+    done
 }

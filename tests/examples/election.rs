@@ -39,11 +39,7 @@ async fn main() -> Result<()> {
         let proxy = far(&zookeeper, delay).await?;
         let ports = Ports::reserve()?;
         let root = format!("--zookeeper={proxy}/far-{}", delay.as_millis());
-        let dev = Dev::start_beside_zookeeper(&[
-            "--restart".to_owned(),
-            root,
-            format!("--base-port={}", ports.node(0)),
-        ])?;
+        let dev = Dev::start(&["--restart".to_owned(), root, format!("--base-port={}", ports.node(0))])?;
         dev.until_begun().await?;
         let mut bench = kvctl(&ports, &["bench", "election", "--rounds", &rounds, "-o", "table"])?;
         let status = bench.stdout(Stdio::inherit()).stderr(Stdio::inherit()).status()?;

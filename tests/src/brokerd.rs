@@ -13,7 +13,7 @@ use crate::cluster::brokerd_binary;
 use crate::keeperd::Keeperd;
 use crate::probe;
 use crate::process::Process;
-use crate::zookeeper::{ReservedPort, Slot};
+use crate::zookeeper::ReservedPort;
 
 /// Short ticks, so that the sessions of dead brokers expire quickly.
 const KEEPER: &[&str] = &["--tick-time=500ms"];
@@ -40,7 +40,6 @@ pub struct Cluster {
     /// Holds the logs, and the data unless `data` is set.
     directory: TempDir,
     data: Option<PathBuf>,
-    _slot: Slot,
 }
 
 impl Cluster {
@@ -51,29 +50,20 @@ impl Cluster {
 
     /// The same with three keepers.
     pub fn start_with_ensemble(count: usize) -> Result<Self> {
-        let slot = Slot::acquire()?;
-        Self::begin(count, None, slot, Keeperd::start_ensemble(3, KEEPER)?, &[])
+        Self::begin(count, None, Keeperd::start_ensemble(3, KEEPER)?, &[])
     }
 
     /// Like [`Self::start`], with additional flags for the keeper and for the brokers.
     pub fn start_with(count: usize, keeper: &[&str], brokers: &[&str]) -> Result<Self> {
-        let slot = Slot::acquire()?;
-        Self::begin(count, None, slot, vec![Keeperd::start(&[KEEPER, keeper].concat())?], brokers)
+        Self::begin(count, None, vec![Keeperd::start(&[KEEPER, keeper].concat())?], brokers)
     }
 
     /// Like [`Self::start`], with the data under `data`.
     pub fn start_on(count: usize, data: Option<PathBuf>) -> Result<Self> {
-        let slot = Slot::acquire()?;
-        Self::begin(count, data, slot, vec![Keeperd::start(KEEPER)?], &[])
+        Self::begin(count, data, vec![Keeperd::start(KEEPER)?], &[])
     }
 
-    fn begin(
-        count: usize,
-        data: Option<PathBuf>,
-        slot: Slot,
-        keepers: Vec<Keeperd>,
-        arguments: &[&str],
-    ) -> Result<Self> {
+    fn begin(count: usize, data: Option<PathBuf>, keepers: Vec<Keeperd>, arguments: &[&str]) -> Result<Self> {
         let arguments = arguments.iter().map(|&it| it.to_owned()).collect();
         let directory = tempfile::tempdir()?;
         let broker = |number| {
@@ -83,7 +73,7 @@ impl Cluster {
             Ok(Broker { process: Process::new(format!("broker {number}"), Some(log)), port, peers, page })
         };
         let brokers = (1..=count).map(broker).collect::<Result<_>>()?;
-        let mut cluster = Self { brokers, keepers, arguments, directory, data, _slot: slot };
+        let mut cluster = Self { brokers, keepers, arguments, directory, data };
         (0..count).try_for_each(|at| cluster.spawn(at))?;
         cluster.wait_until("a leader", |cluster| Ok(cluster.leader().is_some()))?;
         Ok(cluster)

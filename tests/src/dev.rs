@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::{WAIT_TIMEOUT, kvctl_binary, kvd_binary, mutant_binary, wait_until};
 use crate::process::Process;
-use crate::zookeeper::{ReservedPort, Slot};
+use crate::zookeeper::ReservedPort;
 
 /// Ports for a cluster of up to five nodes, a keeper, and etcd's API on three nodes.
 pub struct Ports {
@@ -102,7 +102,6 @@ pub struct Dev {
     process: Process,
     stderr: ChildStderr,
     printed: Arc<Mutex<String>>,
-    _slot: Option<Slot>,
 }
 
 impl Dev {
@@ -112,16 +111,7 @@ impl Dev {
     }
 
     /// Spawns a customised command.
-    pub fn spawn(command: Command) -> Result<Self> {
-        Self::spawn_in(Some(Slot::acquire()?), command)
-    }
-
-    /// Like [`Self::start`], for a test whose ZooKeeper already holds a slot.
-    pub fn start_beside_zookeeper(arguments: &[String]) -> Result<Self> {
-        Self::spawn_in(None, command(arguments)?)
-    }
-
-    fn spawn_in(slot: Option<Slot>, mut command: Command) -> Result<Self> {
+    pub fn spawn(mut command: Command) -> Result<Self> {
         // Pipes instead of a log file, because tests limit the file size of this process.
         let process = Process::new("kvd dev", None);
         process.spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
@@ -135,7 +125,7 @@ impl Dev {
                 shared.lock().unwrap_or_else(PoisonError::into_inner).push_str(&text);
             }
         });
-        Ok(Self { process, stderr, printed, _slot: slot })
+        Ok(Self { process, stderr, printed })
     }
 
     /// Everything that it has printed.

@@ -15,7 +15,7 @@ use crate::cluster::sequeld_binary;
 use crate::keeperd::Keeperd;
 use crate::postgres::{Postgres, binaries};
 use crate::process::Process;
-use crate::zookeeper::{ReservedPort, Slot};
+use crate::zookeeper::ReservedPort;
 
 /// The deadline of every wait.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,7 +60,6 @@ pub struct Servers {
     directory: TempDir,
     /// Where the log is.
     pub zookeeper: String,
-    _slot: Option<Slot>,
 }
 
 impl Servers {
@@ -71,18 +70,17 @@ impl Servers {
 
     /// The same with these arguments for each `sequeld`.
     pub fn start_with(count: usize, kind: Kind, arguments: &[&str]) -> Result<Self> {
-        let slot = Slot::acquire()?;
-        Self::begin(count, kind.binaries()?.as_deref(), arguments, None, Some(slot))
+        Self::begin(count, kind.binaries()?.as_deref(), arguments, None)
     }
 
     /// The same with the PostgreSQL whose programs are in this directory.
     pub fn start_from(count: usize, binaries: &Path) -> Result<Self> {
-        Self::begin(count, Some(binaries), &[], None, Some(Slot::acquire()?))
+        Self::begin(count, Some(binaries), &[], None)
     }
 
-    /// The same with a log in this ZooKeeper, which has taken the test's slot.
+    /// The same with a log in this ZooKeeper.
     pub fn start_at(count: usize, kind: Kind, arguments: &[&str], zookeeper: String) -> Result<Self> {
-        Self::begin(count, kind.binaries()?.as_deref(), arguments, Some(zookeeper), None)
+        Self::begin(count, kind.binaries()?.as_deref(), arguments, Some(zookeeper))
     }
 
     fn begin(
@@ -90,7 +88,6 @@ impl Servers {
         postgres: Option<&Path>,
         arguments: &[&str],
         zookeeper: Option<String>,
-        slot: Option<Slot>,
     ) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let begin = |at| {
@@ -109,7 +106,6 @@ impl Servers {
             keeper,
             arguments: arguments.iter().map(ToString::to_string).collect(),
             directory,
-            _slot: slot,
         };
         (0..count).try_for_each(|at| servers.spawn(at))?;
         (0..count).try_for_each(|at| servers.wait_until_serving(at))?;

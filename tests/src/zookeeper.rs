@@ -42,7 +42,7 @@ use embedded::Embedded;
 use existing::Existing;
 use servers::Servers;
 
-pub use crate::process::reserve::{Lock, ReservedPort, Slot, random};
+pub use crate::process::reserve::{Lock, ReservedPort, random};
 
 /// The variable that chooses between Docker, keeper and a ZooKeeper that runs already.
 pub const ZOOKEEPER_VARIABLE: &str = "KV_TEST_ZOOKEEPER";
@@ -60,15 +60,11 @@ pub fn image() -> Result<String> {
 
 /// A ZooKeeper ensemble that belongs to one test. Dropping it removes its containers or its process, or its
 /// znodes.
-///
-/// At most four that were started exist at a time on a machine, over all test processes (see [`Slot`]):
-/// starting a fifth waits. A test that holds one and starts another may therefore wait for ever.
 #[derive(Debug)]
 pub struct ZooKeeper {
     backend: Backend,
     /// Set if its servers require TLS and a login.
     certs: Option<Certs>,
-    _slot: Option<Slot>,
 }
 
 #[derive(Debug)]
@@ -93,7 +89,6 @@ impl ZooKeeper {
     /// When `servers` is not odd.
     pub fn start(servers: usize) -> Result<Self> {
         assert!(servers % 2 == 1, "an ensemble has an odd number of servers, not {servers}");
-        let slot = Some(Slot::acquire()?);
         let choice = env::var_os(ZOOKEEPER_VARIABLE).unwrap_or_default().to_string_lossy().into_owned();
         let backend = match choice.as_str() {
             "docker" => Backend::Docker(Containers::start(servers)?),
@@ -104,7 +99,7 @@ impl ZooKeeper {
                 "{ZOOKEEPER_VARIABLE} must be `docker`, `embedded`, `ensemble` or host:port[,host:port…], not {choice:?}"
             ),
         };
-        Ok(Self { backend, certs: None, _slot: slot })
+        Ok(Self { backend, certs: None })
     }
 
     /// Like [`Self::start`], but always keepers, which require TLS and a login.
@@ -113,9 +108,8 @@ impl ZooKeeper {
     ///
     /// As [`Self::start`].
     pub fn start_secure(servers: usize, certs: &Certs) -> Result<Self> {
-        let slot = Some(Slot::acquire()?);
         let backend = Backend::Embedded(Embedded::start(servers, &[&certs.flag()])?);
-        Ok(Self { backend, certs: Some(certs.clone()), _slot: slot })
+        Ok(Self { backend, certs: Some(certs.clone()) })
     }
 
     /// The certificates of [`Self::start_secure`].
@@ -137,15 +131,14 @@ impl ZooKeeper {
     ///
     /// As [`Self::start`].
     pub fn in_docker(servers: usize) -> Result<Self> {
-        let slot = Some(Slot::acquire()?);
-        Ok(Self { backend: Backend::Docker(Containers::start(servers)?), certs: None, _slot: slot })
+        Ok(Self { backend: Backend::Docker(Containers::start(servers)?), certs: None })
     }
 
     /// Uses a ZooKeeper that runs already, below a path made for this test.
     ///
     /// `addresses` is `host:port[,host:port…][/path]`.
     pub fn at(addresses: &str) -> Result<Self> {
-        Ok(Self { backend: Backend::Existing(Existing::connect(addresses)?), certs: None, _slot: None })
+        Ok(Self { backend: Backend::Existing(Existing::connect(addresses)?), certs: None })
     }
 
     /// The connect string for clients: `host:port[,host:port…][/path]`. It never changes, whatever is

@@ -9,7 +9,6 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::{brokerd_binary, keeperd_binary, kvctl_binary, kvd_binary, sequeld_binary};
 use quorumkv_tests::command::run;
 use quorumkv_tests::server::PROGRAMS as SERVERS;
-use quorumkv_tests::zookeeper::Slot;
 
 const PACKAGE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/package");
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/installation");
@@ -122,7 +121,6 @@ fn check_units(root: &Path) -> Result<()> {
 
 /// Runs a script in namespaces of its own: the default ports are free there, and no process outlives it.
 fn run_isolated(script: &str, argument: &Path) -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", TIMEOUT, "unshare", "--net", "--pid", "--mount-proc", "--kill-child"]);
     run(command.arg("bash").arg(Path::new(SCRIPTS).join(script)).arg(argument)).map(drop)

@@ -1,5 +1,4 @@
-//! The resources that all test processes of a machine share: reserved ports, and slots that bound how much
-//! runs.
+//! The resources that all test processes of a machine share: reserved ports, and locks.
 //!
 //! Both are file locks in the temporary directory. They work between threads, between the test binaries of
 //! one `cargo test` and between the processes of cargo-nextest, and a process that dies gives back what it
@@ -9,8 +8,6 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::hash::{BuildHasher, RandomState};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -22,31 +19,6 @@ const LAST_PORT: u16 = 27_499;
 /// A kvd opens its console this far above its port. Only every second block of that size is handed out, so that a
 /// reservation includes the console's port.
 const CONSOLE_OFFSET: u16 = 2_500;
-
-/// How many clusters run at once on a machine. They wait half of their time, so four keep two cores busy.
-const SLOTS: usize = 4;
-/// How often a waiting test looks for a free slot.
-const SLOT_POLL: Duration = Duration::from_millis(50);
-
-/// A permit to run one cluster with its ZooKeeper ensemble. Released on drop.
-#[derive(Debug)]
-pub struct Slot {
-    _lock: Lock,
-}
-
-impl Slot {
-    /// Waits, for as long as it takes, until one of the slots is free.
-    pub fn acquire() -> Result<Self> {
-        loop {
-            for slot in 0..SLOTS {
-                if let Some(lock) = Lock::try_acquire(&format!("slot-{slot}"))? {
-                    return Ok(Self { _lock: lock });
-                }
-            }
-            thread::sleep(SLOT_POLL);
-        }
-    }
-}
 
 /// A port of 127.0.0.1 that no other test takes while this lives, whether anything listens on it or not.
 #[derive(Debug)]

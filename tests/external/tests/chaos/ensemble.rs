@@ -5,12 +5,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use quorumkv_chaos::testbed::{Repair, SERVERS, Testbed};
 use quorumkv_tests::cluster::WAIT_TIMEOUT;
-use quorumkv_tests::zookeeper::Slot;
 use quorumkv_tests::zookeeper::docker::docker;
 
 #[test]
 fn a_zookeeper_that_cannot_load_its_data_is_replaced() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let testbed = Testbed::new(3, 0)?;
     let ensemble = testbed.ensemble();
     // ZooKeeper would replace a missing file, and an empty directory too.

@@ -11,7 +11,6 @@ use quorumkv_chaos::run::serves;
 use quorumkv_chaos::testbed::{Node, Testbed};
 use quorumkv_disks::faulty::FailedSync;
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
-use quorumkv_tests::zookeeper::Slot;
 
 /// The number of syncs that are to fail at each node: of the running process, and of several starts.
 const FAILED: u64 = 8;
@@ -23,7 +22,6 @@ async fn ids(cluster: &Cluster) -> Result<BTreeSet<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_whose_syncs_all_fail_keep_their_identities() -> Result<()> {
-    let _slot = tokio::task::spawn_blocking(Slot::acquire).await??;
     let testbed = tokio::task::spawn_blocking(|| Testbed::new(3, 3)).await??;
     let cluster = Cluster::new(testbed, 3)?;
     let keeper = tokio::spawn(Arc::clone(&cluster).keep_running());

@@ -3,14 +3,12 @@
 use anyhow::{Result, ensure};
 use quorumkv_chaos::faults::Kind;
 use quorumkv_chaos::run::{Options, run};
-use quorumkv_tests::zookeeper::Slot;
 
 /// One fault of each kind, plus extra ones, so that a kind that was not applicable gets another turn.
 const FAULTS: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sixty_faults_of_all_kinds_lose_nothing() -> Result<()> {
-    let _slot = tokio::task::spawn_blocking(Slot::acquire).await??;
     let options = Options {
         nodes: 3,
         seed: 1,

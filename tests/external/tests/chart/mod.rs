@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::{brokerd_binary, keeperd_binary, kvctl_binary, kvd_binary};
 use quorumkv_tests::command::run;
 use quorumkv_tests::zookeeper::docker::{OWNER_LABEL, check, remove_leftovers, remove_owned};
-use quorumkv_tests::zookeeper::{Lock, Slot, random};
+use quorumkv_tests::zookeeper::{Lock, random};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/chart/scenarios.py");
 /// The client of Kubernetes' API is that of the benchmarks.
@@ -29,7 +29,6 @@ fn a_release_grows_heals_updates_and_shrinks_without_a_failed_request() -> Resul
     }
     check()?;
     remove_leftovers()?;
-    let _slot = Slot::acquire()?;
     let owner = format!("quorumkv-chart-{:x}", random());
     let lock = Lock::acquire(&owner)?;
     // When the script exits, the kernel kills the control plane.

@@ -9,7 +9,6 @@ use anyhow::{Result, ensure};
 use quorumkv_tests::cluster::{keeperd_binary, kvctl_binary, kvd_binary};
 use quorumkv_tests::command::run;
 use quorumkv_tests::postgres;
-use quorumkv_tests::zookeeper::Slot;
 
 use crate::python::python;
 
@@ -18,11 +17,6 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/etcd/applicati
 const SHARED_MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/benchmark");
 /// The shell stays as the first process, to reap orphans. When it exits, the kernel kills all others.
 const INIT: &str = r#"ip link set lo up && "$@"; exit $?"#;
-
-#[test]
-fn kubernetes_works_while_nodes_are_killed() -> Result<()> {
-    drive("python3", "kubernetes_under_faults.py", &[])
-}
 
 #[test]
 fn patroni_keeps_one_primary_while_leaders_are_killed() -> Result<()> {
@@ -37,7 +31,6 @@ pub(crate) fn drive(python: impl AsRef<OsStr>, script: &str, arguments: &[&Path]
     {
         symlink(binary.canonicalize()?, scratch.path().join(name))?;
     }
-    let _slot = Slot::acquire()?;
     let mut command = Command::new("unshare");
     command.args(["--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh", "-c", INIT, "init"]);
     command.arg(python).arg("-B").arg(Path::new(SCRIPTS).join(script)).args(arguments);
@@ -46,4 +39,13 @@ pub(crate) fn drive(python: impl AsRef<OsStr>, script: &str, arguments: &[&Path]
     println!("{printed}");
     ensure!(printed.ends_with("all is well\n"), "{script} has ended early");
     Ok(())
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn kubernetes_works_while_nodes_are_killed() -> Result<()> {
+        drive("python3", "kubernetes_under_faults.py", &[])
+    }
 }

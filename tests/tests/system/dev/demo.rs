@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::{kvd_binary, mutant_binary};
 use quorumkv_tests::dev::{Ports, processes_in};
-use quorumkv_tests::zookeeper::{Slot, ZooKeeper};
+use quorumkv_tests::zookeeper::ZooKeeper;
 
 /// Runs the demo without a terminal, and checks that no node is left. Returns its exit code and its output.
 fn demo(program: &Path, arguments: &[&str], mutant: Option<&str>) -> Result<(Option<i32>, String)> {
@@ -55,7 +55,6 @@ fn check_steps(printed: &str, coordination: &str) -> Result<()> {
 
 #[test]
 fn it_shows_every_step_and_avoids_ports_in_use() -> Result<()> {
-    let _slot = Slot::acquire()?;
     // If this fails, another program has the port, which serves the test as well.
     let _taken = TcpListener::bind("127.0.0.1:5001");
     let kvd = kvd_binary()?;
@@ -87,7 +86,7 @@ fn it_runs_on_a_zookeeper() -> Result<()> {
 
 #[test]
 fn it_fails_on_nodes_whose_reads_sample_no_majority() -> Result<()> {
-    let (_slot, ports) = (Slot::acquire()?, Ports::reserve()?);
+    let ports = Ports::reserve()?;
     let [base_port, _] = ports.flags();
     let (code, printed) = demo(&mutant_binary()?, &[&base_port], Some("read-local-only"))?;
     ensure!(code == Some(1) && printed.contains("the demo failed: a quorum read"), "{code:?}:\n{printed}");

@@ -75,8 +75,7 @@ async fn an_external_zookeeper_replaces_the_keeper_and_is_cleaned_up() -> Result
     let client = Client::connect(&zookeeper.connect_string()).await?;
     let before = client.list_children("/").await?;
     let [base_port, _] = ports.flags();
-    let dev =
-        Dev::start_beside_zookeeper(&[base_port, format!("--zookeeper={}", zookeeper.connect_string())])?;
+    let dev = Dev::start(&[base_port, format!("--zookeeper={}", zookeeper.connect_string())])?;
     dev.until_begun().await?;
     dev.until("below /quorumkv-dev-").await?;
     ensure!(client.list_children("/").await?.len() == before.len() + 1, "the cluster has a znode of its own");
@@ -114,7 +113,7 @@ async fn killing_a_node_during_startup_does_not_stop_the_cluster() -> Result<()>
         // No node serves until ZooKeeper answers, so the kill is certain to come first.
         zookeeper.pause(0)?;
         let [base_port, _] = ports.flags();
-        let dev = Dev::start_beside_zookeeper(&[
+        let dev = Dev::start(&[
             base_port,
             format!("--zookeeper={}", zookeeper.connect_string()),
             format!("--data-dir={}", directory.path().display()),

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::keeperd::Keeperd;
-use quorumkv_tests::zookeeper::Slot;
 use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate, Error};
 
 /// The deadline for a server to log a problem.
@@ -85,7 +84,6 @@ async fn survive(count: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ensembles_of_every_size_survive_the_death_of_a_follower_and_of_the_leader() -> Result<()> {
-    let _slot = Slot::acquire()?;
     for count in [3, 5, 7, 9] {
         survive(count).await.with_context(|| format!("{count} servers"))?;
     }
@@ -94,7 +92,6 @@ async fn ensembles_of_every_size_survive_the_death_of_a_follower_and_of_the_lead
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_lose_their_disks_in_turn_rejoin_as_voters() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
     for server in &mut servers {
@@ -119,7 +116,6 @@ async fn names(server: &Keeperd) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::plan_ensemble(3, &["--tick-time=500ms", "--snapshot-txns=40"])?;
     let list = servers[0].list();
     servers[0].set_list(1, &[]);
@@ -156,7 +152,6 @@ fn change<'a>(joining: &'a str, leaving: &'a str) -> EnsembleUpdate<'a, Split<'a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::plan_ensemble(2, &["--tick-time=500ms"])?;
     let list = servers[0].list();
     for server in &mut servers {
@@ -191,7 +186,6 @@ async fn wait_for_log(server: &Keeperd, what: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::plan_ensemble(3, &["--tick-time=500ms"])?;
     let list = servers[0].list();
     servers[0].spawn()?;
@@ -217,7 +211,6 @@ async fn the_first_start_names_servers_that_are_missing_or_have_another_list() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
     for entry in servers[0].list() {
@@ -264,7 +257,6 @@ const SUPER: &str = "--super-digest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_super_user_adds_and_removes_servers() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::plan_ensemble(4, &["--tick-time=500ms", "--reconfig-enabled", SUPER])?;
     let list = servers[0].list();
     for (i, server) in servers.iter_mut().take(3).enumerate() {
@@ -310,7 +302,6 @@ async fn the_super_user_adds_and_removes_servers() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_server_can_force_a_new_ensemble_after_quorum_loss() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
     let before = elections(&servers[0])?;
@@ -340,7 +331,6 @@ async fn one_server_can_force_a_new_ensemble_after_quorum_loss() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_only_client_may_read_while_there_is_no_leader() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let mut servers = Keeperd::start_ensemble(3, &["--tick-time=500ms", "--read-only-mode"])?;
     let written = write(&connect(&servers[0]).await?, "before").await?;
     for server in &mut servers[1..] {
@@ -360,7 +350,6 @@ async fn a_read_only_client_may_read_while_there_is_no_leader() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_servers_are_shown_as_zookeeper_shows_them() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let servers = Keeperd::start_ensemble(3, &[])?;
     let client = connect(&servers[0]).await?;
     let (data, stat) = client.get_data("/zookeeper/config").await?;

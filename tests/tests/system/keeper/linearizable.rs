@@ -9,7 +9,6 @@ use anyhow::{Result, ensure};
 use quorumkv_history::{Action, Operation, Outcome, check, html};
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::keeperd::leaders::Killer;
-use quorumkv_tests::zookeeper::Slot;
 use tokio::task::JoinSet;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -24,7 +23,6 @@ const MIN_KILLS: u32 = 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<()> {
-    let _slot = Slot::acquire()?;
     let servers = Keeperd::start_ensemble(3, &["--tick-time=200ms"])?;
     let addresses: Vec<String> = servers.iter().map(Keeperd::address).collect();
     let client = Client::connect(&addresses[0]).await?;

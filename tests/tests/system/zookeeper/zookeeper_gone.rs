@@ -8,14 +8,19 @@ use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-/// The duration of the outage: several times the harness's session timeout of two seconds.
+/// The duration of the outage: several times the session timeout of two seconds.
 const OUTAGE: Duration = Duration::from_secs(7);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_of_zookeeper_stops_nothing_and_costs_the_incumbent_nothing() -> Result<()> {
     let zookeeper = ZooKeeper::start(3)?;
     // A leader that is merely slow, on a busy machine, must not be replaced here.
-    let cluster = Cluster::builder().nodes(3).arg("--failover-timeout=10s").start(&zookeeper).await?;
+    let cluster = Cluster::builder()
+        .nodes(3)
+        .arg("--session-timeout=2s")
+        .arg("--failover-timeout=10s")
+        .start(&zookeeper)
+        .await?;
     let leader = cluster.leader().await?;
     let epoch = cluster.status(leader).await?.epoch;
     let load = Load::start(&cluster, "load", 2, 20);

@@ -18,7 +18,7 @@ use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::secrets::ensure_no_secrets;
 use quorumkv_tests::sequeld::{Kind, Servers, WAIT_TIMEOUT};
-use quorumkv_tests::zookeeper::{ReservedPort, Slot};
+use quorumkv_tests::zookeeper::ReservedPort;
 use quorumkv_zookeeper::{Access, Config, establish};
 use tempfile::TempDir;
 
@@ -38,13 +38,12 @@ struct Closed {
     /// The audit log, and copies of the database.
     public: TempDir,
     admin_port: ReservedPort,
-    _slot: Slot,
 }
 
 impl Closed {
     /// Starts it without readers, which need a role in PostgreSQL.
     fn start(kind: Kind) -> Result<Self> {
-        let (slot, certs, admin_port) = (Slot::acquire()?, Certs::new()?, ReservedPort::reserve()?);
+        let (certs, admin_port) = (Certs::new()?, ReservedPort::reserve()?);
         let (private, public) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let keeper = Keeperd::start(&[&certs.flag(), "--tls=allow", "--login=allow"])?;
         let file = |name| private.path().join(name);
@@ -61,7 +60,7 @@ impl Closed {
         ];
         let servers =
             Servers::start_at(1, kind, &arguments.each_ref().map(String::as_str), keeper.address())?;
-        Ok(Self { servers, keeper, certs, private, public, admin_port, _slot: slot })
+        Ok(Self { servers, keeper, certs, private, public, admin_port })
     }
 
     fn file(&self, name: &str) -> PathBuf {

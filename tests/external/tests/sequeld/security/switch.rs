@@ -10,7 +10,6 @@ use quorumkv_tests::certs::Certs;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::secrets::ensure_no_secrets;
 use quorumkv_tests::sequeld::{Kind, Servers};
-use quorumkv_tests::zookeeper::Slot;
 
 use super::super::operator::until;
 use super::{PASSWORD, expect_error, permitted_to_strangers, psql, write_users};
@@ -59,7 +58,7 @@ impl Load {
 
 #[test]
 fn rolling_restarts_close_a_log_under_load() -> Result<()> {
-    let (_slot, certs, folder) = (Slot::acquire()?, Certs::new()?, tempfile::tempdir()?);
+    let (certs, folder) = (Certs::new()?, tempfile::tempdir()?);
     let [of_keeper, of_servers, users] =
         ["keeper.toml", "servers.toml", "users"].map(|name| folder.path().join(name));
     [&of_keeper, &of_servers].into_iter().try_for_each(|path| fs::write(path, ""))?;
