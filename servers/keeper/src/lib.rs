@@ -41,6 +41,7 @@ pub mod core;
 #[cfg(test)]
 mod fuzz;
 pub mod program;
+mod released;
 pub mod server;
 pub mod storage;
 pub mod wire;
