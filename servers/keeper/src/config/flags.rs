@@ -14,6 +14,7 @@ use super::PROFILE;
 ///
 /// Every flag has a variable (KEEPERD_PORT for --port) and a key in the --config file (port = 2181). Flags
 /// override variables, and variables override the file.
+// The fields are frozen: released programs name all of them in literals. The text above is that of `--help`.
 #[derive(Args, Deserialize, Clone, Debug, Default)]
 #[command(after_help = EXAMPLE, mut_arg("config", |arg| arg.help("TOML file with any of these settings, or ZooKeeper's zoo.cfg")))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]

@@ -33,6 +33,8 @@ pub const PROFILE: Profile = Profile {
 };
 
 /// The validated settings of keeperd.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The settings of the server.

@@ -13,7 +13,9 @@ use crate::core::ensemble;
 use crate::storage;
 use crate::wire::MAX_PACKET;
 
-/// The settings of a server. New versions add fields, so end a literal with `..Config::new(data_dir)`.
+/// The settings of a server. [`Config::new`] has the defaults.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The address to listen on. Default 127.0.0.1.
@@ -68,6 +70,8 @@ pub struct Config {
 }
 
 /// Limits that protect a server from its clients.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The maximum number of connections in total. Default 50,000.

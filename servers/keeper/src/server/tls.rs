@@ -15,6 +15,8 @@ use tokio_rustls::rustls::Error as RustlsError;
 use tokio_rustls::rustls::pki_types::pem;
 
 /// The settings of the port that takes only TLS.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsConfig {
     /// The port; 0 for any free port.

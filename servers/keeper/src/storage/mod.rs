@@ -56,6 +56,8 @@ pub use self::{
 };
 
 /// Settings of snapshots and log.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Take a snapshot after this many transactions. Default 100,000.

@@ -16,6 +16,8 @@ pub use servers::{Address, ServerListError, Servers, is_wildcard};
 pub use self::{Bootstrap as Formation, ServerListError as NoServers, TargetMembers as Wanted};
 
 /// The settings of a server that belongs to an ensemble.
+///
+/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     /// The [slot](Servers::slot_of) of this server.
