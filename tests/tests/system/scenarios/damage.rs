@@ -234,7 +234,7 @@ fn forge(data_dir: &Path, from: &[u8], to: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// The items of the batch that has the byte at `wanted`: see `kvd`'s `state/fjall_journal.rs` for the format.
+/// The items of the batch that has the byte at `wanted`: see `libs/state/src/fjall_journal.rs` for the format.
 fn batch_around(journal: &[u8], wanted: usize) -> Option<std::ops::Range<usize>> {
     let number = |at: usize, length: usize| {
         let bytes = journal.get(at..at + length)?;
