@@ -15,11 +15,11 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    const fn flag(self) -> &'static str {
+    const fn name(self) -> &'static str {
         match self {
-            Self::Keepers => "--keepers",
-            Self::Brokers => "--brokers",
-            Self::Databases => "--databases",
+            Self::Keepers => "keepers",
+            Self::Brokers => "brokers",
+            Self::Databases => "databases",
         }
     }
 
@@ -56,7 +56,8 @@ impl Kind {
                 ExitCode::SUCCESS
             }
             Err(failure) => {
-                println!("{failure}\n\nTo see all that happens: just sim {} {}", self.flag(), failure.seed);
+                println!("{failure}\n\nTo see all that happens: just sim --{} {}", self.name(), failure.seed);
+                println!("{}", failure.reminder(self.name()));
                 ExitCode::from(10)
             }
         }

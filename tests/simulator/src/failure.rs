@@ -22,6 +22,14 @@ pub struct Failure {
     pub message: String,
 }
 
+impl Failure {
+    /// Asks the reader to keep the seed. `kind` is `kvd`, `keepers`, `brokers` or `databases`.
+    #[must_use]
+    pub fn reminder(&self, kind: &str) -> String {
+        format!("With the fix, add `{kind} {} WHAT IT FOUND` to tests/simulator/failed-seeds.", self.seed)
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, at, place, message } = self;

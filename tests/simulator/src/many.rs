@@ -88,6 +88,7 @@ impl Many {
         println!("\n{failure}\n");
         smaller(failure.seed);
         println!("To see all that happens in the smaller run: just sim {}", failure.seed);
+        println!("{}", failure.reminder("kvd"));
         Ok(ExitCode::from(10))
     }
 

@@ -40,7 +40,10 @@ fn clusters_survive_chaos_and_agree_after_it() {
                     let summary = ended.unwrap_or_else(|_| {
                         next.store(SEEDS + SEEDS_WITH_USERS, Ordering::Relaxed);
                         let failure = quorumkv_simulator::shrink(seed).failure;
-                        panic!("{failure}\nTo see what happened: just sim {seed}")
+                        panic!(
+                            "{failure}\nTo see what happened: just sim {seed}\n{}",
+                            failure.reminder("kvd")
+                        )
                     });
                     total.lock().expect("no run panics").add(&summary);
                 }
@@ -63,7 +66,11 @@ fn run_seeds<S: PartialEq + Debug + Display>(
     run_many: fn(Range<u64>, usize) -> Result<S, Failure>,
 ) -> S {
     let explain = |failure: Failure| -> S {
-        panic!("{failure}\nTo see what happened: just sim --{name} {}", failure.seed)
+        panic!(
+            "{failure}\nTo see what happened: just sim --{name} {}\n{}",
+            failure.seed,
+            failure.reminder(name)
+        )
     };
     for seed in 0..10 {
         let run = || run(seed, false).unwrap_or_else(explain);
@@ -130,4 +137,25 @@ fn databases_execute_one_order_of_requests_whatever_happens_to_them() {
             && total.deleted > 0,
         "the runs have too little coverage: {total}"
     );
+}
+
+#[test]
+fn every_seed_that_has_ever_failed_passes() {
+    let lines = include_str!("../failed-seeds").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let [kind, seed, _found] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+            panic!("not a kind, a seed and what it found: {line}")
+        };
+        let seed = seed.parse().unwrap_or_else(|_| panic!("invalid seed: {line}"));
+        let failure = match kind {
+            "kvd" => quorumkv_simulator::run(seed, &Reduction::default(), Trace::Off).err(),
+            "keepers" => keepers::run(seed, false).err(),
+            "brokers" => brokers::run(seed, false).err(),
+            "databases" => databases::run(seed, false).err(),
+            _ => panic!("unknown kind: {line}"),
+        };
+        if let Some(failure) = failure {
+            panic!("{failure}\nThe seed has failed before: {line}");
+        }
+    }
 }
