@@ -274,8 +274,6 @@ mutants! {
     NotAskedAgain,
     /// A joining server considers itself a voter from the start.
     NewcomerVotes,
-    /// Servers that join together mistake each other for founders.
-    NewcomersAreFounders,
     /// A server takes part in an ensemble before all others know that.
     BeginsBeforeAllKnow,
     /// Old servers are removed before the new ones have joined.
@@ -418,6 +416,8 @@ mutants! {
     DigestIsLogin,
     /// A keeper makes every user who logs in a super user.
     EveryLoginIsSuper,
+    /// Keepers that join together mistake each other for founders.
+    NewcomersAreFounders,
 
     // The checks of kvd (docs/design/access.md#enforcement-in-kvd). Tests find them in `kvd-mutant`.
     /// A connection keeps the rights that it had at its login.

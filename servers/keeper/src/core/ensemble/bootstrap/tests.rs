@@ -1,3 +1,5 @@
+use quorumkv_mutants::{Mutant, switch_for_this_thread};
+
 use super::*;
 
 /// Servers that introduce themselves to each other in any order, some of which lose their disks.
@@ -155,6 +157,13 @@ fn a_new_server_waits_until_it_is_added() {
     other.servers.insert(4, "h4:1".to_owned());
     new.on_introduction(other);
     assert_eq!(new.step(0), Step::Wait(vec![2]));
+}
+
+#[test]
+#[should_panic(expected = "it still has no vote")]
+fn the_deliberate_bug_that_takes_newcomers_for_founders_is_found() {
+    switch_for_this_thread(Some(Mutant::NewcomersAreFounders));
+    a_new_server_waits_until_it_is_added();
 }
 
 #[test]
