@@ -1,8 +1,8 @@
 //! `sim mutants`: which deliberate bugs the simulator finds, and how soon.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -29,9 +29,9 @@ pub(crate) struct Mutants {
     /// Maximum number of seeds per mutant.
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(u64).range(1..1 << 60))]
     seeds: u64,
-    /// Percentage of mutants that must be detected.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
-    percent: u8,
+    /// Require that each mutant is detected by its witness. Nothing is searched for or written.
+    #[arg(long, requires = "witnesses", conflicts_with_all = ["first", "seeds", "jobs", "list"])]
+    check: bool,
     /// Number of parallel runs [default: the number of cores].
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
@@ -41,7 +41,11 @@ pub(crate) struct Mutants {
 }
 
 fn named(name: &str) -> Result<Mutant, String> {
-    Mutant::named(name).ok_or_else(|| "`sim mutants --list` names them all".to_owned())
+    match Mutant::named(name) {
+        Some(mutant) if mutant.is_simulated() => Ok(mutant),
+        Some(_) => Err("no simulation reaches it: a test in its own crate detects it".to_owned()),
+        None => Err("`sim mutants --list` names them all".to_owned()),
+    }
 }
 
 /// The result of the search for one mutant.
@@ -62,6 +66,9 @@ impl Mutants {
                 println!("{:<32} {}", mutant.name(), mutant.what());
             }
             return Ok(ExitCode::SUCCESS);
+        }
+        if let Some(path) = self.witnesses.as_deref().filter(|_| self.check) {
+            return check(&mutants, path);
         }
         let mut witnesses =
             self.witnesses.as_deref().map_or_else(|| Ok(Witnesses::default()), Witnesses::read)?;
@@ -95,24 +102,24 @@ impl Mutants {
             }
             witnesses.write(path)?;
         }
-        let is_enough = found * 100 >= count * usize::from(self.percent);
-        Ok(if is_enough { ExitCode::SUCCESS } else { ExitCode::from(10) })
+        Ok(if found == count { ExitCode::SUCCESS } else { ExitCode::from(10) })
     }
 
     fn search(&self, mutant: Mutant, witness: Option<u64>) -> Search {
         quorumkv_mutants::switch_for_this_thread(Some(mutant));
         let began = Instant::now();
         let mut seeds = 0;
+        let simulation = Simulation::of(mutant);
         // An ensemble of keepers, a cluster of brokers or a group of databases takes as long as ten clusters.
-        let is_long = mutant.concerns_keepers() || mutant.concerns_brokers() || mutant.concerns_databases();
+        let is_long = !matches!(simulation, Simulation::Kvd | Simulation::Users);
         let most = if is_long { self.seeds.div_ceil(10) } else { self.seeds };
         let failure = witness.into_iter().chain(self.first..self.first + most).find_map(|seed| {
             seeds += 1;
-            run(mutant, seed).err()
+            simulation.run(seed).err()
         });
         quorumkv_mutants::switch_for_this_thread(None);
         if let Some(failure) = &failure
-            && let Err(failure) = run(mutant, failure.seed)
+            && let Err(failure) = simulation.run(failure.seed)
         {
             panic!("this has nothing to do with {}: {failure}", mutant.name());
         }
@@ -120,19 +127,72 @@ impl Mutants {
     }
 }
 
-/// Runs the simulation that exercises this mutant.
-fn run(mutant: Mutant, seed: u64) -> Result<(), Failure> {
-    if mutant.concerns_keepers() {
-        return quorumkv_simulator::keepers::run(seed, false).map(drop);
+/// Checks that the witness of each mutant fails with it and passes without it.
+fn check(mutants: &[Mutant], path: &Path) -> Result<ExitCode> {
+    let witnesses = Witnesses::read(path)?;
+    let mut problems: Vec<String> =
+        witnesses.unknown().map(|name| format!("{name}: no simulated mutant has this name")).collect();
+    // Many mutants share a witness, which has to pass only once.
+    let mut without_mutant = BTreeMap::new();
+    for &mutant in mutants {
+        let (name, simulation) = (mutant.name(), Simulation::of(mutant));
+        let Some(seed) = witnesses.of(mutant) else {
+            problems.push(format!("{name}: no witness is recorded"));
+            continue;
+        };
+        quorumkv_mutants::switch_for_this_thread(Some(mutant));
+        let is_found = simulation.run(seed).is_err();
+        quorumkv_mutants::switch_for_this_thread(None);
+        if !is_found {
+            problems.push(format!("{name}: seed {seed} no longer finds it"));
+        } else if let Err(failure) =
+            without_mutant.entry((simulation, seed)).or_insert_with(|| simulation.run(seed))
+        {
+            problems.push(format!("{name}: even without the mutant, {failure}"));
+        }
     }
-    if mutant.concerns_brokers() {
-        return quorumkv_simulator::brokers::run(seed, false).map(drop);
+    if problems.is_empty() {
+        println!("{0} of {0} mutants found by their witnesses", mutants.len());
+        return Ok(ExitCode::SUCCESS);
     }
-    if mutant.concerns_databases() {
-        return quorumkv_simulator::databases::run(seed, false).map(drop);
+    println!(
+        "{}\n\nTo renew the witnesses: just mutants --witnesses {}",
+        problems.join("\n"),
+        path.display()
+    );
+    Ok(ExitCode::from(10))
+}
+
+/// The simulation that exercises a mutant.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Simulation {
+    Kvd,
+    Users,
+    Keepers,
+    Brokers,
+    Databases,
+}
+
+impl Simulation {
+    const fn of(mutant: Mutant) -> Self {
+        match mutant {
+            _ if mutant.concerns_users() => Self::Users,
+            _ if mutant.concerns_keepers() => Self::Keepers,
+            _ if mutant.concerns_brokers() => Self::Brokers,
+            _ if mutant.concerns_databases() => Self::Databases,
+            _ => Self::Kvd,
+        }
     }
-    let seed = if mutant.concerns_users() { seed | WITH_USERS } else { seed };
-    quorumkv_simulator::run(seed, &Reduction::default(), Trace::Off).map(drop)
+
+    fn run(self, seed: u64) -> Result<(), Failure> {
+        match self {
+            Self::Kvd => quorumkv_simulator::run(seed, &Reduction::default(), Trace::Off).map(drop),
+            Self::Users => Self::Kvd.run(seed | WITH_USERS),
+            Self::Keepers => quorumkv_simulator::keepers::run(seed, false).map(drop),
+            Self::Brokers => quorumkv_simulator::brokers::run(seed, false).map(drop),
+            Self::Databases => quorumkv_simulator::databases::run(seed, false).map(drop),
+        }
+    }
 }
 
 impl Search {

@@ -28,12 +28,23 @@ impl Witnesses {
         self.0.get(&mutant.name()).copied()
     }
 
+    /// The recorded names that no simulated mutant has.
+    pub(crate) fn unknown(&self) -> impl Iterator<Item = &String> {
+        self.0.keys().filter(|name| !is_simulated(name))
+    }
+
     pub(crate) fn note(&mut self, mutant: Mutant, seed: u64) {
         self.0.insert(mutant.name(), seed);
     }
 
+    /// Writes the file, without unknown names.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let lines: String = self.0.iter().map(|(name, seed)| format!("{name} {seed}\n")).collect();
+        let known = self.0.iter().filter(|(name, _)| is_simulated(name));
+        let lines: String = known.map(|(name, seed)| format!("{name} {seed}\n")).collect();
         fs::write(path, lines).with_context(|| format!("cannot write {}", path.display()))
     }
+}
+
+fn is_simulated(name: &str) -> bool {
+    Mutant::named(name).is_some_and(Mutant::is_simulated)
 }

@@ -159,3 +159,42 @@ fn every_seed_that_has_ever_failed_passes() {
         }
     }
 }
+
+/// Only builds with debug assertions have the deliberate bugs.
+#[cfg(debug_assertions)]
+mod deliberate_bugs {
+    use std::fs;
+    use std::process::{self, Command};
+
+    /// The exit status and the output of `sim mutants --check`.
+    fn check(witnesses: &str, names: &[&str]) -> (Option<i32>, String) {
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+        sim.args(["mutants", "--check", "--witnesses", witnesses]).args(names);
+        let output = sim.output().expect("sim starts");
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    }
+
+    #[test]
+    fn each_is_found_by_its_witness() {
+        let (status, output) = check(concat!(env!("CARGO_MANIFEST_DIR"), "/witnesses"), &[]);
+        assert_eq!(status, Some(0), "{output}");
+    }
+
+    #[test]
+    fn unknown_missing_and_outdated_witnesses_fail_the_check() {
+        let path = format!("{}/witnesses-{}", env!("CARGO_TARGET_TMPDIR"), process::id());
+        // An even seed has no watches.
+        let witnesses = "idle-watch-stalls 0\nnonsense 1\n";
+        fs::write(&path, witnesses).expect("the directory exists");
+        let (status, output) = check(&path, &["log-not-synced", "idle-watch-stalls"]);
+        let afterwards = fs::read_to_string(&path).expect("the file exists");
+        fs::remove_file(&path).expect("the file exists");
+        let problems = [
+            "nonsense: no simulated mutant has this name",
+            "log-not-synced: no witness is recorded",
+            "idle-watch-stalls: seed 0 no longer finds it",
+        ];
+        assert!(output.starts_with(&problems.join("\n")), "{output}");
+        assert_eq!((status, afterwards.as_str()), (Some(10), witnesses));
+    }
+}
