@@ -280,6 +280,8 @@ mutants! {
     LeavesBeforeOthersCome,
     /// A reconfiguration is acknowledged when it starts.
     ReconfigAnsweredEarly,
+    /// A reconfiguration is acknowledged although a replacement will give a removed server its vote back.
+    UnwantedReplacementStays,
     /// Read-only servers show clients an older state than they have seen.
     ReadOnlyShowsPast,
     /// Timeouts that wait for a sync are fixed, however slow the disks are.
@@ -418,6 +420,8 @@ mutants! {
     EveryLoginIsSuper,
     /// Keepers that join together mistake each other for founders.
     NewcomersAreFounders,
+    /// A keeper acknowledges a reconfiguration while a committed membership change waits to be applied.
+    UnappliedMembersIgnored,
 
     // The checks of kvd (docs/design/access.md#enforcement-in-kvd). Tests find them in `kvd-mutant`.
     /// A connection keeps the rights that it had at its login.

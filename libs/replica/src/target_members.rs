@@ -61,7 +61,7 @@ impl TargetMembers {
 
     /// Whether all target servers are voters at their addresses, and no voter remains to be removed. An
     /// operator may then shut down the others at once, so not even the leader may still count towards a
-    /// quorum.
+    /// quorum. Nor may an unwanted learner be replacing a voter, since the replica would promote it.
     #[must_use]
     pub fn is_reached(&self, members: &Configuration) -> bool {
         self.is_reached_except(members, None)
@@ -76,6 +76,13 @@ impl TargetMembers {
         self.servers.iter().all(is_voter)
             && self.leaving(members).all(|voter| Some(voter.node) == last)
             && !members.replacements.iter().any(|replacement| members.is_voter(replacement.new))
+            && mutant!(UnwantedReplacementStays => true, else !self.has_unwanted_replacement(members))
+    }
+
+    fn has_unwanted_replacement(&self, members: &Configuration) -> bool {
+        let mut incoming =
+            members.replacements.iter().filter_map(|replacement| members.member(replacement.new));
+        self.is_exact && incoming.any(|member| !self.includes(member))
     }
 
     fn leaving<'a>(&self, members: &'a Configuration) -> impl Iterator<Item = &'a Member> {

@@ -5,6 +5,7 @@
 //! reverts to the old list, unless the client's server resubmits the request.
 
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::entry::Body;
 use quorumkv_protocol::membership::Change as Step;
 
 use super::forwarding::{LOCAL_LINK, LeaderReply, Refusal};
@@ -159,8 +160,10 @@ impl Keeper {
         let Some(pending) = leader.pending_reconfig.as_mut().filter(|it| it.logged.is_none()) else { return };
         let (origin, session) = (pending.origin, pending.session);
         let target = Roster::new(&pending.servers, true);
-        // A change that is already logged may bring back an unwanted server.
-        let is_settled = !self.is_membership_changing;
+        // A change that is already logged may bring back an unwanted server, even from the backlog.
+        let is_applied = mutant!(UnappliedMembersIgnored => true,
+            else !self.committed.iter().any(|entry| matches!(*entry.body, Body::Configure(_))));
+        let is_settled = !self.is_membership_changing && is_applied;
         if mutant!(ReconfigAnsweredEarly => true, else is_settled && target.is_reached(members)) {
             // The next reconfiguration is compared with this list, so it has to wait until that is applied.
             pending.logged = Some(zxid);

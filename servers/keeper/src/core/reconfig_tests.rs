@@ -1,7 +1,8 @@
 //! Membership changes by the super user.
 
+use quorumkv_mutants::{Mutant, switch_for_this_thread};
 use quorumkv_protocol::entry::{Body, Reconfiguration};
-use quorumkv_protocol::membership::{Change, Configuration, Member};
+use quorumkv_protocol::membership::{Change, Configuration, Member, Replacement};
 
 use super::tests::{Harness, failed, ok};
 use super::*;
@@ -94,6 +95,54 @@ fn a_reconfiguration_is_answered_when_its_target_is_reached() {
     });
     harness.durable();
     assert_eq!(harness.packets(client), [failed(8, ErrorCode::BadArguments)], "the stored list stays");
+}
+
+/// Two voters, server 3 as a learner, and a client that may reconfigure them.
+fn with_learner() -> (Harness, ConnectionId) {
+    let (mut harness, client) = Harness::of_two();
+    harness.keeper.settings.reconfig_enabled = true;
+    harness.become_super(client);
+    harness.keeper.state.members.learners = members(&[3]).voters;
+    (harness, client)
+}
+
+#[test]
+fn the_removal_of_a_server_waits_until_its_replacement_is_abandoned() {
+    let (mut harness, client) = with_learner();
+    // Server 3 has lost its disk. Its old identity is removed, and the new one is to be promoted.
+    let (old, new) = (NodeId::new((3 << 56) | 1), NodeId::new(3 << 56));
+    harness.keeper.state.members.replacements = vec![Replacement { old, new }];
+    harness.reconfigure(client, 1, "", "3", -1);
+    harness.advance(1);
+    harness.durable();
+    assert_eq!(harness.packets(client), [], "server 3 is about to vote");
+    assert_eq!(harness.keeper.steps(), [Change::Remove(new)]);
+    harness.members_are(&[1, 2]);
+    assert_eq!(harness.packets(client), [ok(1)]);
+}
+
+#[test]
+fn the_removal_of_a_server_waits_for_its_promotion_in_the_backlog() {
+    let (mut harness, client) = with_learner();
+    harness.input(Input::MembershipChanging(true));
+    harness.reconfigure(client, 1, "", "3", -1);
+    let promotion = Reconfiguration { asked: None, configuration: members(&[1, 2, 3]) };
+    let entry = harness.entry(Body::Configure(Box::new(promotion)));
+    // Watch events have exhausted the turn in which the promotion is committed.
+    harness.keeper.event_bytes = usize::MAX;
+    harness.keeper.committed(vec![entry]);
+    harness.input(Input::MembershipChanging(false));
+    harness.durable();
+    assert_eq!(harness.packets(client), [], "server 3 votes");
+    harness.members_are(&[1, 2]);
+    assert_eq!(harness.packets(client), [ok(1)]);
+}
+
+#[test]
+#[should_panic(expected = "server 3 votes")]
+fn the_deliberate_bug_that_ignores_the_backlog_is_found() {
+    switch_for_this_thread(Some(Mutant::UnappliedMembersIgnored));
+    the_removal_of_a_server_waits_for_its_promotion_in_the_backlog();
 }
 
 #[test]
