@@ -7,6 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorumkv_simulator::{Failure, Reduction, Summary, Trace, WITH_USERS, brokers, databases, keepers};
 
+/// Most of the time goes into small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Seeds that every run of the tests tries, of about 25 simulated seconds each: 4,000 times 30 seconds.
 const SEEDS: u64 = 4_950;
 
