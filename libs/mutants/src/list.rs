@@ -272,10 +272,6 @@ mutants! {
     ResumesInThePast,
     /// Requests to the last leader are not sent again.
     NotAskedAgain,
-    /// A joining server considers itself a voter from the start.
-    NewcomerVotes,
-    /// A server takes part in an ensemble before all others know that.
-    BeginsBeforeAllKnow,
     /// Old servers are removed before the new ones have joined.
     LeavesBeforeOthersCome,
     /// A reconfiguration is acknowledged when it starts.
@@ -393,7 +389,7 @@ mutants! {
     /// The turn of a dead server is never aborted.
     DeadHolderAwaited,
 
-    // Bugs that no simulation reaches. Each is enabled by a test in its own crate, which must detect it.
+    // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
     /// The check of a lease's keys stays valid after another key was attached.
     LeaseCheckKept,
     /// The leader keeps the rights of an entry that was dropped from its log.
@@ -420,6 +416,10 @@ mutants! {
     EveryLoginIsSuper,
     /// Keepers that join together mistake each other for founders.
     NewcomersAreFounders,
+    /// A joining keeper considers itself a voter from the start.
+    NewcomerVotes,
+    /// A keeper takes part in an ensemble before all others know that.
+    BeginsBeforeAllKnow,
     /// A keeper acknowledges a reconfiguration while a committed membership change waits to be applied.
     UnappliedMembersIgnored,
 

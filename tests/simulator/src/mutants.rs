@@ -43,7 +43,7 @@ pub(crate) struct Mutants {
 fn named(name: &str) -> Result<Mutant, String> {
     match Mutant::named(name) {
         Some(mutant) if mutant.is_simulated() => Ok(mutant),
-        Some(_) => Err("no simulation reaches it: a test in its own crate detects it".to_owned()),
+        Some(_) => Err("it is not simulated: a test in its own crate detects it".to_owned()),
         None => Err("`sim mutants --list` names them all".to_owned()),
     }
 }

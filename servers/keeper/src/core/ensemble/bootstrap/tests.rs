@@ -167,6 +167,39 @@ fn the_deliberate_bug_that_takes_newcomers_for_founders_is_found() {
 }
 
 #[test]
+#[should_panic(expected = "has no vote itself")]
+fn the_deliberate_bug_that_gives_a_newcomer_a_vote_is_found() {
+    switch_for_this_thread(Some(Mutant::NewcomerVotes));
+    a_new_server_waits_until_it_is_added();
+}
+
+#[test]
+fn a_founder_begins_when_all_others_have_stored_its_proposal() {
+    let mut cluster = Cluster::new(3, 1);
+    let others = [2, 3].map(|server| cluster.introduction(server));
+    let proposer = cluster.servers.get_mut(&1).expect("it exists");
+    others.iter().for_each(|other| proposer.on_introduction(other.clone()));
+    let Step::Persist(identity) = proposer.step(7) else { panic!("it proposes an ensemble") };
+    proposer.persisted(identity);
+    for other in others {
+        assert_eq!(
+            proposer.step(7),
+            Step::Wait((other.server..=3).collect()),
+            "a founder lacks the proposal"
+        );
+        proposer.on_introduction(Introduction { ensemble: proposer.introduction().ensemble, ..other });
+    }
+    assert!(matches!(proposer.step(7), Step::Begin(_)));
+}
+
+#[test]
+#[should_panic(expected = "a founder lacks the proposal")]
+fn the_deliberate_bug_that_begins_early_is_found() {
+    switch_for_this_thread(Some(Mutant::BeginsBeforeAllKnow));
+    a_founder_begins_when_all_others_have_stored_its_proposal();
+}
+
+#[test]
 fn a_different_list_is_detected() {
     let mut cluster = Cluster::new(3, 1);
     let mut stranger = cluster.introduction(2);
