@@ -9,7 +9,7 @@ use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 
 use crate::connection::ExchangeError;
 use crate::connection::overdue::OverdueRequest;
-use crate::pool::Node;
+use crate::pool::{Node, Pool};
 
 /// The outcome of a request, and the node that it was sent to.
 pub(crate) type Completion = (Arc<Node>, Result<AnyResponse, ExchangeError>);
@@ -29,6 +29,16 @@ impl OverdueRequests {
 
     pub(crate) fn push(&mut self, node: Arc<Node>, late: Box<OverdueRequest>) {
         self.waiting.push((node, late));
+    }
+
+    /// The node for the next attempt: the `chosen` one, unless that still has an overdue request.
+    pub(crate) fn bypass(&self, chosen: Arc<Node>, pool: &Pool) -> Arc<Node> {
+        let busy = self.waiting.iter().map(|(node, _)| &node.endpoint);
+        if busy.clone().any(|endpoint| *endpoint == chosen.endpoint) {
+            pool.any(&busy.cloned().collect::<Vec<_>>())
+        } else {
+            chosen
+        }
     }
 
     /// The outcome of an attempt at `node`, unless an overdue request returns a result first.

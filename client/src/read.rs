@@ -38,7 +38,7 @@ pub(crate) async fn read_by_version(
     let (mut overdue, mut last_refusal) = (OverdueRequests::default(), None);
     let mut bad_credentials = None;
     loop {
-        let node = shared.pool.any(&route.tried);
+        let node = overdue.bypass(shared.pool.any(&route.tried), &shared.pool);
         let attempt = attempt(shared, &route, &node, &request);
         let (node, ended) = if overdue.is_empty() {
             let ended = attempt.await;

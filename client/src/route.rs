@@ -27,6 +27,8 @@ pub(crate) struct Route {
     pub(crate) deadline: Instant,
     /// The nodes tried so far without success, in order. The backoff keeps this list short.
     pub(crate) tried: Vec<Endpoint>,
+    /// Those of them whose response was overdue.
+    hedged: Vec<Endpoint>,
     /// Nodes that would refuse the connection again.
     barred: Vec<Endpoint>,
     backoff: Backoff,
@@ -48,6 +50,7 @@ impl Route {
             deadline: begun + timeout.min(MAX_TIMEOUT),
             margin: MAX_BACKOFF.min(timeout / 4),
             tried: Vec::new(),
+            hedged: Vec::new(),
             barred: Vec::new(),
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
@@ -71,8 +74,8 @@ impl Route {
         node.connection(until).await
     }
 
-    /// The outcome of an attempt. If it is overdue and no other node is left, waits for it until the
-    /// deadline.
+    /// The outcome of an attempt. If it is overdue like those at all other nodes, waits for it until the deadline.
+    /// A node that has only refused is worth another attempt, because it may have found a leader since.
     pub(crate) async fn wait_if_last(
         &self,
         node: &Node,
@@ -80,7 +83,7 @@ impl Route {
         ended: Result<AnyResponse, ExchangeError>,
     ) -> Result<AnyResponse, ExchangeError> {
         match ended {
-            Err(ExchangeError::Overdue(late)) if !pool.has_untried(node, &self.tried) => {
+            Err(ExchangeError::Overdue(late)) if !pool.has_untried(node, &self.hedged) => {
                 Box::pin(late.finish()).await
             }
             ended => ended,
@@ -91,6 +94,7 @@ impl Route {
     /// flooded.
     pub(crate) fn hedge(&mut self, node: &Node) {
         self.tried.push(node.endpoint.clone());
+        self.hedged.push(node.endpoint.clone());
         self.begun = Instant::now();
         self.hedge_after *= 2;
     }

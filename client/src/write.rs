@@ -90,6 +90,7 @@ impl<'a> Operation<'a> {
         loop {
             let (pool, tried) = (&self.shared.pool, &self.route.tried);
             let node = if self.is_committed() { pool.any(tried) } else { pool.leader_or_any(tried) };
+            let node = overdue.bypass(node, pool);
             let (node, ended) = if overdue.is_empty() {
                 let ended = self.attempt(&node).await;
                 (node, ended)

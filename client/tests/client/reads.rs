@@ -191,6 +191,18 @@ async fn a_partitioned_node_is_bypassed_and_avoided() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_refused_is_asked_again_while_a_partitioned_one_holds_the_read() {
+    let mut refusals = 0..3;
+    let starting = FakeNode::start(move |request| match refusals.next() {
+        Some(_) => answer(request, failed(ErrorCode::NotReady, None)),
+        None => answer(request, got(1, "value")),
+    })
+    .await;
+    let cut_off = FakeNode::start(fake::alone).await;
+    client(&[&cut_off, &starting]).get("key").await.unwrap();
+}
+
+#[tokio::test]
 async fn if_all_nodes_are_slow_each_is_tried_once() {
     let slow = async || {
         let (mut waiting, mut probes) = (Vec::new(), 0);

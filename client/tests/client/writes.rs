@@ -282,6 +282,19 @@ async fn a_node_that_cannot_forward_is_bypassed_with_the_same_id() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_refused_is_asked_again_while_a_cut_off_leader_holds_the_write() {
+    let old_leader = FakeNode::start(fake::alone).await;
+    let (address, mut refusals) = (old_leader.address.clone(), 0..3);
+    let successor = FakeNode::start(move |request| match refusals.next() {
+        Some(_) => answer(request, failed(ErrorCode::NotLeader, Some(&address))),
+        None => answer(request, written(1, None)),
+    })
+    .await;
+    client(&[&old_leader, &successor]).put("key", "value").await.unwrap();
+    assert_eq!(old_leader.writes().len(), 1);
+}
+
+#[tokio::test]
 async fn a_late_response_is_used() {
     // The node that is asked first answers after the other one was asked.
     let waiting = Arc::new(Mutex::new(Vec::new()));
