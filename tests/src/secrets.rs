@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Result, ensure};
+use memchr::memmem;
 
 /// The files under `root` that contain one of `secrets`. The caller knows which of them may: the files that it
 /// has put the secrets in.
@@ -18,8 +19,12 @@ pub fn find_secrets(root: &Path, secrets: &[&str]) -> io::Result<Vec<PathBuf>> {
                 pending.extend(fs::read_dir(&path)?.flatten().map(|entry| entry.path()));
             } else if path.is_file() {
                 let bytes = fs::read(&path)?;
-                let text = String::from_utf8_lossy(&bytes);
-                found.extend(secrets.iter().any(|secret| text.contains(secret)).then(|| path.clone()));
+                found.extend(
+                    secrets
+                        .iter()
+                        .any(|secret| memmem::find(&bytes, secret.as_bytes()).is_some())
+                        .then(|| path.clone()),
+                );
                 searched += 1;
             }
             Ok(())

@@ -17,9 +17,6 @@ use crate::controls::UnappliedControls;
 /// No sweep runs below this many keys and requests.
 const MIN_SWEEP_SIZE: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// The significant bits of a key's hash. Tests force collisions, which are otherwise very rare.
-const HASH_MASK: u64 = if cfg!(test) { 1 } else { u64::MAX };
-
 /// Versions of unapplied entries by the key they touch and by the request they came from.
 ///
 /// Applied entries are removed lazily and in bulk, because removing one costs as much as adding it.
@@ -156,7 +153,9 @@ impl Overlay {
     }
 
     fn hash(&self, key: &[u8]) -> u64 {
-        self.keys.hasher().hash_one(key) & HASH_MASK
+        let hash = self.keys.hasher().hash_one(key);
+        // Tests force collisions, which are otherwise very rare. Their thousands of numbered keys are longer.
+        if cfg!(test) && key.len() < 5 { hash & 1 } else { hash }
     }
 }
 

@@ -87,7 +87,9 @@ async fn write_loop(client: Client, prefix: String, bytes: usize, shared: Arc<Sh
             break;
         }
         let key = format!("{prefix}{i:06}").into_bytes();
-        let value = format!("{i:0bytes$}").into_bytes();
+        // `format!` pads one character at a time.
+        let number = i.to_string();
+        let value = ("0".repeat(bytes.saturating_sub(number.len())) + &number).into_bytes();
         match client.put(key.clone(), value.clone()).await {
             Ok(written) if written.outcome == Outcome::Applied => {
                 let value = Versioned { version: written.version, value: value.into() };
