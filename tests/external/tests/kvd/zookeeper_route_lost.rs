@@ -20,28 +20,6 @@ const ZOOKEEPER: &str = "10.77.0.1";
 /// The duration of the outage: several times the session timeout of two seconds.
 const OUTAGE: Duration = Duration::from_secs(8);
 
-#[test]
-fn a_lost_route_to_zookeeper_stops_nothing_and_is_found_again() -> Result<()> {
-    if std::env::var_os(INSIDE).is_some() {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        return runtime.block_on(lose_the_route());
-    }
-    let mut command = Command::new("unshare");
-    command.arg("--net");
-    if !rustix::process::geteuid().is_root() {
-        command.arg("--map-root-user");
-    }
-    command.arg(std::env::current_exe()?);
-    command.args([
-        "kvd::zookeeper_route_lost::a_lost_route_to_zookeeper_stops_nothing_and_is_found_again",
-        "--exact",
-        "--nocapture",
-    ]);
-    let status = command.env(INSIDE, "1").status().context("run unshare")?;
-    ensure!(status.success(), "failed in its own network: {status}");
-    Ok(())
-}
-
 async fn lose_the_route() -> Result<()> {
     ip(&["link", "set", "lo", "up"])?;
     let address = format!("{ZOOKEEPER}/32");
@@ -109,4 +87,30 @@ fn processor_time(pid: u32) -> Result<Duration> {
     let (_, fields) = stat.rsplit_once(')').context("a process has a name")?;
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(Duration::from_millis(ticks * 10))
+}
+
+mod timed {
+    use super::*;
+
+    #[test]
+    fn a_lost_route_to_zookeeper_stops_nothing_and_is_found_again() -> Result<()> {
+        if std::env::var_os(INSIDE).is_some() {
+            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+            return runtime.block_on(lose_the_route());
+        }
+        let mut command = Command::new("unshare");
+        command.arg("--net");
+        if !rustix::process::geteuid().is_root() {
+            command.arg("--map-root-user");
+        }
+        command.arg(std::env::current_exe()?);
+        command.args([
+            std::thread::current().name().context("a test's thread has its name")?,
+            "--exact",
+            "--nocapture",
+        ]);
+        let status = command.env(INSIDE, "1").status().context("run unshare")?;
+        ensure!(status.success(), "failed in its own network: {status}");
+        Ok(())
+    }
 }

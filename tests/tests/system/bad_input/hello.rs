@@ -37,26 +37,6 @@ async fn a_client_without_hello_is_refused_and_disturbs_nobody() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// While the node is paused, more silent connections arrive than the handshake limit allows. None is refused,
-/// active clients are served, and only the silent ones are closed.
-#[tokio::test(flavor = "multi_thread")]
-async fn silent_connections_do_not_block_handshakes() -> Result<()> {
-    const SILENT: usize = 1100;
-    allow_open_files(2 * SILENT as u64)?;
-    let cluster = Cluster::builder().start_with_zookeeper().await?;
-    let address = cluster.endpoint(0);
-    cluster.pause(0)?;
-    let mut silent = (0..SILENT).map(|_| Raw::connect(address)).collect::<Result<Vec<_>>>()?;
-    cluster.resume(0)?;
-    // This must finish before the handshake timeout closes any of them, or the test proves nothing.
-    let started = Instant::now();
-    Raw::client(address)?.ask(1, put("speaks", "is served"))?;
-    ensure!(started.elapsed() < HELLO_TIMEOUT, "served only after the first were closed for their silence");
-    silent[0].expect_closed().context("the oldest")?;
-    cluster.client().get("speaks").await?.value.context("the write is there")?;
-    Ok(cluster.end().await?)
-}
-
 /// Raises the open-files limit of this process and its children.
 fn allow_open_files(count: u64) -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
@@ -148,4 +128,31 @@ fn too_slow(cluster: &Cluster) -> Result<()> {
     ensure!(slow.is_closed()?, "a Hello of {} bytes was heard to its end", hello.len());
     half.expect_closed().context("half a Hello")?;
     silent.expect_closed().context("silence")
+}
+
+mod timed {
+    use super::*;
+
+    /// While the node is paused, more silent connections arrive than the handshake limit allows. None is refused,
+    /// active clients are served, and only the silent ones are closed.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn silent_connections_do_not_block_handshakes() -> Result<()> {
+        const SILENT: usize = 1100;
+        allow_open_files(2 * SILENT as u64)?;
+        let cluster = Cluster::builder().start_with_zookeeper().await?;
+        let address = cluster.endpoint(0);
+        cluster.pause(0)?;
+        let mut silent = (0..SILENT).map(|_| Raw::connect(address)).collect::<Result<Vec<_>>>()?;
+        cluster.resume(0)?;
+        // This must finish before the handshake timeout closes any of them, or the test proves nothing.
+        let started = Instant::now();
+        Raw::client(address)?.ask(1, put("speaks", "is served"))?;
+        ensure!(
+            started.elapsed() < HELLO_TIMEOUT,
+            "served only after the first were closed for their silence"
+        );
+        silent[0].expect_closed().context("the oldest")?;
+        cluster.client().get("speaks").await?.value.context("the write is there")?;
+        Ok(cluster.end().await?)
+    }
 }

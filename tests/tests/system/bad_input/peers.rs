@@ -29,54 +29,6 @@ const HIGHEST: u64 = (1 << 48) - 1;
 const LAST: Version = Version::new(u64::MAX);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn protocol_violations_by_an_impostor_are_ignored() -> Result<()> {
-    let cluster = Cluster::builder().start_with_zookeeper().await?;
-    let mut bystander = Bystander::start(&cluster.endpoints())?;
-    let leader = cluster.leader().await?;
-    let before = cluster.status(leader).await?;
-    let followers: Vec<usize> = (0..cluster.size()).filter(|&i| i != leader).collect();
-    let mut kept = Vec::new();
-
-    for &follower in &followers {
-        let (mut raw, _) = Raw::introduced(cluster.endpoint(follower), Role::Peer { node: before.node })?;
-        for (name, message) in invalid_from_leader(&before, cluster.status(follower).await?.node) {
-            raw.send(&PeerEnvelope { correlation: 1, body: message })?;
-            check_alive(&mut raw, &before)
-                .with_context(|| format!("from the leader to node {follower}: {name}"))?;
-        }
-        bystander.is_served()?;
-        kept.push(raw);
-    }
-    let claimed = cluster.status(followers[0]).await?.node;
-    let (mut raw, _) = Raw::introduced(cluster.endpoint(leader), Role::Peer { node: claimed })?;
-    for (name, message) in invalid_from_follower(&before, claimed) {
-        raw.send(&PeerEnvelope { correlation: 1, body: message })?;
-        check_alive(&mut raw, &before).with_context(|| format!("from a follower to the leader: {name}"))?;
-    }
-    kept.push(raw);
-    bystander.is_served()?;
-
-    // Each member in turn is needed for the quorum, while the impostors keep their connections open.
-    for &follower in &followers {
-        cluster.pause(follower)?;
-        bystander.is_served().context("with one follower paused")?;
-        cluster.resume(follower)?;
-        wait_caught_up(&cluster, leader, follower).await?;
-    }
-    drop(kept);
-    for &follower in &followers {
-        cluster.pause(follower)?;
-        bystander.is_served().context("after the claimed members have gone")?;
-        cluster.resume(follower)?;
-        wait_caught_up(&cluster, leader, follower).await?;
-    }
-    let after = cluster.status(leader).await?;
-    ensure!(after.epoch == before.epoch, "the leader was deposed: {} became {}", before.epoch, after.epoch);
-    bystander.finish()?;
-    Ok(cluster.end().await?)
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn requests_of_an_impostor_are_answered_independently() -> Result<()> {
     let cluster = Cluster::builder().start_with_zookeeper().await?;
     let bystander = Bystander::start(&cluster.endpoints())?;
@@ -250,4 +202,62 @@ fn nowhere() -> SnapshotPosition {
 fn sample(pass: Option<EntryId>, keys: Vec<Bytes>) -> PeerMessage {
     let keys = keys.into_iter().map(|key| KeyProbe { key, held: None }).collect();
     PeerMessage::ReadSample(ReadSample { configuration: EntryId::ZERO, pass, keys })
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn protocol_violations_by_an_impostor_are_ignored() -> Result<()> {
+        let cluster = Cluster::builder().fast_failover().start_with_zookeeper().await?;
+        let mut bystander = Bystander::start(&cluster.endpoints())?;
+        let leader = cluster.leader().await?;
+        let before = cluster.status(leader).await?;
+        let followers: Vec<usize> = (0..cluster.size()).filter(|&i| i != leader).collect();
+        let mut kept = Vec::new();
+
+        for &follower in &followers {
+            let (mut raw, _) = Raw::introduced(cluster.endpoint(follower), Role::Peer { node: before.node })?;
+            for (name, message) in invalid_from_leader(&before, cluster.status(follower).await?.node) {
+                raw.send(&PeerEnvelope { correlation: 1, body: message })?;
+                check_alive(&mut raw, &before)
+                    .with_context(|| format!("from the leader to node {follower}: {name}"))?;
+            }
+            bystander.is_served()?;
+            kept.push(raw);
+        }
+        let claimed = cluster.status(followers[0]).await?.node;
+        let (mut raw, _) = Raw::introduced(cluster.endpoint(leader), Role::Peer { node: claimed })?;
+        for (name, message) in invalid_from_follower(&before, claimed) {
+            raw.send(&PeerEnvelope { correlation: 1, body: message })?;
+            check_alive(&mut raw, &before)
+                .with_context(|| format!("from a follower to the leader: {name}"))?;
+        }
+        kept.push(raw);
+        bystander.is_served()?;
+
+        // Each member in turn is needed for the quorum, while the impostors keep their connections open.
+        for &follower in &followers {
+            cluster.pause(follower)?;
+            bystander.is_served().context("with one follower paused")?;
+            cluster.resume(follower)?;
+            wait_caught_up(&cluster, leader, follower).await?;
+        }
+        drop(kept);
+        for &follower in &followers {
+            cluster.pause(follower)?;
+            bystander.is_served().context("after the claimed members have gone")?;
+            cluster.resume(follower)?;
+            wait_caught_up(&cluster, leader, follower).await?;
+        }
+        let after = cluster.status(leader).await?;
+        ensure!(
+            after.epoch == before.epoch,
+            "the leader was deposed: {} became {}",
+            before.epoch,
+            after.epoch
+        );
+        bystander.finish()?;
+        Ok(cluster.end().await?)
+    }
 }

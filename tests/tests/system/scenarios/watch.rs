@@ -26,7 +26,7 @@ async fn a_watch_survives_the_failures_of_its_node_with_history() -> Result<()> 
 }
 
 async fn survives_failures(has_history: bool) -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let cluster = Cluster::builder().fast_failover().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     if has_history {
         client.enable_history(Retention::default()).await?;

@@ -42,10 +42,10 @@ async fn a_single_server_keeps_data_and_port_over_stop_kill_and_start() -> Resul
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
     connect(&zookeeper).await?.create("/stopped", b"1", &persistent).await?;
 
-    zookeeper.stop(0)?;
+    zookeeper.stop_all()?;
     ensure!(zookeeper.leader()?.is_none());
-    zookeeper.start_server(0)?;
-    ensure!(zookeeper.leader()? == Some(0));
+    zookeeper.start_all()?;
+    ensure!(zookeeper.leader()?.is_some());
     let client = connect(&zookeeper).await?;
     ensure!(client.get_data("/stopped").await?.0 == b"1");
     client.create("/killed", b"2", &persistent).await?;
@@ -83,26 +83,30 @@ fn reserved_ports_differ_and_are_free() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_ensemble_serves_while_one_server_is_stopped_or_paused() -> Result<()> {
-    let zookeeper = ZooKeeper::start(3)?;
-    let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    let client = connect(&zookeeper).await?;
-    client.create("/kept", b"1", &persistent).await?;
+mod timed {
+    use super::*;
 
-    let leader = zookeeper.leader()?.context("an ensemble that serves has a leader")?;
-    zookeeper.kill(leader)?;
-    zookeeper.start_server(leader)?;
-    ensure!(connect(&zookeeper).await?.get_data("/kept").await?.0 == b"1");
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_ensemble_serves_while_one_server_is_stopped_or_paused() -> Result<()> {
+        let zookeeper = ZooKeeper::start(3)?;
+        let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
+        let client = connect(&zookeeper).await?;
+        client.create("/kept", b"1", &persistent).await?;
 
-    let follower = (zookeeper.leader()?.context("a new leader")? + 1) % 3;
-    zookeeper.pause(follower)?;
-    connect(&zookeeper).await?.set_data("/kept", b"2", None).await?;
-    zookeeper.unpause(follower)?;
+        let leader = zookeeper.leader()?.context("an ensemble that serves has a leader")?;
+        zookeeper.kill(leader)?;
+        zookeeper.start_server(leader)?;
+        ensure!(connect(&zookeeper).await?.get_data("/kept").await?.0 == b"1");
 
-    zookeeper.stop_all()?;
-    ensure!(zookeeper.leader()?.is_none());
-    zookeeper.start_all()?;
-    ensure!(connect(&zookeeper).await?.get_data("/kept").await?.0 == b"2");
-    Ok(())
+        let follower = (zookeeper.leader()?.context("a new leader")? + 1) % 3;
+        zookeeper.pause(follower)?;
+        connect(&zookeeper).await?.set_data("/kept", b"2", None).await?;
+        zookeeper.unpause(follower)?;
+
+        zookeeper.stop_all()?;
+        ensure!(zookeeper.leader()?.is_none());
+        zookeeper.start_all()?;
+        ensure!(connect(&zookeeper).await?.get_data("/kept").await?.0 == b"2");
+        Ok(())
+    }
 }
