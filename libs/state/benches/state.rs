@@ -1,4 +1,4 @@
-//! Measures what it costs to apply entries and to read keys: `cargo bench -p kvd --bench state`.
+//! Measures what it costs to apply entries and to read keys: `cargo bench -p quorumkv-state --bench state`.
 
 #![allow(missing_docs, reason = "criterion's macros make public functions")]
 

@@ -94,8 +94,11 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf> {
     }
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // With `--workspace`, dependencies keep the features of the test build and are not recompiled.
-    command.args(["build", "--quiet", "--workspace", "--profile", &layout.profile]);
+    command.args(["build", "--quiet", "--profile", &layout.profile]);
+    // With `--workspace`, dependencies keep the features of the test build. Optimised programs are built as for users.
+    if layout.profile == "dev" || kind == "--example" {
+        command.arg("--workspace");
+    }
     command.args(names.iter().flat_map(|name| [kind, name]));
     command.arg("--target-dir").arg(&layout.target);
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
