@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from suites import ROOT
+from suites import ROOT, is_customised
 
 CONFIG = ROOT / ".config/nextest.toml"
 ORDER_MARKER = "# `scripts/test --reorder` writes the rest of this file: the longest tests start first.\n"
 # Tests are ordered in classes of at least so many seconds, so that a small change of a time changes no line.
 CLASSES = (100, 50, 25, 12)
 # Nextest keeps them here whatever cargo's target directory is.
-REPORTS = ROOT / "target/nextest/default"
+REPORTS = ROOT / "target/nextest"
 BUILD = ["--workspace", "--locked", "--features=quorumkv-external-tests/installed"]
 
 
@@ -44,22 +44,23 @@ def list_tests() -> list[Test]:
 
 def run_tests(tests: set[Test], zookeeper: str) -> dict[Test, float]:
     """Runs the tests in one queue. Returns those that have passed, with their seconds."""
-    report = REPORTS / "junit.xml"
+    profile = "unlimited" if is_customised() else "suites"
+    report = REPORTS / profile / "junit.xml"
     report.unlink(missing_ok=True)
     filters = [f"--filterset=binary_id(={test.binary_id}) & test(={test.name})" for test in tests]
-    command = ["cargo-nextest", "nextest", "run", *BUILD, "--run-ignored=all", "--status-level=pass", *filters]
+    command = ["cargo-nextest", "nextest", "run", *BUILD, "--run-ignored=all", "--status-level=pass", f"--profile={profile}", *filters]
     status = subprocess.run(command, cwd=ROOT, env=os.environ | {"KV_TEST_ZOOKEEPER": zookeeper}, check=False).returncode
     # Status 100 means that tests have failed, which the report names.
     if status not in (0, 100):
         raise SystemExit(f"test: cargo-nextest exited with status {status}")
     passed = read_report(report)
-    report.rename(REPORTS / f"junit-{os.getpid()}-{zookeeper}.xml")
+    report.rename(report.with_name(f"junit-{os.getpid()}-{zookeeper}.xml"))
     return {test: passed[test.binary_id, test.name] for test in tests if (test.binary_id, test.name) in passed}
 
 
 def queue_seconds(seconds: dict[Test, float]) -> float:
     """Estimates how long a queue of these tests alone takes."""
-    threads = tomllib.loads(CONFIG.read_text())["profile"]["default"]["test-threads"]
+    threads = tomllib.loads(CONFIG.read_text())["profile"]["suites"]["test-threads"]
     shared = [time for test, time in seconds.items() if not is_timed(test.name)]
     return max([sum(shared) / threads, *shared]) + sum(seconds.values()) - sum(shared)
 
@@ -69,7 +70,7 @@ def reorder() -> None:
     text = CONFIG.read_text()
     overrides = tomllib.loads(text)["profile"]["default"]["overrides"]
     seconds = {name: float(each["priority"]) for each in overrides for name in re.findall(r"test\(=(\S+)\)", each["filter"])}
-    for report in sorted(REPORTS.glob("junit-*.xml"), key=os.path.getmtime):
+    for report in sorted(REPORTS.glob("*/junit-*.xml"), key=os.path.getmtime):
         seconds |= {name: time for (_, name), time in read_report(report).items()}
     existing = {test.name for test in list_tests() if not is_timed(test.name)}
     text = text.partition(ORDER_MARKER)[0] + ORDER_MARKER

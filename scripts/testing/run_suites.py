@@ -9,7 +9,7 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from nextest import Test, list_tests, queue_seconds, reorder, run_tests
-from suites import ROOT, Suite, load_suites
+from suites import ROOT, Suite, is_customised, load_suites
 from verified import Verified
 
 
@@ -58,14 +58,14 @@ def run(selections: list[Selection], verified: Verified) -> list[str]:
             if tests - passed.keys() or (suite.command and subprocess.call(ROOT / suite.command)):
                 failed.append(suite.name)
                 verified.record_failure(suite)
-            elif is_whole:
+            elif is_whole and not is_customised():
                 verified.record_pass(suite, time.monotonic() - started + queue_seconds({test: passed[test] for test in tests}))
     return failed
 
 
 def print_suites(suites: list[Suite], verified: Verified) -> None:
     for suite in suites:
-        state = "stale" if verified.is_stale(suite) else "verified"
+        state = "failed" if verified.has_failed(suite) else "stale" if verified.is_stale(suite) else "verified"
         print(f"{suite.name:14}" + ("always runs" if suite.always else f"{state:9}{verified.last_pass(suite).seconds:5} s"))
 
 

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 import subprocess
 import tomllib
 from dataclasses import dataclass, field
@@ -13,6 +14,11 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 # The files of a package that none of its programs contains.
 NOT_SOURCE = ("tests/*", "benches/*", "examples/*", "*/tests/*", "*/tests.rs", "*_tests.rs", "*/fuzz.rs")
+# These choose other programs, seeds or durations.
+OVERRIDES = (
+    "KVD_BIN", "KVCTL_BIN", "KEEPERD_BIN", "BROKER_BIN", "SEQUEL_BIN", "KV_TEST_KEEPER",
+    "SEED", "SEEDS", "SEQUEL_CHAOS_SECONDS", "KV_TEST_KUBERNETES_SOAK",
+)
 
 
 @dataclass
@@ -39,6 +45,11 @@ class Suite:
         for file in sorted(self.inputs()):
             digest.update(f"{file.relative_to(ROOT)}\0".encode() + hashlib.sha256(file.read_bytes()).digest())
         return digest.hexdigest()[:16]
+
+
+def is_customised() -> bool:
+    """Whether this run differs from the suites' definitions. It then verifies none, and may take any time."""
+    return any(variable in os.environ for variable in OVERRIDES)
 
 
 def load_suites() -> list[Suite]:

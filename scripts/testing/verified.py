@@ -17,6 +17,7 @@ class Pass(NamedTuple):
 
 # A new suite has waited longest, and its seconds are a guess.
 NEVER = Pass("none", "0", 300)
+FAILED = "failed"
 
 
 class Verified:
@@ -29,11 +30,14 @@ class Verified:
     def is_stale(self, suite: Suite) -> bool:
         return not suite.always and self.last_pass(suite).digest != suite.digest
 
+    def has_failed(self, suite: Suite) -> bool:
+        return self.last_pass(suite).digest == FAILED
+
     def stale_within(self, suites: list[Suite], seconds: float) -> list[Suite]:
-        """The stale suites that fit into this time. Those that have waited longest are preferred."""
+        """The stale suites that fit into this time. Those that have waited longest are preferred, and failed ones always run."""
         chosen = []
         for suite in sorted(filter(self.is_stale, suites), key=lambda suite: self.last_pass(suite).time):
-            if self.last_pass(suite).seconds <= seconds:
+            if self.last_pass(suite).seconds <= seconds or self.has_failed(suite):
                 seconds -= self.last_pass(suite).seconds
                 chosen.append(suite)
         return chosen
@@ -44,7 +48,7 @@ class Verified:
 
     def record_failure(self, suite: Suite) -> None:
         if not suite.always:
-            self._write(suite, self.last_pass(suite)._replace(digest="failed"))
+            self._write(suite, self.last_pass(suite)._replace(digest=FAILED))
 
     def _read(self) -> dict[str, Pass]:
         lines = self.path.read_text().splitlines() if self.path.exists() else []

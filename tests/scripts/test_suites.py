@@ -55,7 +55,12 @@ class Runs(unittest.TestCase):
     def test_a_failure_makes_a_verified_suite_stale(self):
         self.run_with(["first", "second"], TESTS)
         self.assertEqual(self.run_with(["first", "second"], TESTS[1:]), ["first"])
-        self.assertEqual(self.verified.stale_within([A, B], 1000), [A])
+        self.assertEqual(self.verified.stale_within([A, B], 0), [A], "it runs even if there is no time")
+
+    def test_a_run_with_one_seed_verifies_nothing(self):
+        with patch.dict("os.environ", SEED="7"):
+            self.run_with(["first"], TESTS)
+        self.assertTrue(self.verified.is_stale(A))
 
     def test_the_suite_that_has_waited_longest_is_preferred_if_it_fits(self):
         self.verified.path.write_text("first old 2026-02-01T00:00Z 10\nsecond old 2026-01-01T00:00Z 20\n")
