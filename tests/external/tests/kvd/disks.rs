@@ -1,5 +1,6 @@
 //! Nodes on small file systems that run out of bytes, inodes or quota. The tests need root and btrfs-progs.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::time::Duration;
 
@@ -97,14 +98,26 @@ async fn restart(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
+/// Takes the space that a node frees when it catches up with its flushes, and deletes journals and log segments.
+/// The pause is long enough for a node whose disk has stayed full to report that, so its reserve is not taken.
+async fn keep_full(volume: &Volume) -> Result<Infallible> {
+    loop {
+        tokio::time::sleep(DEADLINE / 4).await;
+        volume.take_all_bytes()?;
+    }
+}
+
 /// Only the reserve is left to compact in, which is less than the values that stay.
 async fn deleting_every_second_key_frees_a_disk_without_a_free_byte(value_bytes: usize) -> Result<()> {
     let (zookeeper, volume) = (ZooKeeper::start(1)?, Volume::tmpfs("size=500m")?);
     let (cluster, count) = (start(&volume, &zookeeper, 1, 100).await?, (140 << 20) / value_bytes);
     write(&cluster.client(), count, Some(value_bytes)).await?;
     volume.take_all_bytes()?;
+    tokio::select! {
+        reported = is_full(&cluster, 0, "disk") => reported.with_context(|| volume.usage())?,
+        Err(error) = keep_full(&volume) => return Err(error),
+    }
     let before = volume.usage();
-    is_full(&cluster, 0, "disk").await?;
     write(&cluster.client(), count, None).await?;
     let usage = || format!("before the deletes:\n{before}now:\n{}", volume.usage());
     has_recovered(&cluster, 0, count).await.with_context(usage)?;
