@@ -2,7 +2,7 @@
 //! linearizable.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -16,10 +16,11 @@ use zookeeper_client::{Acls, Client, CreateMode, Error};
 const CLIENTS: u32 = 3;
 /// Fewer than clients, to cause contention.
 const ZNODES: usize = 5;
-/// The run lasts this long, and longer on a busy machine, until enough leaders were killed.
+/// The run lasts this long, and longer on a busy machine, until enough leaders were killed and requests answered.
 const RUN_TIME: Duration = Duration::from_secs(12);
 const MAX_RUN_TIME: Duration = Duration::from_secs(120);
 const MIN_KILLS: u32 = 10;
+const MIN_ANSWERS: usize = 1000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<()> {
@@ -32,12 +33,14 @@ async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<
     let (begun, stop) = (Instant::now(), Arc::new(AtomicBool::new(false)));
     let mut killer = Killer::start(servers, None, u32::MAX);
     let all = addresses.join(",");
+    let answers = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
     for number in 0..CLIENTS * 3 {
-        let (all, stop) = (all.clone(), Arc::clone(&stop));
-        workers.spawn(async move { work(number, &all, begun, &stop).await });
+        let (all, stop, answers) = (all.clone(), Arc::clone(&stop), Arc::clone(&answers));
+        workers.spawn(async move { work(number, &all, begun, &stop, &answers).await });
     }
-    while begun.elapsed() < RUN_TIME || (killer.killed() < MIN_KILLS && begun.elapsed() < MAX_RUN_TIME) {
+    let needs_more = || killer.killed() < MIN_KILLS || answers.load(Ordering::Relaxed) <= MIN_ANSWERS;
+    while begun.elapsed() < RUN_TIME || (needs_more() && begun.elapsed() < MAX_RUN_TIME) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stop.store(true, Ordering::Relaxed);
@@ -48,7 +51,7 @@ async fn writes_and_synced_reads_are_linearizable_while_leaders_die() -> Result<
     let (killed, _servers) = tokio::task::spawn_blocking(move || killer.stop()).await??;
     ensure!(killed >= MIN_KILLS, "only {killed} leaders were killed");
     let answered = history.iter().filter(|operation| operation.returned.is_some()).count();
-    ensure!(answered > 1000, "only {answered} answers");
+    ensure!(answered > MIN_ANSWERS, "only {answered} answers");
     if let Err(violation) = check(&history) {
         let page = std::env::temp_dir().join("keeperd-history.html");
         std::fs::write(&page, html(&violation, &history))?;
@@ -62,7 +65,13 @@ fn path(znode: usize) -> String {
 }
 
 /// Writes and reads for some time; a client that has lost its session begins another.
-async fn work(number: u32, servers: &str, begun: Instant, stop: &AtomicBool) -> Result<Vec<Operation>> {
+async fn work(
+    number: u32,
+    servers: &str,
+    begun: Instant,
+    stop: &AtomicBool,
+    answers: &AtomicUsize,
+) -> Result<Vec<Operation>> {
     let now = || u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let mut random = fastrand::Rng::with_seed(u64::from(number));
     let (mut history, mut client) = (Vec::new(), None::<Client>);
@@ -100,6 +109,7 @@ async fn work(number: u32, servers: &str, begun: Instant, stop: &AtomicBool) -> 
             Err(_) => Outcome::Unknown,
         };
         if returned.is_some() {
+            answers.fetch_add(1, Ordering::Relaxed);
             client = Some(connected);
         }
         history.push(Operation { client: number, key, called, returned, action, outcome });
