@@ -115,7 +115,7 @@ async fn register(
         Some(address) => {
             // If the members know this node here by now, a process at the former address has an older copy.
             if let Err(error) = refuse_duplicate_at(node, cluster, address).await
-                && node.address_of(node.id).as_ref() != Some(&node.address)
+                && !is_known_here(node, cluster).await
             {
                 end(&error.to_string(), error.exit_code());
             }
@@ -125,6 +125,20 @@ async fn register(
     }
     let address: HostPort = node.address.parse().expect("it was one when the node started");
     coordinator.register(node.id.get(), &address, ZOOKEEPER_TIMEOUT).await.is_ok()
+}
+
+/// Whether the members know this node at its own address. They commit a move before it reaches this node's
+/// log.
+async fn is_known_here(node: &Node, cluster: ClusterId) -> bool {
+    if node.address_of(node.id).as_ref() == Some(&node.address) {
+        return true;
+    }
+    fetch_members(node, cluster).await.is_ok_and(|(members, _)| {
+        members
+            .members
+            .iter()
+            .any(|known| known.member.node == node.id && known.member.address == node.address)
+    })
 }
 
 /// Asks the leader to change the configuration, if that has another address for this node.
@@ -195,7 +209,11 @@ async fn fetch_members(node: &Node, cluster: ClusterId) -> Result<(Box<Members>,
 }
 
 /// Fails if another process with this node's identity answers at `address`.
-async fn refuse_duplicate_at(node: &Node, cluster: ClusterId, address: &str) -> Result<(), RunError> {
+pub(super) async fn refuse_duplicate_at(
+    node: &Node,
+    cluster: ClusterId,
+    address: &str,
+) -> Result<(), RunError> {
     let is_duplicate = address != node.address
         && identity_at(node, cluster, address)
             .await

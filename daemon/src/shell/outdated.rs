@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::bootstrap::{PAUSE, ZOOKEEPER_TIMEOUT, retry};
-use super::rejoin;
+use super::{address, rejoin};
 use crate::coordination::{Coordinator, Starts};
 use crate::data_dir::{OLDER_COPY, decode_membership};
 use crate::fatal::die;
@@ -201,11 +201,14 @@ impl StartCounter {
         }
     }
 
-    /// Where the leader hears a node with this identity, if that is another address.
+    /// The address of the member with this identity, if another process runs there.
     async fn runs_at(&self, node: &Node, members: &Configuration) -> Option<String> {
         let (members, _) = rejoin::ask_members(node, self.cluster, members).await.ok()?;
-        let twin = members.members.into_iter().find(|known| known.live && known.member.node == self.node)?;
-        Some(twin.member.address).filter(|address| *address != node.address)
+        let twin = members.members.into_iter().find(|known| known.member.node == self.node)?;
+        let address = Some(twin.member.address).filter(|address| *address != node.address)?;
+        // Just after a move, the leader has not connected to the new address yet.
+        let runs = twin.live || address::refuse_duplicate_at(node, self.cluster, &address).await.is_err();
+        runs.then_some(address)
     }
 
     /// Whether there is a leader with a quorum that does not include this node.
