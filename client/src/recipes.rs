@@ -1,13 +1,11 @@
 //! Locks and elections, built from leases, transactions and watches (docs/kvd/leases.md).
 //!
-//! Each contender writes the key `NAME/LEASE` once. The versions of these keys order the contenders, with or without
-//! history, and the first is the holder. Every other one watches only its predecessor, so a release wakes one
-//! waiter.
+//! Each contender writes its key in the [queue](quorumkv_protocol::queue) once, so it keeps its rank with or without
+//! history. It watches only its predecessor, so a release wakes one waiter.
 
 pub(crate) mod election;
 pub(crate) mod lock;
 mod place;
-mod queue;
 
 use quorumkv_protocol::Rejection;
 use thiserror::Error;

@@ -26,6 +26,7 @@ pub mod membership;
 pub mod mutation;
 mod outcome;
 pub mod peer;
+pub mod queue;
 pub mod range;
 mod rejection;
 pub mod request;

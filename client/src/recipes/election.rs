@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use quorumkv_protocol::queue::{Queue, proclamation_key, rank};
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::transaction::Test;
 use quorumkv_protocol::watch::{Event, EventKind};
@@ -10,7 +11,6 @@ use quorumkv_protocol::{Rejection, Version};
 
 use super::LockError;
 use super::place::Place;
-use super::queue::{Queue, proclamation_key};
 use crate::client::Client;
 use crate::client::request::RequestError;
 use crate::client::session::Session;
@@ -191,12 +191,11 @@ struct Keys {
 impl Keys {
     fn leader(&self, queue: &Queue) -> Option<Leader> {
         let first =
-            self.items.values().filter(|item| queue.is_contender(item)).min_by_key(|item| item.version)?;
-        // An older proclamation was left by an earlier candidacy, whose key somebody else deleted.
+            self.items.values().filter(|item| queue.is_contender(item)).min_by_key(|item| rank(item))?;
         let proclaimed =
             self.items.get(&proclamation_key(&first.key)).filter(|item| item.version > first.version);
         let value = proclaimed.unwrap_or(first).value.clone();
-        Some(Leader { key: first.key.clone(), value, fencing_version: first.version })
+        Some(Leader { key: first.key.clone(), value, fencing_version: rank(first) })
     }
 
     /// Takes the events of the first version, and applies them.

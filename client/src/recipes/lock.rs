@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::Version;
+use quorumkv_protocol::queue::Queue;
 use quorumkv_protocol::transaction::Test;
 
 use super::LockError;
 use super::place::Place;
-use super::queue::Queue;
 use crate::client::session::Session;
 
 /// A lock that is held. Waiters acquire it in the order of their arrival.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorumkv_protocol::queue::{Queue, proclamation_key, rank};
 use quorumkv_protocol::range::{KeyValue, ReadPoint};
 use quorumkv_protocol::transaction::Test;
 use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Version};
@@ -13,7 +14,6 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::LockError;
-use super::queue::{Queue, proclamation_key};
 use crate::client::request::RequestError;
 use crate::client::session::Session;
 use crate::client::transactions::TxnResponse;
@@ -180,11 +180,9 @@ impl Contender {
         };
         let keys =
             self.retry(|| self.session.client().range(self.queue.span()).keys_only().fetch()).await?.items;
-        if !keys.iter().any(|item| item.key == self.key && item.version == version) {
-            return Err(LockError::KeyDeleted);
-        }
-        let ahead = keys.into_iter().filter(|item| item.version < version && self.queue.is_contender(item));
-        Ok(ahead.max_by_key(|item| item.version))
+        let own = keys.iter().find(|item| item.key == self.key && item.version == version);
+        let own = own.map(rank).ok_or(LockError::KeyDeleted)?;
+        Ok(keys.into_iter().filter(|item| rank(item) < own && self.queue.is_contender(item)).max_by_key(rank))
     }
 
     /// Waits until a key no longer has this version.

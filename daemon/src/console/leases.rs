@@ -15,7 +15,8 @@ use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseQuery, LeaseStatus};
-use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
+use quorumkv_protocol::queue::{Queue, rank};
+use quorumkv_protocol::range::{KeyValue, Order, Projection};
 use quorumkv_state::{ReadError, View};
 
 use super::keys::{key_link, name, prefix_link};
@@ -100,7 +101,7 @@ fn read(
     leases: &[LeaseId],
     session: &Session,
 ) -> Result<(Vec<LeaseKeys>, Vec<Lock>), ReadError> {
-    let (mut all, mut prefixes, deadline) = (Vec::new(), BTreeSet::new(), Instant::now() + TIME_BUDGET);
+    let (mut all, mut queues, deadline) = (Vec::new(), BTreeSet::new(), Instant::now() + TIME_BUDGET);
     for &lease in leases {
         let (mut keys, mut examined) = (LeaseKeys::default(), 0);
         view.attached(lease, None, &mut |key| {
@@ -110,36 +111,30 @@ fn read(
             }
             examined += 1;
             if session.permit(&Requirement::Key(Right::Read, &key)).is_ok() {
-                prefixes.extend(lock_prefix(&key, lease));
+                queues.extend(Queue::of_key(&key, lease));
                 keys.readable.push(key);
             }
             ControlFlow::Continue(())
         })?;
         all.push(keys);
     }
-    prefixes.retain(|prefix| session.permit(&Requirement::Prefix(Right::Read, prefix)).is_ok());
-    let locks = prefixes.into_iter().take(MAX_LOCKS).map(|prefix| read_lock(view, prefix, deadline));
+    queues.retain(|queue| session.permit(&Requirement::Prefix(Right::Read, queue.prefix())).is_ok());
+    let locks = queues.into_iter().take(MAX_LOCKS).map(|queue| read_lock(view, &queue, deadline));
     Ok((all, locks.collect::<Result<_, _>>()?))
 }
 
-fn read_lock(view: &View, prefix: Bytes, deadline: Instant) -> Result<Lock, ReadError> {
+fn read_lock(view: &View, queue: &Queue, deadline: Instant) -> Result<Lock, ReadError> {
     let (mut contenders, mut examined, mut is_capped) = (Vec::new(), 0, false);
-    KeyView::scan(view, &Span::prefix(prefix.clone()), Order::Ascending, Projection::Keys, &mut |item| {
+    KeyView::scan(view, &queue.span(), Order::Ascending, Projection::Keys, &mut |item| {
         is_capped = examined == MAX_QUEUE || (examined >= SHOWN_KEYS && Instant::now() > deadline);
-        if item.lease.and_then(|lease| lock_prefix(&item.key, lease)).as_ref() == Some(&prefix) {
+        if queue.is_contender(&item) {
             contenders.push(item);
         }
         examined += 1;
         if is_capped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
-    contenders.sort_by_key(|contender| contender.created);
-    Ok(Lock { prefix, contenders: (!is_capped).then_some(contenders) })
-}
-
-/// `NAME/`, if the key is that of a contender: kvd's and etcd's clients name it `NAME/LEASE`, in hex.
-fn lock_prefix(key: &Bytes, lease: LeaseId) -> Option<Bytes> {
-    let end = key.iter().rposition(|&byte| byte == b'/')? + 1;
-    (std::str::from_utf8(&key[end..]).ok()?.parse() == Ok(lease)).then(|| key.slice(..end))
+    contenders.sort_by_key(rank);
+    Ok(Lock { prefix: queue.prefix().clone(), contenders: (!is_capped).then_some(contenders) })
 }
 
 fn lease_link(lease: LeaseId) -> Link {
@@ -154,7 +149,7 @@ fn lock_card(lock: &Lock) -> Markup {
                 dl.facts {
                     dt { "Held by lease" }
                     dd { @if let Some(lease) = holder.lease { a.mono href=(lease_link(lease)) { (lease) } } }
-                    dt { "Fencing version" } dd { (grouped(holder.created)) }
+                    dt { "Fencing version" } dd { (grouped(rank(holder))) }
                     dt { "Waiting" } dd.waiting { (waiting.len()) }
                 }
             } @else {

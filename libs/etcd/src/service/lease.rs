@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
+use quorumkv_protocol::queue::FIRST_UNPADDED_LEASE;
 use quorumkv_protocol::range::{KeyValue, Projection, Span};
 use quorumkv_protocol::{LeaseId, Limit, Version};
 
@@ -42,7 +43,9 @@ impl Service {
         call: &Call,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
-        let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
+        // Earlier releases of kvd's client overlook the lock of a lease with fewer digits.
+        let drawn = FIRST_UNPADDED_LEASE.get().cast_signed()..=i64::MAX;
+        let id = if request.id == 0 { rand::random_range(drawn) } else { request.id };
         let ttl = request.ttl.max(MIN_TTL);
         let command =
             Command::Grant { lease: lease_id(id), ttl_ms: ttl.cast_unsigned().saturating_mul(1000) };

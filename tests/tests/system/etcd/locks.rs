@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use quorumkv_client::{Election, Lock};
 use quorumkv_etcd::client::{Client, Receiver};
 use quorumkv_etcd::messages::{
     CampaignRequest, CompactionRequest, DeleteRangeRequest, KeyValue, LeaderKey, LeaderRequest,
@@ -228,6 +229,21 @@ async fn contenders_on_two_nodes_exclude_each_other_while_the_leader_is_killed()
             Ok(())
         });
     }
+    for _ in 0..2 {
+        let (shared, native) = (Arc::clone(&shared), cluster.client());
+        contenders.spawn(async move {
+            let (is_held, _, is_over) = &*shared;
+            let session = native.session(Duration::from_secs(600)).await?;
+            while !is_over.load(Ordering::SeqCst) {
+                let held = Lock::acquire(&session, NAME).await?;
+                ensure!(!is_held.swap(true, Ordering::SeqCst), "two holders");
+                native.put("work", "native").await?;
+                is_held.store(false, Ordering::SeqCst);
+                held.release().await?;
+            }
+            Ok(())
+        });
+    }
     let (_, rounds, is_over) = &*shared;
     let progress = async || {
         let target = rounds.load(Ordering::SeqCst) + 4 * CONTENDERS;
@@ -287,5 +303,35 @@ async fn an_election_has_one_leader_whose_values_are_observed() -> Result<()> {
     client.call(LeaseRevokeRequest { id: 2 }).await?;
     client.call(campaign(3, "three")).await?;
     ensure!(next_value(&mut leaders).await? == "three");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_ports_see_one_leader_and_its_proclamations() -> Result<()> {
+    let (_zookeeper, cluster) = start(1).await;
+    let (client, native) = (client(&cluster, 0).await, cluster.client());
+    let (session, election) = (native.session(Duration::from_secs(600)).await?, Election::new(&native, NAME));
+    grant(&client, 2).await?;
+    let leader = client.call(campaign(1, "first")).await?.leader;
+    ensure!(Lock::try_acquire(&session, NAME).await?.is_none());
+
+    let second = Waiter::enqueue(&client, 2, campaign(2, "second")).await?;
+    client.call(ProclaimRequest { leader: leader.clone(), value: "still first".into() }).await?;
+    let seen = election.leader().await?.context("a leader")?;
+    ensure!(seen.key == key_of(1) && seen.value == "still first", "{seen:?}");
+    ensure!(Some(seen.fencing_version.get().cast_signed()) == leader.as_ref().map(|leader| leader.rev));
+    client.call(ResignRequest { leader }).await?;
+    client.call(ResignRequest { leader: second.outcome().await??.leader }).await?;
+
+    let leadership = election.campaign(&session, "native").await?;
+    leadership.proclaim("later").await?;
+    let seen = client.call(LeaderRequest { name: NAME }).await?.kv.context("a leader")?;
+    ensure!(seen.key == leadership.key() && seen.value == "later", "{seen:?}");
+    let (mut sender, mut leaders) = client.stream_at(OBSERVE_PATH).await?;
+    sender.send(LeaderRequest { name: NAME }).await?;
+    drop(sender);
+    ensure!(next_value(&mut leaders).await? == "later");
+    leadership.proclaim("last").await?;
+    ensure!(next_value(&mut leaders).await? == "last");
     Ok(cluster.end().await?)
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorumkv_protocol::Version;
+use quorumkv_protocol::queue::proclamation_key;
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::EventKind;
 
@@ -12,8 +13,8 @@ use crate::call::{Call, Responses};
 use crate::messages::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::messages::{
     CampaignRequest, CampaignResponse, Compare, DeleteRangeRequest, KeyValue, LeaderKey, LeaderRequest,
-    LeaderResponse, ProclaimRequest, ProclaimResponse, PutRequest, RequestOp, ResignRequest, ResignResponse,
-    TxnRequest, TxnResponse,
+    LeaderResponse, ProclaimRequest, ProclaimResponse, PutRequest, RangeRequest, RequestOp, ResignRequest,
+    ResignResponse, TxnRequest, TxnResponse,
 };
 use crate::service::Service;
 use crate::status::Status;
@@ -70,9 +71,29 @@ impl Service {
     }
 
     pub(crate) async fn leader(&self, call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-        let first = self.range(call, first_of(&request.name)).await.map_err(as_recipe_error)?;
-        let leader = first.kvs.into_iter().next().ok_or(NO_LEADER)?;
-        Ok(LeaderResponse { header: first.header, kv: Some(leader) })
+        let first = self.read_leader(call, &request.name).await.map_err(as_recipe_error)?;
+        if first.kv.is_some() { Ok(first) } else { Err(NO_LEADER) }
+    }
+
+    /// The head of a queue, if there is one, with its latest value.
+    async fn read_leader(&self, call: &Call, name: &[u8]) -> Result<LeaderResponse, Status> {
+        loop {
+            let mut first = self.range(call, first_of(name)).await?;
+            let (header, mut kv) = (first.header, first.kvs.pop());
+            if let Some(leader) = &mut kv {
+                let revision = header.as_ref().map_or(0, |header| header.revision);
+                let read = RangeRequest {
+                    revision,
+                    serializable: true,
+                    ..RangeRequest::key(proclamation_key(&leader.key))
+                };
+                match self.range(call, read).await {
+                    Err(status) if status == Status::COMPACTED => continue,
+                    found => found?.kvs.into_iter().for_each(|proclaimed| adopt(leader, proclaimed)),
+                }
+            }
+            return Ok(LeaderResponse { header, kv });
+        }
     }
 
     pub(crate) async fn observe(
@@ -115,21 +136,25 @@ impl Service {
 impl Observer<'_> {
     /// Sends the present leader, or else the next, and each of its values. Returns when its key is deleted.
     async fn follow_leader(&mut self, name: &[u8]) -> Result<(), Status> {
-        let first = self.service.range(&step(self.call), first_of(name)).await?;
+        let first = self.service.read_leader(&step(self.call), name).await?;
         let read_at = version_of(first.header.as_ref());
-        let (leader, seen_at) = match first.kvs.into_iter().next() {
+        let (mut leader, seen_at) = match first.kv {
             Some(leader) => (leader, read_at),
             None => self.next_candidate(name, read_at).await?,
         };
-        let mut changes = self.service.subscribe(self.call, Span::Key(leader.key.clone()), seen_at)?;
-        self.send(leader, seen_at).await?;
+        let mut changes = self.service.subscribe(self.call, Span::prefix(leader.key.clone()), seen_at)?;
+        let proclamation = proclamation_key(&leader.key);
+        self.send(leader.clone(), seen_at).await?;
         loop {
             for event in changes.next().await? {
                 let version = event.item.version;
                 match event.kind {
-                    EventKind::Put => self.send(event.item.into(), version).await?,
-                    EventKind::Delete => return Ok(()),
+                    EventKind::Put if event.item.key == leader.key => leader = event.item.into(),
+                    EventKind::Put if event.item.key == proclamation => adopt(&mut leader, event.item.into()),
+                    EventKind::Delete if event.item.key == leader.key => return Ok(()),
+                    EventKind::Put | EventKind::Delete => continue,
                 }
+                self.send(leader.clone(), version).await?;
             }
         }
     }
@@ -164,5 +189,12 @@ impl Observer<'_> {
             .await?;
         self.responses.ready().await;
         Ok(())
+    }
+}
+
+/// Gives a leader the value that it has proclaimed through kvd's own port.
+fn adopt(leader: &mut KeyValue, proclaimed: KeyValue) {
+    if proclaimed.mod_revision > leader.mod_revision && proclaimed.lease == leader.lease {
+        (leader.value, leader.mod_revision) = (proclaimed.value, proclaimed.mod_revision);
     }
 }

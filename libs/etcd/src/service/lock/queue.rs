@@ -1,13 +1,13 @@
-//! The queue of a lock or an election, with the keys of clientv3's package `concurrency`.
+//! Waiting in the [queue](quorumkv_protocol::queue) of a lock or an election.
 //!
-//! Each contender has the key `NAME/LEASE`, which is attached to its lease. The key that was created first holds
-//! the lock, and every other waits for the deletion of the one before it.
+//! As in clientv3's package `concurrency`, a contender waits for every earlier key of the prefix.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use quorumkv_protocol::Version;
+use quorumkv_protocol::queue::Queue;
 use quorumkv_protocol::range::Span;
 use tokio::sync::oneshot;
 
@@ -20,6 +20,7 @@ use crate::messages::{
 };
 use crate::service::Service;
 use crate::service::kv::STEP_TIMEOUT;
+use crate::service::kv::convert::lease_id;
 use crate::status::{Code, Status};
 
 /// The TTL in seconds of the lease that a contender without one gets.
@@ -112,7 +113,7 @@ impl Service {
             contender.lease = self.lease_grant(&step(call), LeaseGrantRequest::new(DEFAULT_TTL)).await?.id;
         }
         let lease = contender.lease;
-        let key = key_of(&contender.name, lease);
+        let key = Queue::new(&contender.name).etcd_key(lease_id(lease));
         let put = PutRequest { lease, ..PutRequest::new(key.clone(), contender.value.clone()) };
         let found = self.find(call, Some(put), &key, first_of(&contender.name)).await?;
         let own = found.own.ok_or_else(|| contender.lost.clone())?;
@@ -193,7 +194,7 @@ pub(super) fn step(call: &Call) -> Call {
 
 /// The prefix of the keys in a queue.
 pub(in crate::service) fn prefix_of(name: &[u8]) -> Bytes {
-    [name, b"/"].concat().into()
+    Queue::new(name).prefix().clone()
 }
 
 /// Reads the head of a queue.
@@ -218,23 +219,5 @@ pub(super) fn as_recipe_error(status: Status) -> Status {
         Code::Unavailable | Code::ResourceExhausted => status,
         _ if status.is_refusal() => status,
         _ => Status { code: Code::Unknown, ..status },
-    }
-}
-
-/// The key of a lease in a queue. Go prints a negative number with a sign, also in hexadecimal.
-fn key_of(name: &[u8], lease: i64) -> Bytes {
-    let sign = if lease < 0 { "-" } else { "" };
-    [&prefix_of(name), format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat().into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_spelled_as_go_spells_them() {
-        assert_eq!(key_of(b"a", 0x0abc), "a/abc");
-        assert_eq!(key_of(b"a/", -31), "a//-1f");
-        assert_eq!(key_of(b"", i64::MIN), "/-8000000000000000");
     }
 }
