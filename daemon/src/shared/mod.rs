@@ -1,6 +1,7 @@
 //! The state that the tasks of a node share.
 
 mod access;
+mod age;
 mod configurations;
 mod damage;
 mod disk;
@@ -18,6 +19,7 @@ mod status;
 mod timeline;
 
 pub(crate) use access::{Principal, Session, not_permitted, users_unknown};
+pub(crate) use age::{Age, Clocks};
 pub(crate) use configurations::Configurations;
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
 pub(crate) use leadership::Leadership;
@@ -141,6 +143,7 @@ pub(crate) struct Node {
 #[derive(Clone, Debug)]
 struct Published {
     replica: Option<(Status, Timestamp)>,
+    age: Age,
     zookeeper: &'static str,
     forming: String,
     degraded: Option<String>,
@@ -175,6 +178,7 @@ impl Node {
     pub(crate) fn new(parts: Parts) -> Self {
         let published = Published {
             replica: None,
+            age: Age::new(Clocks::read()),
             zookeeper: "connecting",
             forming: "the cluster is being formed: the node has just started".to_owned(),
             degraded: None,
@@ -327,11 +331,21 @@ impl Node {
         self.published.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Milliseconds since this node last held everything that was known to be committed.
-    pub(crate) fn age_ms(&self) -> Option<u64> {
+    /// The owner reports that the state has every entry that was committed before this time.
+    pub(crate) fn confirm_state(&self, at: Instant) {
+        self.change(|published| published.age.confirm(at, Clocks::read()));
+    }
+
+    /// A bound on the age of what is read from the state after this call.
+    pub(crate) fn age(&self) -> Age {
+        self.published.read().unwrap_or_else(PoisonError::into_inner).age
+    }
+
+    /// The time since the state last held every commit that a leader had reported.
+    pub(crate) fn since_caught_up(&self) -> Option<Duration> {
         let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
         let (status, now) = published.replica.as_ref()?;
-        u64::try_from(now.since(status.fresh?).as_millis()).ok()
+        Some(now.since(status.fresh?))
     }
 
     /// Whether this node is not a member of its cluster, or not yet.

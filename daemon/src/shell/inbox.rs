@@ -28,15 +28,16 @@ impl Inbox {
         self.events.push_back(event);
     }
 
-    /// Adds the events that are in the queue now, up to a batch.
-    pub(super) fn add_all(&mut self, queue: &mut mpsc::Receiver<Event>) {
-        let mut requests = 0;
+    /// Adds the events that are in the queue now, up to a batch. Returns their number.
+    pub(super) fn add_all(&mut self, queue: &mut mpsc::Receiver<Event>) -> usize {
+        let (mut requests, before) = (0, self.events.len());
         while requests < BATCH
             && let Ok(event) = queue.try_recv()
         {
             requests += event.requests();
             self.events.push_back(event);
         }
+        self.events.len() - before
     }
 }
 

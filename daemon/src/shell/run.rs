@@ -11,7 +11,7 @@ use quorumkv_node::{Dialer, Links, Routes, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::{ClusterId, NodeId};
-use quorumkv_replica::{Input, Recovered, Replica, Settings, Timestamp};
+use quorumkv_replica::{Input, Intake, Recovered, Replica, Settings, Timestamp};
 use quorumkv_server::signals::StopSignals;
 use quorumkv_server::{COMMIT, VERSION};
 use tokio::sync::mpsc;
@@ -360,6 +360,7 @@ impl Start {
         let settings = Settings {
             heartbeat: self.config.heartbeat,
             failover: self.config.failover_timeout,
+            age_probe: Some(self.config.heartbeat),
             ..Settings::default()
         };
         let warm_leases = WarmLeases::default();
@@ -382,6 +383,7 @@ impl Start {
             mirror,
             done: self.done.clone(),
             origin: Instant::now(),
+            intake: Intake::default(),
             last_input: Timestamp::ZERO,
             scaled: Instant::now(),
             inbox: Inbox::default(),

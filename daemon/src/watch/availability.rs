@@ -104,6 +104,6 @@ impl Hub {
 
     /// A node that has never caught up as a follower has no age. That includes a first leader that was deposed.
     fn staleness(&self) -> Duration {
-        self.node.age_ms().map_or_else(|| self.node.started.elapsed(), Duration::from_millis)
+        self.node.since_caught_up().unwrap_or_else(|| self.node.started.elapsed())
     }
 }

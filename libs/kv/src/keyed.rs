@@ -138,8 +138,8 @@ impl<S: StateView> Machine for Keyed<S> {
                 }
             }
         }
-        lessor.advance(turn);
-        turn.unconfirmed = lessor.unconfirmed(turn.confirmed);
+        lessor.advance(turn, log.last());
+        turn.unconfirmed = lessor.unconfirmed(turn);
         if mutation.is_none() && turn.has_capacity {
             mutation = lessor.next_entry(&state, turn)?;
         }

@@ -15,24 +15,33 @@ use quorumkv_replica::{LeaderTurn, LeaseRequest, Reply, Timestamp, Token, Unread
 
 use crate::evaluate::end_lease;
 use crate::newest::NewestState;
+use crate::served_time::ServedTime;
 use crate::state::StateView;
 use crate::timers::Timers;
 
 const FIRST_LEASE: LeaseId = LeaseId::new(0);
 
-/// A new leader's first checkpoint comes this soon, and the pauses double from there up to the interval.
-/// Otherwise leaders that change more often than the interval would never log one.
-const FIRST_CHECKPOINT: Duration = Duration::from_secs(2);
+/// Checkpoints log at most one lease in this time, until their interval reaches its maximum.
+const CHECKPOINT_PACE: Duration = Duration::from_micros(100);
+const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A leader with leases has its time confirmed this often, even if heartbeats are rarer. The timers would take
+/// their interval for an outage.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause before the expiry of a lease with unreadable keys is retried.
+const EXPIRY_RETRY: Duration = Duration::from_secs(10);
 
 /// The leases of an established leader.
 #[derive(Debug)]
 pub(crate) struct Lessor {
     timers: Timers,
+    served: ServedTime,
     /// Answers that are not certain yet, oldest first.
     /// Beyond [`Settings::reads`](quorumkv_replica::Settings::reads), requests
     /// are refused as overload.
     answers: VecDeque<PendingAnswer>,
-    /// The last entry that changed a lease.
+    /// The last entry that granted, renewed or ended a lease.
     last_change: Version,
     /// Leases that have ended and still have keys, each with the last entry that deleted some.
     ending: VecDeque<(Version, LeaseId)>,
@@ -62,9 +71,9 @@ impl Lessor {
             }
         };
         let timers = Timers::new(turn.now, state.leases().inspect(note_ending));
-        let first = turn.settings.lease_checkpoint.min(FIRST_CHECKPOINT);
-        let checkpoint = (Timestamp::ZERO + first, FIRST_LEASE);
-        Self { timers, answers: VecDeque::new(), last_change, ending, checkpoint }
+        let checkpoint = (Timestamp::ZERO + turn.settings.lease_checkpoint, FIRST_LEASE);
+        let served = ServedTime::new(turn.now);
+        Self { timers, served, answers: VecDeque::new(), last_change, ending, checkpoint }
     }
 
     /// The number of live leases.
@@ -76,7 +85,9 @@ impl Lessor {
     pub(crate) fn logged(&mut self, mutation: &Mutation, version: Version, now: Timestamp) {
         for control in &mutation.controls {
             match *control {
-                Control::Settings(_) | Control::Access(_) => continue,
+                Control::Settings(_)
+                | Control::Access(_)
+                | Control::PutLease(Lease { phase: LeasePhase::Checkpointed { .. }, .. }) => continue,
                 Control::PutLease(Lease { id, phase: LeasePhase::Ending, .. }) => {
                     self.timers.remove(id);
                     self.ending.push_back((version, id));
@@ -121,9 +132,9 @@ impl Lessor {
         mutation
     }
 
-    /// Advances the timers, and sends the answers that have become certain.
-    pub(crate) fn advance(&mut self, turn: &mut LeaderTurn) {
-        self.timers.advance(mutant!(LeasesOnLocalClock => turn.now, else turn.confirmed));
+    /// Advances the timers, and sends the answers that have become certain. The log ends with `last`.
+    pub(crate) fn advance(&mut self, turn: &mut LeaderTurn, last: Version) {
+        self.timers.advance(self.served.advance(turn, last));
         let is_certain = |pending: &PendingAnswer| {
             mutant!(RenewalNotConfirmed => true, else pending.computed <= turn.confirmed)
                 && mutant!(LeaseAnswerNotCommitted => true, else pending.seen <= turn.committed)
@@ -139,10 +150,12 @@ impl Lessor {
         }
     }
 
-    /// The earliest moment after `confirmed` that an answer waits to have confirmed.
-    pub(crate) fn unconfirmed(&self, confirmed: Timestamp) -> Option<Timestamp> {
-        let first = self.answers.partition_point(|pending| pending.computed <= confirmed);
-        self.answers.get(first).map(|pending| pending.computed)
+    /// The earliest moment that an answer, or else the timers, wait to have confirmed.
+    pub(crate) fn unconfirmed(&self, turn: &LeaderTurn) -> Option<Timestamp> {
+        let first = self.answers.partition_point(|pending| pending.computed <= turn.confirmed);
+        let timers_wait = self.count() > 0 && turn.now.since(turn.confirmed) >= CONFIRMATION_INTERVAL;
+        let for_timers = mutant!(LeasesWaitForHeartbeats => None, else timers_wait.then_some(turn.now));
+        self.answers.get(first).map(|pending| pending.computed).or(for_timers)
     }
 
     /// The leases whose keys have to be deleted.
@@ -161,17 +174,28 @@ impl Lessor {
         let next = self.due(state.overlay.applied()).next();
         if let Some(id) = next.filter(|&id| state.state.take_read_ahead(id)) {
             self.ending.pop_front_if(|&mut (_, ending)| ending == id);
-            self.timers.remove(id);
             let end = |lease| end_lease(lease, state, turn.settings.lease_keys_per_entry);
-            return state.lease(id).map(end).transpose();
+            let expiry = state.lease(id).map(end).transpose();
+            // A lease is live until its end is logged. Only a sole voter continues to lead with a damaged state.
+            if mutant!(UnreadableLeaseForgotten => false, else expiry.is_err()) {
+                self.timers.postpone(id, EXPIRY_RETRY);
+            } else {
+                self.timers.remove(id);
+            }
+            return expiry;
         }
         // Without checkpoints, takeovers would keep a lease with a long TTL alive for ever.
         let (due, from) = self.checkpoint;
         if mutant!(LeasesNotCheckpointed => true, else due > self.timers.clock()) {
             return Ok(None);
         }
-        let interval = due.since(Timestamp::ZERO).min(turn.settings.lease_checkpoint);
-        let (leases, next) = self.timers.checkpoint(from, MAX_EFFECTS, interval / 2);
+        // A new leader starts with short intervals, or leaders that change often would never log a checkpoint.
+        let (tenure, shortest) = (due.since(Timestamp::ZERO), turn.settings.lease_checkpoint);
+        let paced = CHECKPOINT_PACE * u32::try_from(self.count()).unwrap_or(u32::MAX);
+        let interval = paced.min(MAX_CHECKPOINT_INTERVAL).max(shortest).min(tenure);
+        // The renewal after a checkpoint has to be logged, so leases that are renewed often get none.
+        let idle = (interval / 2).max(shortest * 2).min(tenure / 2);
+        let (leases, next) = self.timers.checkpoint(from, MAX_EFFECTS, idle);
         self.checkpoint = next.map_or((self.timers.clock() + interval, FIRST_LEASE), |next| (due, next));
         Ok(put_leases(leases))
     }

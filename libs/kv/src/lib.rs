@@ -18,6 +18,7 @@ mod leases;
 mod newest;
 mod overlay;
 mod retention;
+mod served_time;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! The timers of leases, which only a leader has (docs/design/leases.md).
 //!
-//! They run on *confirmed* time: the last moment at which a quorum had promised no later epoch. A timer that
-//! starts at confirmed time *t* can be trusted, because every later leader starts its own timers after *t*. And a
-//! leader that was paused or had no quorum expires nothing for the time in which no client could renew.
+//! They run on [served time](crate::served_time), at which a quorum had promised no later epoch. A timer that starts
+//! at served time *t* can be trusted, because every later leader starts its own timers after *t*. And nothing expires
+//! for the time in which no client could renew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
 use quorumkv_replica::Timestamp;
 
-/// A longer step of confirmed time is an outage, and counts as this much.
+/// A longer step of served time is an outage, and counts as this much.
 const MAX_STEP: Duration = Duration::from_millis(500);
 
 /// The timers of all live leases.
@@ -20,8 +20,8 @@ const MAX_STEP: Duration = Duration::from_millis(500);
 pub(crate) struct Timers {
     /// The time that has counted in this epoch.
     clock: Timestamp,
-    /// The confirmed time at which `clock` was advanced.
-    confirmed: Timestamp,
+    /// The served time at which `clock` was advanced.
+    served: Timestamp,
     timers: BTreeMap<LeaseId, Timer>,
     /// The running timers by their deadlines on `clock`.
     deadlines: BTreeSet<(Timestamp, LeaseId)>,
@@ -39,7 +39,7 @@ struct Timer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum TimerState {
-    /// It starts with the whole TTL when this moment is confirmed. Until then the lease is not due.
+    /// It starts with the whole TTL when this moment is served. Until then the lease is not due.
     Stopped { since: Timestamp },
     /// The lease is due when the clock reaches the deadline.
     Running { deadline: Timestamp },
@@ -60,7 +60,7 @@ impl Timers {
             timers.insert(id, Timer { ttl_ms, state: TimerState::Running { deadline }, is_checkpointed });
             deadlines.insert((deadline, id));
         }
-        Self { clock: Timestamp::ZERO, confirmed: now, timers, deadlines, restarts: BTreeSet::new() }
+        Self { clock: Timestamp::ZERO, served: now, timers, deadlines, restarts: BTreeSet::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -72,12 +72,12 @@ impl Timers {
         self.clock
     }
 
-    /// Advances to a confirmed time. It may go back when the voters change, which counts as no step.
-    pub(crate) fn advance(&mut self, confirmed: Timestamp) {
-        let step = confirmed.since(self.confirmed);
+    /// Advances to a served time.
+    pub(crate) fn advance(&mut self, served: Timestamp) {
+        let step = served.since(self.served);
         self.clock = self.clock + mutant!(PauseExpiresLeases => step, else step.min(MAX_STEP));
-        self.confirmed = self.confirmed.max(confirmed);
-        for (_, id) in self.restarts.extract_if(..=(confirmed, LeaseId::new(u64::MAX)), |_| true) {
+        self.served = self.served.max(served);
+        for (_, id) in self.restarts.extract_if(..=(served, LeaseId::new(u64::MAX)), |_| true) {
             let timer = self.timers.get_mut(&id).expect("a stopped timer exists");
             let deadline = self.clock + Duration::from_millis(timer.ttl_ms);
             timer.state = TimerState::Running { deadline };
@@ -99,6 +99,14 @@ impl Timers {
         self.grant(id, timer.ttl_ms, now);
         let must_log = mutant!(RenewalKeepsCheckpoint => false, else timer.is_checkpointed);
         must_log.then_some(Lease { id, ttl_ms: timer.ttl_ms, phase: LeasePhase::Fresh })
+    }
+
+    /// Makes a lease due again after this time, or after its TTL if that is shorter.
+    pub(crate) fn postpone(&mut self, id: LeaseId, by: Duration) {
+        let Some(timer) = self.remove_timer(id) else { return };
+        let deadline = self.clock + by.min(Duration::from_millis(timer.ttl_ms));
+        self.timers.insert(id, Timer { state: TimerState::Running { deadline }, ..timer });
+        self.deadlines.insert((deadline, id));
     }
 
     pub(crate) fn remove(&mut self, id: LeaseId) {

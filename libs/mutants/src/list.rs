@@ -164,6 +164,14 @@ mutants! {
     LeasesOnLocalClock,
     /// A pause of the leader counts in full against leases.
     PauseExpiresLeases,
+    /// Leases run while their renewals wait in the leader's queue.
+    BackpressureExpiresLeases,
+    /// Leases run while nothing can be committed.
+    StalledLogExpiresLeases,
+    /// The age of a state counts from when an answer is read, however long it has waited.
+    AgeFromAnswer,
+    /// A state counts as up to date before it has applied what a quorum has shown.
+    AgeBeforeApply,
     /// An expiry deletes a key that an unapplied put has detached.
     ExpiryIgnoresDetach,
     /// An expiry misses the keys that unapplied puts have attached.
@@ -394,6 +402,12 @@ mutants! {
     LeaseCheckKept,
     /// The leader keeps the rights of an entry that was dropped from its log.
     DroppedRightsKept,
+    /// Leases run only on regular heartbeats, however rare those are.
+    LeasesWaitForHeartbeats,
+    /// An outage counts against leases if its heartbeats are answered afterwards.
+    LateAnswersExpireLeases,
+    /// A lease whose keys cannot be read is reported as ended, and stays in the state.
+    UnreadableLeaseForgotten,
     /// etcd's port does not check the operations of a nested transaction.
     EtcdNestedTxnUnchecked,
     /// etcd's port gives the previous value to a user who may only write.

@@ -33,6 +33,8 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) me: NodeId,
     pub(crate) settings: Settings,
     pub(crate) now: Timestamp,
+    /// No request from before this time waits in the shell.
+    pub(crate) requests_taken: Timestamp,
     pub(crate) configurations: Configurations,
     /// The configuration that removed this node, once the removal is certain.
     pub(crate) removed: Option<EntryId>,
@@ -101,6 +103,7 @@ impl<M: Machine> Core<M> {
             syncs: SyncTimes::new(settings.slowest_sync),
             settings,
             now: Timestamp::ZERO,
+            requests_taken: Timestamp::MAX,
             configurations,
             removed: None,
             disowned: false,
@@ -202,6 +205,11 @@ impl<M: Machine> Core<M> {
     /// The last entry that is known to be committed.
     pub(crate) fn committed_id(&self) -> EntryId {
         self.log.id_at(self.committed).expect("what is committed is in the log or its base")
+    }
+
+    /// The last entry that the state has applied.
+    pub(crate) fn applied_id(&self) -> EntryId {
+        self.log.id_at(self.applied).unwrap_or(self.log.base())
     }
 
     /// Entries in memory from `first` on, about `max_bytes` of them, and at least one if there is one.

@@ -21,6 +21,9 @@ use crate::time::Timestamp;
 pub enum Input<P = Mutation, R = Proposal> {
     /// A timer tick, sent every few milliseconds.
     Tick,
+    /// The replica has got every request that clients had queued at this time. Leases do not run beyond it. A shell
+    /// with a queue reports that from its [`Intake`](crate::Intake).
+    RequestsTaken(Timestamp),
     /// A peer sent a message.
     Message {
         /// The peer, as its handshake named it.
@@ -225,6 +228,9 @@ pub struct Settings {
     pub hedge: Duration,
     /// How long a replica may delay a sample reply while it waits for the requested entry.
     pub park: Duration,
+    /// How often a node without reads samples a quorum, to bound the [age](crate::Replica::confirmed_at) of its
+    /// state.
+    pub age_probe: Option<Duration>,
     /// The maximum number of unacknowledged appends per peer. Beyond it, entries are batched.
     pub pipeline: usize,
     /// Bytes of entries in one append.
@@ -245,8 +251,8 @@ pub struct Settings {
     pub compare_bytes: u32,
     /// The maximum lag, in versions, at which a learner can be promoted.
     pub catch_up: u64,
-    /// How often the leader logs the remaining time of leases that are not being renewed. A takeover extends such
-    /// a lease by at most about this long.
+    /// How often the leader logs the remaining time of leases that are not being renewed, unless there are very
+    /// many. A takeover extends such a lease by about this long.
     pub lease_checkpoint: Duration,
     /// The maximum number of a lease's keys that one entry deletes.
     pub lease_keys_per_entry: usize,
@@ -267,6 +273,7 @@ impl Default for Settings {
             own_pause: Duration::from_secs(1),
             hedge: Duration::from_millis(20),
             park: Duration::from_secs(1),
+            age_probe: None,
             pipeline: 8,
             append_bytes: 1 << 20,
             window_bytes: 16 << 20,
@@ -276,7 +283,7 @@ impl Default for Settings {
             compare: Duration::from_secs(2),
             compare_bytes: 4 << 20,
             catch_up: 1024,
-            lease_checkpoint: Duration::from_secs(60),
+            lease_checkpoint: Duration::from_secs(2),
             lease_keys_per_entry: MAX_EFFECTS,
             compaction_check: Duration::from_secs(1),
         }

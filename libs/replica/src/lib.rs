@@ -29,6 +29,7 @@ mod election;
 mod failure_detector;
 mod follower;
 mod input;
+mod intake;
 mod integrity;
 mod leader;
 mod log;
@@ -60,6 +61,7 @@ pub use effects::{
     Record, Reply, StepDownReason, Task, Token,
 };
 pub use input::{Election, Input, Recovered, Settings};
+pub use intake::Intake;
 pub use log::{Log, footprint};
 pub use machine::{AuthorizationError, LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
 pub use proposal::Proposal;

@@ -172,6 +172,8 @@ pub struct LeaderTurn<'a> {
     pub now: Timestamp,
     /// The latest time at which no later epoch can have been established.
     pub confirmed: Timestamp,
+    /// No request from before this time waits in the shell.
+    pub requests_taken: Timestamp,
     /// The last committed version.
     pub committed: Version,
     /// Whether the log takes more entries that can wait, such as expiries.

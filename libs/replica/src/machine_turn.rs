@@ -19,6 +19,7 @@ impl Leader {
             let mut turn = LeaderTurn {
                 now: core.now,
                 confirmed,
+                requests_taken: core.requests_taken,
                 committed: core.committed,
                 has_capacity: logged < MAX_ENTRIES_PER_TURN && !core.is_full(),
                 is_disk_full,

@@ -85,6 +85,7 @@ impl<M: Machine> Replica<M> {
         self.core.now = self.core.now.max(now);
         match input {
             Input::Tick => self.tick(),
+            Input::RequestsTaken(until) => self.core.requests_taken = until,
             Input::Message { from, envelope } => self.receive(from, envelope),
             Input::PeerUp(node) => {
                 self.core.links.insert(node);

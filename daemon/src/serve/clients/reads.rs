@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 use super::ClientConnection;
 use crate::serve::queries::Read;
 use crate::shared::replies::ReplyTo;
-use crate::shared::{Event, Node, Projection, Scan, Session, Source, fail_unreadable};
+use crate::shared::{Clocks, Event, Node, Projection, Scan, Session, Source, fail_unreadable};
 
 /// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
 /// connection yields.
@@ -106,6 +106,7 @@ impl ClientConnection {
 }
 
 fn get_local(node: &Node, session: &Session, key: &Bytes, reply: ReplyTo) {
+    let age = node.age();
     let record = match node.state().get(key) {
         Ok(record) => record,
         Err(error) => return fail_unreadable(node, &error, node.state().database(), reply),
@@ -117,7 +118,7 @@ fn get_local(node: &Node, session: &Session, key: &Bytes, reply: ReplyTo) {
         return reply.send(Response::Failed(refusal));
     }
     let value = record.map(|record| Versioned { version: record.id.version, value: record.value });
-    reply.send(Response::Got(Got { value, age_ms: node.age_ms(), evidence: None }));
+    reply.send(Response::Got(Got { value, age_ms: age.millis(Clocks::read()), evidence: None }));
 }
 
 /// Lets other tasks run after a read in the connection's task. The next requests may all have been received

@@ -14,7 +14,7 @@ use quorumkv_node::Links;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
-use quorumkv_replica::{Input, Replica, Timestamp};
+use quorumkv_replica::{Input, Intake, Replica, Timestamp};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
@@ -72,6 +72,8 @@ pub(super) struct Owner {
     /// When the members were last compared with the StatefulSet.
     pub(super) scaled: Instant,
     pub(super) inbox: Inbox,
+    /// The progress through [`Sources::events`].
+    pub(super) intake: Intake,
     pub(super) maintenance: Maintenance,
     /// The cluster's settings, as they were last reported.
     pub(super) settings: ClusterSettings,
@@ -121,6 +123,7 @@ impl Owner {
                     self.take(event.expect("the node itself holds a sender"), &mut sources);
                 }
                 event = sources.events.recv(), if self.inbox.is_empty() && self.log.keeps_up() => {
+                    self.intake.taken(1);
                     self.take(event.expect("the node itself holds a sender"), &mut sources);
                 }
                 () = std::future::ready(()), if !self.inbox.is_empty() => {}
@@ -129,7 +132,10 @@ impl Owner {
                     None if drain_until.is_some() => break,
                     None => die("the coordination task has exited"),
                 },
-                _ = tick.tick() => self.tick(),
+                _ = tick.tick() => {
+                    self.intake.mark(self.now(), sources.events.len());
+                    self.tick();
+                }
                 () = stopping.cancelled(), if drain_until.is_none() => {
                     drain_until = Some(Instant::now() + STOP_TIMEOUT);
                     tracing::info!("stopping: leaving the election and draining in-flight requests");
@@ -148,6 +154,11 @@ impl Owner {
             }
             let started = thread_time();
             self.handle_events(finished.drain(..), &mut sources.done);
+            if self.inbox.is_empty()
+                && let Some(until) = self.intake.pass()
+            {
+                self.step_replica(Input::RequestsTaken(until));
+            }
             self.execute_effects();
             self.node.metrics.owner_ran(thread_time().saturating_sub(started));
             if drain_until.is_some_and(|until| until <= Instant::now()) {
@@ -190,7 +201,7 @@ impl Owner {
         self.inbox.add(event);
         self.inbox.add_all(&mut sources.peers);
         if self.log.keeps_up() {
-            self.inbox.add_all(&mut sources.events);
+            self.intake.taken(self.inbox.add_all(&mut sources.events));
         }
     }
 
@@ -241,6 +252,9 @@ impl Owner {
         self.election.tick(&self.replica.status(), self.now());
         self.pending.redirect_reads_if_cut_off();
         self.report_settings();
+        if let Some(at) = self.replica.confirmed_at() {
+            self.node.confirm_state(self.origin + at.since(Timestamp::ZERO));
+        }
         self.follow_stateful_set();
         self.maintenance.tick(&self.replica.status(), &mut self.log, &self.applier);
     }

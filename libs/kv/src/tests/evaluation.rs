@@ -10,7 +10,7 @@ use quorumkv_protocol::mutation::{Body, Effect, Entry, MAX_EFFECTS, Mutation, Ou
 use quorumkv_protocol::range::{KeyValue, RangeOptions, Span};
 use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
-use quorumkv_replica::{LeaderTurn, Log, Machine, Recovered, Settings, Timestamp};
+use quorumkv_replica::{Log, Machine, Recovered, Settings, Timestamp};
 
 use super::{State, item};
 use crate::{EvaluationError, Keyed, query, replay_gets};
@@ -309,27 +309,4 @@ fn ranges_pass_a_limited_number_of_unapplied_deletes() {
     let is_empty = condition(Span::ALL, Comparison::Equal, Operand::Version(Version::ZERO));
     assert_eq!(leader.transact(vec![is_empty.clone(); 16]).0, executed(0xffff, 0));
     assert_eq!(leader.transact(vec![is_empty; 17]), rejected(Rejection::LimitExceeded(Limit::TestedKeys)));
-}
-
-#[test]
-fn a_new_leader_soon_checkpoints_a_lease_that_is_not_renewed() {
-    let mut leader = Leader::new(State::default());
-    leader.execute(Command::Grant { lease: LEASE, ttl_ms: 3_600_000 });
-    let (settings, mut replies) = (Settings::default(), Vec::new());
-    let logs_at = |half_seconds: &u64| {
-        let now = Timestamp::from_micros(half_seconds * 500_000);
-        let mut turn = LeaderTurn {
-            now,
-            confirmed: now,
-            committed: leader.log.last(),
-            has_capacity: true,
-            is_disk_full: false,
-            settings: &settings,
-            replies: &mut replies,
-            unconfirmed: None,
-        };
-        leader.machine.lead(&leader.log, &mut turn).expect("the state is readable").is_some()
-    };
-    let seconds: Vec<u64> = (0..400).filter(logs_at).map(|half_seconds| half_seconds / 2).collect();
-    assert_eq!(seconds, [2, 4, 8, 16, 32, 64, 124, 184]);
 }

@@ -1,7 +1,8 @@
-//! Tests of evaluation, rights, views and the compaction policy, on a state in memory.
+//! Tests of evaluation, leases, rights, views and the compaction policy, on a state in memory.
 
 mod access;
 mod evaluation;
+mod leases;
 mod retention;
 mod views;
 
@@ -22,10 +23,14 @@ use quorumkv_replica::{Record, Unreadable};
 
 use crate::{KeyView, StateView, Visitor};
 
-/// An applied state without leases, whose history has one byte for each version up to `history_end`.
+/// An applied state, whose history has one byte for each version up to `history_end`.
 #[derive(Default)]
 struct State {
     keys: BTreeMap<Bytes, KeyValue>,
+    /// They have no keys.
+    leases: Vec<Lease>,
+    /// The lease whose index of keys is damaged.
+    unreadable: Option<LeaseId>,
     history_end: u64,
 }
 
@@ -35,7 +40,7 @@ fn item(key: impl Into<Bytes>, value: impl Into<Bytes>) -> KeyValue {
 
 impl FromIterator<KeyValue> for State {
     fn from_iter<I: IntoIterator<Item = KeyValue>>(items: I) -> Self {
-        Self { keys: items.into_iter().map(|item| (item.key.clone(), item)).collect(), history_end: 0 }
+        Self { keys: items.into_iter().map(|item| (item.key.clone(), item)).collect(), ..Self::default() }
     }
 }
 
@@ -73,16 +78,16 @@ impl StateView for State {
         Arc::default()
     }
 
-    fn lease(&self, _: LeaseId) -> Option<Lease> {
-        None
+    fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.leases.iter().find(|lease| lease.id == id).copied()
     }
 
     fn leases(&self) -> Vec<Lease> {
-        Vec::new()
+        self.leases.clone()
     }
 
-    fn attached(&self, _: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
-        Ok(())
+    fn attached(&self, id: LeaseId, _: &mut dyn FnMut(Bytes) -> ControlFlow<()>) -> Result<(), Unreadable> {
+        if self.unreadable == Some(id) { Err(Unreadable) } else { Ok(()) }
     }
 
     fn history_start_within(&self, bytes: u64) -> Version {

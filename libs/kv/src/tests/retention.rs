@@ -28,6 +28,7 @@ impl Leader {
         let turn = LeaderTurn {
             now,
             confirmed: now,
+            requests_taken: Timestamp::MAX,
             committed: self.applied,
             has_capacity: true,
             is_disk_full: self.is_disk_full,

@@ -4,6 +4,7 @@
 //! Reads that meet a conflict continue individually as [contested] reads; those that meet a newer
 //! configuration are [void] and restart.
 
+mod age;
 mod contested;
 mod read;
 pub(crate) mod rule;
@@ -24,6 +25,7 @@ use crate::core::Core;
 use crate::effects::{Damage, Notice, Reply, Token};
 use crate::machine::{Machine, Unreadable};
 use crate::time::Timestamp;
+use age::Age;
 use read::{Barrier, Contested, Found, Read, Resample, Rounds, Seen, find_value, present, value_bytes};
 use rule::Answer;
 
@@ -55,6 +57,7 @@ pub(crate) struct Reader {
     /// Bytes of values that samples and contested reads hold.
     held: usize,
     scanned: Timestamp,
+    age: Age,
 }
 
 impl Reader {
@@ -65,6 +68,10 @@ impl Reader {
 
     pub(crate) const fn barriers_in_flight(&self) -> usize {
         self.barriers_in_flight
+    }
+
+    pub(crate) const fn confirmed_at(&self) -> Option<Timestamp> {
+        self.age.confirmed
     }
 }
 
@@ -132,7 +139,10 @@ impl Reader {
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>, entropy: u64) {
         self.release_barriers(core);
         self.drive_contested(core);
-        while (!self.waiting.is_empty() || !self.barriers_waiting.is_empty())
+        self.age.advance(core);
+        let mut needs_probe = self.age.needs_probe(core)
+            && self.age.probe.is_none_or(|probe| !self.samples.contains_key(&probe));
+        while (needs_probe || !self.waiting.is_empty() || !self.barriers_waiting.is_empty())
             && mutant!(ReadJoinsEarlierSample => self.held < MAX_HELD_BYTES && self.samples.is_empty(),
                 else self.held < MAX_HELD_BYTES)
         {
@@ -143,12 +153,16 @@ impl Reader {
             if voters.len() < needed {
                 return;
             }
-            self.sample(core, choose(voters, needed, entropy));
+            let correlation = self.sample(core, choose(voters, needed, entropy));
+            if std::mem::take(&mut needs_probe) {
+                self.age.on_probe_sent(correlation, core.now);
+            }
         }
     }
 
     /// Samples `peers`, and this node if its state counts, for as many waiting reads as one message takes.
-    fn sample<M: Machine>(&mut self, core: &mut Core<M>, peers: Vec<NodeId>) {
+    /// Returns the sample's correlation.
+    fn sample<M: Machine>(&mut self, core: &mut Core<M>, peers: Vec<NodeId>) -> u64 {
         let mut counts = core.serves_reads();
         let (mut reads, mut keys, mut key_bytes, mut held) = (Vec::new(), Vec::new(), 0, 0);
         while reads.len() < MAX_SAMPLE_KEYS
@@ -198,6 +212,7 @@ impl Reader {
         };
         self.samples.insert(correlation, sample);
         self.conclude(core, correlation);
+        correlation
     }
 
     /// A member answered a sample.
@@ -246,6 +261,7 @@ impl Reader {
         self.held -= sample.held;
         if let Some(target) = sample.answers.iter().map(|(_, reply)| reply.standing.last).max() {
             self.barriers.extend(sample.barriers.into_iter().map(|barrier| (target, barrier)));
+            self.age.on_sample(core, sample.started, target);
         }
         mutant!(ReadJoinsEarlierSample => self.join_reads(core, &sample.probes, &sample.answers));
         let mut columns: Vec<(NodeId, Standing, std::vec::IntoIter<KeyAnswer>)> = sample
@@ -315,7 +331,7 @@ impl Reader {
         if self.barriers.is_empty() {
             return;
         }
-        let applied = core.log.id_at(core.applied).unwrap_or(core.log.base());
+        let applied = core.applied_id();
         for (_, barrier) in self
             .barriers
             .extract_if(.., |(target, _)| mutant!(ScanDoesNotWait => true, else *target <= applied))

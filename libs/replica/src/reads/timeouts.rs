@@ -102,8 +102,10 @@ impl Reader {
             out.answer(barrier.token, timed_out(barrier.voids));
         }
         let held = &mut self.held;
-        self.samples.retain(|_, sample| {
-            let is_wanted = !sample.barriers.is_empty() || sample.reads.iter().any(Option::is_some);
+        self.samples.retain(|&correlation, sample| {
+            let is_wanted = self.age.probe == Some(correlation)
+                || !sample.barriers.is_empty()
+                || sample.reads.iter().any(Option::is_some);
             if !is_wanted {
                 *held -= sample.held;
             }

@@ -30,7 +30,8 @@ pub struct Status {
     pub applied: Version,
     /// Versions that this node is behind the leader.
     pub lag: u64,
-    /// When the state last held everything that was known to be committed.
+    /// When the state last held every commit that a leader had reported. The report itself may have been old:
+    /// only [`Replica::confirmed_at`] is a bound.
     pub fresh: Option<Timestamp>,
     /// Whether a snapshot is being received.
     pub restoring: bool,
@@ -144,6 +145,11 @@ impl<M: Machine> Replica<M> {
                 .count(|node| node == self.core.me || self.core.links.contains(&node)),
             membership: self.membership(),
         }
+    }
+
+    /// The state has every entry that was committed before this time, as a quorum has confirmed.
+    pub const fn confirmed_at(&self) -> Option<Timestamp> {
+        self.reader.confirmed_at()
     }
 
     /// While this node leads an established epoch: the last moment at which certainly no later one was

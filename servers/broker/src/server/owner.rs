@@ -16,7 +16,7 @@ use quorumkv_node::log::LogOptions;
 use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_replica::{self as replica, PersistId};
+use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;
 use quorumkv_wal as wal;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -223,7 +223,7 @@ impl Owner {
         let (mut tick, mut heartbeat) = (ticker(TICK), ticker(HEARTBEAT));
         let (mut maintenance, mut membership, mut refresh) =
             (ticker(MAINTENANCE_INTERVAL), ticker(MEMBERSHIP_INTERVAL), ticker(VIEW_INTERVAL));
-        let mut ready = Some(ready);
+        let (mut ready, mut intake) = (Some(ready), Intake::default());
         let (mut events, mut messages, mut done) = (Vec::new(), Vec::new(), Vec::new());
         let mut failure = self.failure.subscribe();
         let cleaning = CancellationToken::new();
@@ -231,6 +231,7 @@ impl Owner {
         let ended = loop {
             self.log.push();
             let keeps_up = self.log.keeps_up() && self.host.replica().has_capacity();
+            intake.set_blocked(!keeps_up, inbox.len());
             tokio::select! {
                 changed = self.durable.changed() => {
                     if changed.is_err() {
@@ -241,7 +242,7 @@ impl Owner {
                 _ = self.done.1.recv_many(&mut done, MAX_EVENTS_PER_TURN) => {}
                 _ = inbox.recv_many(&mut events, MAX_EVENTS_PER_TURN), if keeps_up && !inbox.is_closed() => {}
                 Some(query) = queries.recv() => query.answer(self.core.state()),
-                _ = tick.tick() => self.core.handle(now(self.origin), Input::Tick),
+                _ = tick.tick() => intake.mark(self.host.now(), if inbox.is_closed() { 0 } else { inbox.len() }),
                 _ = heartbeat.tick() => {
                     self.host.handle(replica::Input::Tick);
                     self.report_progress();
@@ -264,7 +265,12 @@ impl Owner {
                 self.report_progress();
             }
             let worked = done.drain(..).try_for_each(|done| self.on_done(done));
+            intake.taken(events.len());
             events.drain(..).for_each(|event| self.on_event(event));
+            // A member of a group must not expire while its heartbeat waits in the queue.
+            if intake.pass().is_some() {
+                self.core.handle(now(self.origin), Input::Tick);
+            }
             if let Err(error) = worked.and_then(|()| self.execute_effects()) {
                 break Err(format!("records cannot be written: {error}"));
             }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_replica::{self as replica, PersistId};
+use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;
 use quorumkv_server::logging::LogLimit;
 use tokio::sync::{mpsc, watch};
@@ -172,17 +172,13 @@ impl Owner {
         let mut events = Vec::with_capacity(MAX_EVENTS_PER_TURN);
         let mut messages = Vec::with_capacity(MAX_EVENTS_PER_TURN);
         let mut done = Vec::new();
-        let (mut more, mut until_tick, mut kept_up) = (false, None, true);
+        let (mut more, mut intake) = (false, Intake::default());
         loop {
             // New requests are accepted only when the log has capacity, and all committed transactions are
             // delivered.
             let has_backlog = self.keeper.has_backlog();
             let keeps_up = self.storage.keeps_up() && self.host.replica().has_capacity() && !has_backlog;
-            if keeps_up && !kept_up {
-                // Events that arrived while none were accepted count as well.
-                until_tick = until_tick.map(|_| sources.events.len());
-            }
-            kept_up = keeps_up;
+            intake.set_blocked(!keeps_up, sources.events.len());
             tokio::select! {
                 changed = sources.durable.changed() => {
                     if changed.is_err() {
@@ -196,7 +192,7 @@ impl Owner {
                     assert!(count > 0, "the server itself holds a sender");
                 }
                 _ = tick.tick() => {
-                    until_tick.get_or_insert_with(|| sources.events.len());
+                    intake.mark(self.host.now(), sources.events.len());
                     let is_full = self.storage.is_nearly_full();
                     self.disks.report(self.host.peers.me, is_full);
                     self.host.handle(replica::Input::DiskFull(is_full));
@@ -218,12 +214,11 @@ impl Owner {
             }
             // Sessions expire only after all packets that arrived before the tick were handled, however long
             // that took.
-            until_tick = until_tick.map(|waiting: usize| waiting.saturating_sub(events.len()));
+            intake.taken(events.len());
             for event in events.drain(..) {
                 self.on_event(event);
             }
-            if keeps_up && until_tick == Some(0) {
-                until_tick = None;
+            if intake.pass().is_some() {
                 self.tick();
             }
             self.execute_effects();

@@ -39,6 +39,8 @@ pub(crate) enum Fault {
     FullDisk,
     /// Not a fault: a node restarts with the new release.
     Upgrade,
+    /// Disks complete no sync for a while.
+    Stall,
 }
 
 /// One injected fault. Its details depend only on the seed, its kind and its number, so it is unchanged when
@@ -56,7 +58,7 @@ impl Occurrence {
     }
 }
 
-const ALL: [Fault; 17] = [
+const ALL: [Fault; 18] = [
     Fault::Election,
     Fault::Crash,
     Fault::Partition,
@@ -74,6 +76,7 @@ const ALL: [Fault; 17] = [
     Fault::Pause,
     Fault::FullDisk,
     Fault::Upgrade,
+    Fault::Stall,
 ];
 
 impl World {
@@ -100,6 +103,7 @@ impl World {
             Fault::Damage => plan.damages,
             Fault::Change => plan.changes,
             Fault::Save => Some(plan.saves),
+            Fault::Stall => plan.workload.and_then(|workload| workload.stalls),
             Fault::Pause => plan.workload.and_then(|workload| workload.pauses),
             Fault::FullDisk => plan.workload.and_then(|workload| workload.full_disks),
             Fault::Upgrade => plan.workload.map(|workload| workload.upgrades),
@@ -163,6 +167,7 @@ impl World {
             }
             Fault::LogDamage => self.damage_a_log(),
             Fault::Damage => self.damage_some(),
+            Fault::Stall => self.stall_disks(),
             Fault::Pause => self.pause(),
             Fault::FullDisk => self.fill_a_disk(),
             Fault::Upgrade => {

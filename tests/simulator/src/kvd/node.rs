@@ -17,7 +17,7 @@ use quorumkv_replica::{
     DigestTask, Effects, Input, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
 
-use crate::kvd::applications::Hub;
+use crate::kvd::applications::{Backlog, Hub};
 use crate::kvd::clock::Clock;
 use crate::kvd::journal::Journal;
 use crate::kvd::world::{Event, World};
@@ -48,7 +48,8 @@ pub(crate) struct Node {
     pub(crate) protocol: u16,
     /// Until when its process is suspended.
     pub(crate) paused_until: u64,
-    last_sync: u64,
+    /// No further sync completes before this time.
+    pub(crate) last_sync: u64,
 }
 
 /// A running node.
@@ -56,6 +57,7 @@ pub(crate) struct Process {
     pub(crate) replica: Replica<Keyed<Shared>>,
     pub(crate) store: Rc<RefCell<Store>>,
     inbox: Vec<Input>,
+    pub(crate) backlog: Backlog,
     /// Log bytes recovered at startup, held in memory until applied.
     pub(crate) recovered_bytes: usize,
     /// Whether its state was marked as damaged at the start of its last step.
@@ -163,6 +165,7 @@ impl World {
             replica,
             store,
             inbox: Vec::new(),
+            backlog: Backlog::default(),
             recovered_bytes,
             knew_damage: false,
             configured: Version::ZERO,
@@ -254,9 +257,13 @@ impl World {
             return self.schedule(pause, Event::Wake(id, incarnation));
         }
         let (now, entropy) = (self.time_at(id), self.rng.u64(..));
+        let moment = self.plan.workload.map(|_| self.moment());
         let node = self.nodes.get_mut(&id).expect("a node that wakes is there");
         let Some(process) = node.process.as_mut().filter(|_| node.incarnation == incarnation) else { return };
-        let inbox = std::mem::take(&mut process.inbox);
+        let mut inbox = std::mem::take(&mut process.inbox);
+        if let Some(moment) = moment {
+            process.backlog.admit(&mut inbox, self.now, now, moment);
+        }
         process.knew_damage = process.replica.status().damaged;
         let last = process.counted.len().saturating_sub(1);
         process.counted.drain(..last);
@@ -275,16 +282,18 @@ impl World {
         let effects = process.replica.flush(entropy);
         self.note_step(id, &inbox, &effects);
         self.invariants.observe(id, &self.nodes, &self.plan.settings);
-        if self.plan.workload.is_some() {
-            self.invariants.observe_leadership(id, &self.nodes);
-            self.invariants.proposed(&effects.log, self.moment());
+        if let Some(moment) = moment {
+            self.invariants.observe_applications(id, &self.nodes, &effects.log, moment);
         }
         self.execute(id, effects);
     }
 
     fn note_step(&mut self, id: NodeId, inputs: &[Input], effects: &Effects) {
         self.note(|_| {
-            let inputs = inputs.iter().filter(|input| !matches!(input, Input::Tick)).map(render::input);
+            let inputs = inputs
+                .iter()
+                .filter(|input| !matches!(input, Input::Tick | Input::RequestsTaken(_)))
+                .map(render::input);
             let mut lines: Vec<String> =
                 inputs.map(|input| format!("{}: {input}", render::node(id))).collect();
             let effects = render::effects(effects);
@@ -333,6 +342,8 @@ impl World {
             self.invariants.committed(id, &effects.apply, &self.nodes);
             if self.plan.workload.is_some() {
                 self.invariants.execute_committed(self.moment(), &mut self.summary);
+                let committed = Version::new(self.invariants.committed_entries());
+                self.invariants.ages.committed(committed, self.now, &self.nodes);
             }
             mutant!(EventsBeforeState => self.publish_early(id, &effects.apply));
             self.begin(id, Job::Apply(effects.apply));

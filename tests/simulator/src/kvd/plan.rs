@@ -104,6 +104,7 @@ impl Plan {
         // A fast clock excuses an early expiry, and a changed value the wrong branch of a transaction.
         self.clocks = self.clocks.filter(|_| rng.u8(0..3) == 0);
         self.flips = false;
+        self.settings.age_probe = Some(self.settings.heartbeat * 3);
         self.settings.lease_checkpoint = Duration::from_millis(rng.u64(200..400));
         self.settings.lease_keys_per_entry = *rng.choice(&[1, 2, 100]).expect("there are choices");
         self.settings.compaction_check = Duration::from_millis(rng.u64(20..300));

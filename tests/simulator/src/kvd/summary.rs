@@ -64,6 +64,7 @@ pub struct Summary {
     /// Compactions that no client requested.
     pub(crate) compactions: u64,
     pub(crate) pauses: u64,
+    pub(crate) stalls: u64,
     pub(crate) upgrades: u64,
     /// Commands that were refused because of an older release.
     pub(crate) gated: u64,
@@ -77,7 +78,7 @@ pub struct Summary {
 }
 
 impl Summary {
-    fn counts(&mut self) -> [(&'static str, &mut u64); 52] {
+    fn counts(&mut self) -> [(&'static str, &mut u64); 53] {
         [
             ("micros", &mut self.micros),
             ("events", &mut self.events),
@@ -125,6 +126,7 @@ impl Summary {
             ("expiries", &mut self.expiries),
             ("compactions", &mut self.compactions),
             ("pauses", &mut self.pauses),
+            ("stalled disks", &mut self.stalls),
             ("upgrades", &mut self.upgrades),
             ("gated", &mut self.gated),
             ("watch events", &mut self.watch_events),

@@ -399,6 +399,7 @@ fn refusal(refusal: &Refusal) -> String {
 pub(crate) fn input(input: &Input) -> String {
     match input {
         Input::Tick => "tick".to_owned(),
+        Input::RequestsTaken(until) => format!("requests are taken up to {until:?}"),
         Input::Message { from, envelope } => format!("{} says: {}", node(*from), message(&envelope.body)),
         Input::PeerUp(peer) => format!("reaches {}", node(*peer)),
         Input::PeerProtocol { node: peer, protocol } => format!("{} speaks protocol {protocol}", node(*peer)),

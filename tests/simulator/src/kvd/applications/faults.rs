@@ -41,11 +41,13 @@ impl World {
         self.node(id).protocol = TRANSACTIONS;
     }
 
-    /// Suspends the leader's process, or a host with all nodes and the holders of leases. Clocks run on.
+    /// Suspends the leader's process, another one, or a host with all nodes and the holders of leases. Clocks run
+    /// on, and messages wait to be read.
     pub(crate) fn pause(&mut self) {
         let end = self.now + self.rng.u64(300_000..3_000_000);
-        let paused = if self.rng.bool() {
-            self.leader().into_iter().collect()
+        let paused = if self.chance(2, 3) {
+            let running = self.running();
+            Vec::from_iter(if self.rng.bool() { self.leader() } else { self.pick(&running) })
         } else {
             self.applications.leases.iter_mut().for_each(|held| held.renewal = held.renewal.max(end));
             self.running()

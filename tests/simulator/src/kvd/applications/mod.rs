@@ -6,6 +6,7 @@
 mod faults;
 mod generate;
 mod settle;
+mod stalls;
 mod users;
 mod watches;
 
@@ -29,6 +30,7 @@ use crate::kvd::invariants::lifetimes::Moment;
 use crate::kvd::world::{Event, World};
 
 pub(crate) use faults::OLD_PROTOCOL;
+pub(crate) use stalls::Backlog;
 use users::Users;
 pub(crate) use watches::Hub;
 use watches::Watcher;
@@ -46,6 +48,7 @@ pub(crate) struct Workload {
     old_nodes: u64,
     /// The capacity of each node's ring of recent events.
     pub(crate) ring_bytes: usize,
+    pub(crate) stalls: Option<u64>,
     pub(crate) upgrades: u64,
     pub(crate) pauses: Option<u64>,
     pub(crate) full_disks: Option<u64>,
@@ -58,6 +61,7 @@ impl Workload {
             ttl_ms: *rng.choice(&[400, 1_500, 3_000]).expect("there are choices"),
             old_nodes: *rng.choice(&[0, 0, 30, 70]).expect("there are choices"),
             ring_bytes: *rng.choice(&[0, 2_000, 1 << 20]).expect("there are choices"),
+            stalls: Some(rng.u64(1_500_000..5_000_000)).filter(|_| rng.u8(0..3) == 0),
             upgrades: rng.u64(100_000..800_000),
             pauses: Some(rng.u64(1_000_000..4_000_000)).filter(|_| rng.bool()),
             full_disks: Some(rng.u64(1_000_000..5_000_000)).filter(|_| rng.u8(0..4) == 0),

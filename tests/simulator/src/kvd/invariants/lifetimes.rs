@@ -1,5 +1,7 @@
 //! A lease lasts at least its TTL from when its client sent a grant or a renewal that was answered, not counting
-//! the time in which no leader could be reached. A renewal tells the truth about its end (docs/design/leases.md).
+//! the time in which no leader could be reached. It was due before any request that its leader has yet to read,
+//! and before any entry that is yet to be committed. A renewal tells the truth about its end
+//! (docs/design/leases.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +43,9 @@ impl Moment {
 #[derive(Default)]
 pub(crate) struct Lifetimes {
     leases: BTreeMap<LeaseId, Lifetime>,
-    /// When each expiry was first logged.
+    /// When each entry that is not committed was first logged.
+    logged: BTreeMap<EntryId, Duration>,
+    /// Until when the leader of each expiry could answer renewals.
     expiries: BTreeMap<EntryId, Moment>,
     /// The epoch and the configuration of each leader, and until when a quorum has confirmed it.
     leaders: BTreeMap<NodeId, ((Epoch, EntryId), Timestamp)>,
@@ -105,9 +109,16 @@ impl Lifetimes {
         }
     }
 
-    pub(super) fn logged(&mut self, entry: &Entry, now: Moment) {
+    pub(super) fn logged(&mut self, entry: &Entry, now: Moment, process: &Process) {
+        self.logged.entry(entry.id).or_insert(now.elapsed);
         if entry.completion().is_none() && ended_by(entry).is_some() {
-            self.expiries.entry(entry.id).or_insert(now);
+            let (epoch, status) = (entry.id.epoch, process.replica.status());
+            let uncommitted = self.logged.get(&EntryId::new(epoch, status.committed.next())).copied();
+            let unread = process.backlog.oldest().filter(|arrived| arrived.committed.epoch == epoch);
+            let waiting = uncommitted.into_iter().chain(unread.map(|arrived| arrived.elapsed));
+            self.expiries
+                .entry(entry.id)
+                .or_insert(Moment { elapsed: waiting.fold(now.elapsed, Duration::min), ..now });
         }
     }
 
@@ -118,6 +129,7 @@ impl Lifetimes {
                 self.lease(id).granted.get_or_insert(entry.id.version);
             }
         }
+        self.logged.remove(&entry.id);
         let expired = self.expiries.remove(&entry.id);
         let Some(id) = ended_by(entry).filter(|id| self.leases[id].ended.is_none()) else { return false };
         let lease = self.lease(id);

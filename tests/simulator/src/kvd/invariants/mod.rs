@@ -1,6 +1,7 @@
 //! The invariants that must hold at every moment of a run, and of its history.
 
 mod accepts;
+mod ages;
 mod attachments;
 mod bounds;
 mod commits;
@@ -38,6 +39,7 @@ use crate::kvd::summary::Summary;
 use crate::model::disk::Image;
 use crate::model::store::Store;
 use accepts::Accepts;
+use ages::Ages;
 use commits::Commits;
 use entries::Entries;
 use history::History;
@@ -61,6 +63,7 @@ pub(crate) struct Invariants {
     repairs: Repairs,
     leases: Leases,
     upgrades: Upgrades,
+    pub(crate) ages: Ages,
     pub(crate) serial: Serial,
     pub(crate) lifetimes: Lifetimes,
     pub(crate) retention: Retention,
@@ -78,6 +81,7 @@ impl Invariants {
             repairs: Repairs::default(),
             leases: Leases::default(),
             upgrades: Upgrades::default(),
+            ages: Ages::default(),
             serial: Serial::new(),
             lifetimes: Lifetimes::default(),
             retention: Retention::default(),
@@ -119,16 +123,21 @@ impl Invariants {
         }
     }
 
-    /// A node of a run with applications has handled input.
-    pub(crate) fn observe_leadership(&mut self, id: NodeId, nodes: &BTreeMap<NodeId, Node>) {
-        self.lifetimes.observe(id, nodes[&id].process.as_ref().expect("it was awake"));
-    }
-
-    /// A node of a run with applications is about to log these records.
-    pub(crate) fn proposed(&mut self, records: &[LogRecord], now: Moment) {
+    /// A node of a run with applications has handled input, and is about to log these records.
+    pub(crate) fn observe_applications(
+        &mut self,
+        id: NodeId,
+        nodes: &BTreeMap<NodeId, Node>,
+        records: &[LogRecord],
+        began: Moment,
+    ) {
+        let process = nodes[&id].process.as_ref().expect("it was awake");
+        self.ages.observe(id, process);
+        self.lifetimes.observe(id, process);
+        let now = self.moment(began.elapsed);
         for record in records {
             if let LogRecord::Entry(entry) = record {
-                self.lifetimes.logged(entry, now);
+                self.lifetimes.logged(entry, now, process);
             }
         }
     }
