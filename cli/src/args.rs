@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
-use quorumkv_manual::ManualCommand;
+use quorumkv_manual::{ManualCommand, paths};
 
 use crate::commands::access::{self, RoleCommand, UserCommand};
 use crate::commands::backup::{self, BackupArguments, RestoreArguments};
@@ -28,6 +28,7 @@ use crate::commands::watch::{self, WatchArguments};
 use crate::credentials::CredentialArguments;
 use crate::options::parse_timeout;
 use crate::output::Format;
+use crate::warnings::warn;
 
 /// The default endpoints: the local cluster of the quick start.
 const ENDPOINTS: &str = "127.0.0.1:5000,127.0.0.1:5001,127.0.0.1:5002";
@@ -109,7 +110,8 @@ impl Arguments {
             let value = arg.get_env().and_then(|name| std::env::var(name).ok());
             if value.is_some_and(|value| value.trim().is_empty()) { arg.env(None) } else { arg }
         };
-        Self::from_arg_matches(&Self::command().mut_args(detach_if_empty).try_get_matches()?)
+        let command = paths::expanding(Self::command().mut_args(detach_if_empty), warn);
+        Self::from_arg_matches(&command.try_get_matches()?)
     }
 }
 

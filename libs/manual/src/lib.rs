@@ -1,9 +1,10 @@
-//! The commands `completions` and `man` of all programs.
+//! What the command lines of all programs share: [paths], and the commands `completions` and `man`.
 //!
-//! Both are generated from the definition of the command line, so they always agree with `--help`, and a
+//! Those two are generated from the definition of the command line, so they always agree with `--help`, and a
 //! program from `cargo install` needs no files beside it.
 
 mod page;
+pub mod paths;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

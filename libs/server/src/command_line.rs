@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::process::{ExitCode, Termination};
 
 use clap::{ArgMatches, Command, Parser};
+use quorumkv_manual::paths;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::logging;
@@ -50,7 +51,7 @@ fn parse(
     words: impl Iterator<Item = OsString>,
 ) -> Result<ArgMatches, ExitCode> {
     let variables = Variables::of(&command);
-    match variables::without_ignored(command).try_get_matches_from(words) {
+    match paths::expanding(variables::without_ignored(command), logging::report).try_get_matches_from(words) {
         Ok(matches) => Ok(matches),
         Err(error) if error.use_stderr() => {
             Err(fail(program, &variables.attribute_parse_error(&error, one_line(&error)), USAGE))

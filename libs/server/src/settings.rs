@@ -11,15 +11,17 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command};
+use quorumkv_manual::paths::{self, PathError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
 pub use self::common::{Common, CommonFlags, Profile};
 pub use self::security::{SecurityFlags, ZnodeAcl};
 pub use self::variables::warn_of_variables;
+use crate::logging;
 
 /// Why settings are refused, in any program.
 #[derive(Debug, Error)]
@@ -78,7 +80,7 @@ pub enum SettingError {
 }
 
 /// The flags of a server: its own, and a field with the [`CommonFlags`] that has `#[serde(skip)]`.
-pub trait ServerFlags: FromArgMatches + DeserializeOwned {
+pub trait ServerFlags: Args + DeserializeOwned {
     /// That field.
     fn common(&mut self) -> &mut CommonFlags;
 }
@@ -109,40 +111,68 @@ pub fn layered_from<F: ServerFlags>(
     let Some(path) = file(&mut given) else { return Ok(given) };
     let text =
         std::fs::read_to_string(&path).map_err(|source| SettingError::Read { path: path.clone(), source })?;
-    let mut all: F = from_text(&path, &text)?;
+    let command = F::augment_args(Command::new(""));
+    let is_overridden = |arg: &Arg| matches.try_contains_id(arg.get_id().as_str()).unwrap_or(false);
+    let in_effect = command.get_arguments().filter(|arg| paths::is_path(arg) && !is_overridden(arg));
+    let mut all: F = parse_file(&path, &text, &in_effect.filter_map(Arg::get_long).collect::<Vec<_>>())?;
     all.update_from_arg_matches(matches).expect("optional flags of this command");
     Ok(all)
 }
 
-/// Parses the settings in the text of a file.
+/// Parses the settings in the text of a file. Its paths stay as they are written.
 ///
 /// # Errors
 /// [`SettingError::Parse`].
 pub fn from_text<F: ServerFlags>(path: &Path, text: &str) -> Result<F, SettingError> {
-    // serde's `flatten` would accept unknown keys, so the table is split by key.
-    let parse = || {
-        let mut own = DeTable::parse(text)?;
-        let [security, common] = [&SECURITY_KEYS, &COMMON_KEYS].map(|keys| {
-            let mut part = toml::Spanned::new(own.span(), DeTable::new());
-            part.get_mut().extend(keys.iter().filter_map(|key| own.get_mut().remove_entry(key.as_str())));
-            toml::Deserializer::from(part)
-        });
-        let mut flags = F::deserialize(toml::Deserializer::from(own))?;
-        *flags.common() = CommonFlags::deserialize(common)?;
-        flags.common().security = SecurityFlags::deserialize(security)?;
-        Ok(flags)
+    parse_file(path, text, &[])
+}
+
+/// [Expands](paths::expand) a path that is neither the whole value of a flag nor that of a key in the file.
+///
+/// # Errors
+/// See [`PathError`].
+pub fn expand_path(path: impl AsRef<Path>) -> Result<PathBuf, PathError> {
+    paths::expand(path.as_ref(), logging::report)
+}
+
+/// As [`from_text`], and expands the values of `path_keys`.
+fn parse_file<F: ServerFlags>(path: &Path, text: &str, path_keys: &[&str]) -> Result<F, SettingError> {
+    let malformed = |offset: usize, problem| SettingError::Parse {
+        path: path.to_owned(),
+        line: 1 + text[..offset].matches('\n').count(),
+        problem,
     };
-    parse().map_err(|error: toml::de::Error| {
+    let explain = |error: toml::de::Error| {
         let mut problem = error.message().replace('\n', " ");
         if problem.starts_with("unknown field") {
             problem.extend(COMMON_KEYS.iter().flat_map(|key| [", `", key, "`"]));
         }
-        SettingError::Parse {
-            path: path.to_owned(),
-            line: 1 + error.span().map_or(0, |span| text[..span.start].matches('\n').count()),
-            problem: problem + if is_zoo_cfg(text) { NO_ZOO_CFG } else { "" },
+        malformed(
+            error.span().map_or(0, |span| span.start),
+            problem + if is_zoo_cfg(text) { NO_ZOO_CFG } else { "" },
+        )
+    };
+    let mut own = DeTable::parse(text).map_err(explain)?;
+    for &key in path_keys {
+        let Some(value) = own.get_mut().get_mut(key) else { continue };
+        let offset = value.span().start;
+        if let DeValue::String(written) = value.get_mut() {
+            let expanded =
+                expand_path(&**written).map_err(|error| malformed(offset, format!("{key}: {error}")))?;
+            let not_text = || malformed(offset, format!("{key}: {} is not UTF-8", expanded.display()));
+            *written = expanded.to_str().ok_or_else(not_text)?.to_owned().into();
         }
-    })
+    }
+    // serde's `flatten` would accept unknown keys, so the table is split by key.
+    let [security, common] = [&SECURITY_KEYS, &COMMON_KEYS].map(|keys| {
+        let mut part = toml::Spanned::new(own.span(), DeTable::new());
+        part.get_mut().extend(keys.iter().filter_map(|key| own.get_mut().remove_entry(key.as_str())));
+        toml::Deserializer::from(part)
+    });
+    let mut flags = F::deserialize(toml::Deserializer::from(own)).map_err(explain)?;
+    *flags.common() = CommonFlags::deserialize(common).map_err(explain)?;
+    flags.common().security = SecurityFlags::deserialize(security).map_err(explain)?;
+    Ok(flags)
 }
 
 /// The keys of the [`CommonFlags`] in a file, and those of them that are [`SecurityFlags`].

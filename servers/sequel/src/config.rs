@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Parser};
 use quorumkv_secure::Mode;
-use quorumkv_server::settings::{self, Common, CommonFlags, Profile, ServerFlags, SettingError, in_range};
+use quorumkv_server::settings::{
+    self, Common, CommonFlags, Profile, ServerFlags, SettingError, expand_path, in_range,
+};
 use quorumkv_zookeeper::{ConnectString, ConnectStringError};
 use serde::Deserialize;
 use thiserror::Error;
@@ -191,7 +193,9 @@ pub fn database_location(text: &str) -> Result<DatabaseLocation, ConnectError> {
     if path.contains("://") || is_mistyped && !Path::new(path).exists() {
         return Err(ConnectError::Address("--database is neither postgres://… nor a file".to_owned()));
     }
-    std::path::absolute(path)
+    expand_path(path)
+        .map_err(std::io::Error::other)
+        .and_then(std::path::absolute)
         .map(DatabaseLocation::Sqlite)
         .map_err(|error| ConnectError::Address(format!("--database {text:?}: {error}")))
 }

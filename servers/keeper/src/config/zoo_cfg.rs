@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use quorumkv_server::settings::expand_path;
+
 use quorumkv_secure::Mode;
 
 use super::ConfigError;
@@ -12,6 +14,15 @@ use super::properties::Properties;
 use super::settings::Time;
 use crate::core::ensemble::Servers;
 use crate::server::{Limits, Whitelist};
+
+/// The path that the key or the variable `name` has.
+pub(super) fn path(name: &str, text: &str) -> Result<PathBuf, ConfigError> {
+    expand_path(text).map_err(|_| ConfigError::Value {
+        name: name.to_owned(),
+        value: text.to_owned(),
+        expected: "a full path, because its home directory is unknown, or a folder of that name has data too",
+    })
+}
 
 /// Fills in the unset flags. Returns warnings that name each ignored key.
 pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<String>, ConfigError> {
@@ -26,7 +37,8 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             "minSessionTimeout" => fill(&mut flags.min_session_timeout, value.time()?),
             "maxSessionTimeout" => fill(&mut flags.max_session_timeout, value.time()?),
             "znode.container.checkIntervalMs" => fill(&mut flags.container_check_interval, value.time()?),
-            "dataDir" => fill(&mut flags.data_dir, PathBuf::from(text)),
+            "dataDir" if flags.data_dir.is_some() => {}
+            "dataDir" => flags.data_dir = Some(path(key, text)?),
             "clientPort" => fill(&mut flags.common.port, value.number::<u16>()?),
             "clientPortAddress" => fill(&mut flags.common.host, super::interface::address_of(text)),
             "secureClientPort" => fill(&mut flags.secure_port, value.number::<u16>()?),

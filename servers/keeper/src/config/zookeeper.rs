@@ -81,7 +81,8 @@ pub(super) fn apply(
     mut environment: Environment,
     flags: &mut Flags,
 ) -> Result<ImportedSettings, ConfigError> {
-    let in_folder = environment.remove("ZOO_CONF_DIR").map(|folder| Path::new(&folder).join("zoo.cfg"));
+    let folder = environment.remove("ZOO_CONF_DIR").map(|folder| zoo_cfg::path("ZOO_CONF_DIR", &folder));
+    let in_folder = folder.transpose()?.map(|folder| folder.join("zoo.cfg"));
     let missing = in_folder.clone().filter(|in_folder| file.is_none() && !in_folder.exists());
     let (file, my_id) = (file.or(in_folder.filter(|_| missing.is_none())), environment.remove("ZOO_MY_ID"));
     let default_id = environment.contains_key("ZOO_SERVERS").then_some(1).filter(|_| file.is_none());
@@ -91,7 +92,8 @@ pub(super) fn apply(
     };
     let is_configured = !properties.is_empty();
     if let Some(dynamic) = properties.remove("dynamicConfigFile") {
-        properties.extend(read(Path::new(&dynamic))?.into_iter().filter(|(key, _)| key != "version"));
+        let dynamic = zoo_cfg::path("dynamicConfigFile", &dynamic)?;
+        properties.extend(read(&dynamic)?.into_iter().filter(|(key, _)| key != "version"));
     }
     for options in JVM_VARIABLES.iter().filter_map(|name| environment.remove(*name)) {
         let defined =

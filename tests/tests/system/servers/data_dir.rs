@@ -135,3 +135,25 @@ async fn a_stricter_umask_stays() -> Result<()> {
     ensure!(mode == 0o400, "the lock file has mode {mode:o}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_tilde_is_the_home_directory_in_files_variables_and_flags() -> Result<()> {
+    for program in PROGRAMS {
+        let mut server = Server::prepare(program)?;
+        let [home, settings, tilde] =
+            ["home", "settings.toml", "~"].map(|name| server.data_dir().with_file_name(name));
+        fs::create_dir_all(home.join("data"))?;
+        fs::write(&settings, fs::read_to_string(&settings)?.replace("'data", "'~/data"))?;
+        server
+            .start(|command| {
+                command.env("HOME", &home).env("KVD_AUDIT_LOG", "~/audit");
+                command.args((program != "kvd").then_some("--audit-log=~/audit"));
+            })
+            .await?;
+        ensure!(
+            tree(&home.join("data"))?.len() > 1 && home.join("audit").exists() && !tilde.exists(),
+            "{program}"
+        );
+    }
+    Ok(())
+}
