@@ -36,6 +36,7 @@ use quorumkv_protocol::ClientId;
 use quorumkv_protocol::membership::Member;
 use quorumkv_secure::Mode;
 use quorumkv_server::admin::{self, HttpPeer};
+use quorumkv_server::links::is_blocked;
 use quorumkv_server::listener::Listener;
 use tokio_util::sync::CancellationToken;
 
@@ -94,7 +95,14 @@ impl Console {
 
     /// Serves it until `closing` is cancelled.
     pub(crate) async fn serve(self: Arc<Self>, listener: Listener, closing: CancellationToken) {
-        tracing::info!(url = self.url, "serving the console");
+        if is_blocked(&self.url) {
+            tracing::warn!(
+                url = self.url,
+                "serving the console on a port that curl opens, but no browser: choose another --console-port"
+            );
+        } else {
+            tracing::info!(url = self.url, "serving the console");
+        }
         if let Some(controls) = &self.controls {
             controls.publish_url(&self.node.address, &self.url);
         }
@@ -138,7 +146,9 @@ impl Console {
     }
 
     fn origin_of(&self, member: &Member) -> Option<String> {
-        self.address_of(member).map(|(host, port)| origin(&self.node, &host, port))
+        self.address_of(member)
+            .map(|(host, port)| origin(&self.node, &host, port))
+            .filter(|origin| !is_blocked(origin))
     }
 
     /// The consoles of the other members.

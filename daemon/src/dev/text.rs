@@ -4,7 +4,7 @@ use std::env;
 use std::path::Path;
 use std::time::Instant;
 
-use quorumkv_server::logging;
+use quorumkv_server::{links, logging};
 
 use super::cluster_dir::ClusterDir;
 use super::flags::{EtcdPorts, HOST, Shape};
@@ -58,7 +58,8 @@ impl ReadyMessage<'_> {
         let shape = self.cluster_dir.shape();
         let mut rows = vec![["NODE", "ENDPOINT", "HEALTH AND METRICS", "LOG"].map(str::to_owned)];
         rows.extend((0..shape.nodes).map(|i| {
-            let health = format!("http://127.0.0.1:{}/health/ready", shape.admin_port(i));
+            // Browsers refuse port 6000, which the first node has by default.
+            let health = format!("curl http://127.0.0.1:{}/health/ready", shape.admin_port(i));
             [i.to_string(), shape.endpoint(i), health, self.cluster_dir.node_log(i).display().to_string()]
         }));
         rows.push(self.coordination.clone());
@@ -82,10 +83,10 @@ impl ReadyMessage<'_> {
         )
     }
 
-    /// The first console that could open its port.
+    /// The first console that could open its port, and that browsers connect to.
     fn console_line(&self) -> String {
         let (controls, shape) = (self.cluster_dir.controls(), self.cluster_dir.shape());
-        match (0..shape.nodes).find_map(|i| controls.url(&shape.endpoint(i))) {
+        match (0..shape.nodes).find_map(|i| controls.url(&shape.endpoint(i)).filter(|url| !links::is_blocked(url))) {
             Some(url) if self.admin().is_some() => {
                 format!(
                     "The console is at {url} (`kvctl user add NAME --role root` prints a secret to log in with)"
@@ -95,7 +96,7 @@ impl ReadyMessage<'_> {
                 format!("The console is at {url} (it has buttons that kill, pause and restart nodes)")
             }
             None => {
-                "There is no console: the ports 2500 above the nodes' are not available (see --base-port)."
+                "There is no console: the ports 2500 above the nodes' are not available, or browsers refuse them (see --base-port)."
                     .to_owned()
             }
         }

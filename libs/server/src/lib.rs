@@ -8,6 +8,7 @@
 //! | [`admin`] | `/health/live`, `/health/ready`, `/metrics` | its readiness and its own metrics |
 //! | [`data_dir`] | the lock, foreign files, atomic writes | a [`data_dir::Layout`], and the parser of its identity |
 //! | [`dev`] | the directory, ports and child processes of a `dev` command | the arguments of its nodes |
+//! | [`links`] | printed addresses that open in a browser | |
 //! | [`logging`] | stderr and stdout that never block, rate limits | |
 //! | [`threads`] | threads whose panic ends the process | their work |
 //! | [`command_line`], [`open_files`], [`memory`] | subcommands, runtimes, one-line errors; the limits of the process | |
@@ -19,6 +20,7 @@ mod build_info;
 pub mod command_line;
 pub mod data_dir;
 pub mod dev;
+pub mod links;
 pub mod listener;
 pub mod logging;
 pub mod memory;

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use quorumkv_secure::Mode;
 use quorumkv_server::Program;
 use quorumkv_server::command_line::{frugal_runtime, subcommand};
+use quorumkv_server::links::to_listener;
 use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
 
@@ -64,8 +65,9 @@ impl Program for Sequeld {
 impl Service for Server {
     fn banner(&self) -> String {
         let scheme = if self.tls == Mode::Require { "https" } else { "http" };
-        let admin =
-            self.admin_address().map(|address| format!("health and metrics at {scheme}://{address}/\n"));
+        let admin = self
+            .admin_address()
+            .map(|address| format!("health and metrics at {}\n", to_listener(scheme, address)));
         format!("listening on {}\n{}", self.address(), admin.unwrap_or_default())
     }
 

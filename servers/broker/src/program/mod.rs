@@ -8,6 +8,7 @@ use std::fmt::Display;
 use clap::{ArgMatches, Command, CommandFactory};
 use quorumkv_server::Program;
 use quorumkv_server::command_line::{print_result, runtime, subcommand};
+use quorumkv_server::links::to_listener;
 use quorumkv_server::open_files::fit_connections;
 use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
@@ -68,8 +69,9 @@ impl Service for Server {
         let scheme = self.scheme();
         let lines = [
             Some(format!("listening on {}\n", self.address())),
-            self.page_address().map(|address| format!("page at {scheme}://{address}/\n")),
-            self.admin_address().map(|address| format!("health and metrics at {scheme}://{address}/\n")),
+            self.page_address().map(|address| format!("page at {}\n", to_listener(scheme, address))),
+            self.admin_address()
+                .map(|address| format!("health and metrics at {}\n", to_listener(scheme, address))),
         ];
         lines.into_iter().flatten().collect()
     }
