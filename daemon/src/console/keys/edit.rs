@@ -8,14 +8,17 @@ use maud::{Markup, html};
 use quorumkv_console::format::size;
 use quorumkv_console::frame::Live;
 use quorumkv_console::query::{Link, Query};
-use quorumkv_console::value::is_text;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::transaction::{LeaseUpdate, Step};
 
+use super::notation::Notation;
 use super::value::MAX_SHOWN_BYTES;
 use super::{crumbs, difference, fits_field, key_link, name, prefix_link};
 use crate::console::page::{Outcome, Page};
 use crate::console::visitor::Visitor;
+
+const NOT_TEXT: &str = "Nothing was saved, and the field stays in hex: a text field would change this value, which has \
+    carriage returns or bytes that are not text.";
 
 /// The content of the form.
 struct Draft {
@@ -25,7 +28,11 @@ struct Draft {
     named_after: Option<usize>,
     /// The version that the change replaces; zero for a new key.
     version: Version,
-    is_hex: bool,
+    /// The choice of the menu.
+    notation: Notation,
+    /// The notation in which a stored value was put into the field. The menu then converts the field; otherwise it
+    /// says what the user has typed.
+    filled: Option<Notation>,
     text: String,
 }
 
@@ -38,12 +45,11 @@ pub(in crate::console) async fn form(Extension(visitor): Extension<Visitor>) -> 
     if value.len() > MAX_SHOWN_BYTES {
         return Err(Page::problem(StatusCode::BAD_REQUEST, &too_large()));
     }
-    // A browser does not preserve carriage returns in a text field.
-    let is_hex = !is_text(&value) || value.contains(&b'\r');
-    let text = if is_hex { to_hex(&value) } else { String::from_utf8_lossy(&value).into_owned() };
+    let (notation, text) = Notation::Text.write(&value);
     let key = if is_named_here { visitor.parameter("prefix") } else { key };
     let named_after = is_named_here.then(|| if fits_field(&key) { 0 } else { key.len() });
-    Ok(Draft { key, named_after, version, is_hex, text }.page(&html! {}).live(Live::Probe))
+    let filled = (!value.is_empty()).then_some(notation);
+    Ok(Draft { key, named_after, version, notation, filled, text }.page(&html! {}).live(Live::Probe))
 }
 
 pub(in crate::console) async fn save(
@@ -52,16 +58,16 @@ pub(in crate::console) async fn save(
 ) -> Outcome<Redirect> {
     visitor.require_writable()?;
     let incomplete = || Page::problem(StatusCode::BAD_REQUEST, "The form is incomplete. Open it again.");
+    let form = Query::parse(&body);
     let mut draft =
-        Draft::parse(visitor.parameter("key"), &visitor.parameter("prefix"), &Query::parse(&body))
-            .ok_or_else(incomplete)?;
-    let value = match draft.value() {
-        Ok(value) => value,
-        Err(problem) => {
-            let notice = html! { p.notice.bad role="alert" { (problem) } };
-            return Err(draft.page(&notice).status(StatusCode::BAD_REQUEST));
-        }
-    };
+        Draft::parse(visitor.parameter("key"), &visitor.parameter("prefix"), &form).ok_or_else(incomplete)?;
+    if form.bytes("convert").is_some() || draft.filled.is_some_and(|filled| filled != draft.notation) {
+        draft.convert().map_err(|problem| draft.refusal(&problem))?;
+        return Err(draft.page(&html! {
+            p.notice.warn role="alert" { "Nothing was saved yet. The field now shows the value as " (draft.notation.name()) "." }
+        }));
+    }
+    let value = draft.value().map_err(|problem| draft.refusal(&problem))?;
     let step = match (draft.key.clone(), value.clone()) {
         (key, value) if draft.version == Version::ZERO => Step::Put { key, value, lease: None },
         (key, value) => Step::Update { key, value: Some(value), lease: LeaseUpdate::Keep },
@@ -82,7 +88,7 @@ pub(in crate::console) async fn save(
             }
             (difference::draw(&current.value, &value))
         } @else {
-            p.notice.warn role="alert" { "Nothing was saved, because the key was deleted. Saving again creates it." }
+            p.notice.warn role="alert" { "Nothing was saved, because the key was deleted. Saving again creates it, without a lease." }
         }
     });
     let notice = notice.await.unwrap_or_else(
@@ -94,25 +100,42 @@ pub(in crate::console) async fn save(
 impl Draft {
     fn parse(key: Bytes, prefix: &[u8], form: &Query) -> Option<Self> {
         let is_named_here = key.is_empty();
+        let filled = form.text("filled").and_then(Notation::named);
         Some(Self {
             key: if is_named_here { [prefix, form.bytes("name")?].concat().into() } else { key },
             named_after: is_named_here.then_some(prefix.len()),
             version: Version::new(form.number("version")?),
-            is_hex: form.text("format") == Some("hex"),
+            notation: form.text("format").map_or(Some(filled.unwrap_or(Notation::Text)), Notation::named)?,
+            filled,
             // Browsers send every line break as CRLF.
             text: form.text("value")?.replace("\r\n", "\n"),
         })
     }
 
     fn value(&self) -> Result<Bytes, String> {
-        let value = if self.is_hex { from_hex(&self.text) } else { Some(self.text.clone().into_bytes()) };
-        match value {
+        match self.notation.read(&self.text) {
             None => {
                 Err("Nothing was saved: hex needs two of the digits 0–9 and a–f for each byte.".to_owned())
             }
             Some(value) if value.len() > MAX_SHOWN_BYTES => Err(too_large()),
             Some(value) => Ok(value.into()),
         }
+    }
+
+    /// Rewrites the field in the notation of the menu. If that fails, the menu returns to that of the field.
+    fn convert(&mut self) -> Result<(), String> {
+        let wanted = self.notation;
+        self.notation = self.filled.unwrap_or(wanted);
+        let (notation, text) = wanted.write(&self.value()?);
+        if notation != wanted {
+            return Err(NOT_TEXT.to_owned());
+        }
+        (self.notation, self.filled, self.text) = (notation, Some(notation), text);
+        Ok(())
+    }
+
+    fn refusal(&self, problem: &str) -> Page {
+        self.page(&html! { p.notice.bad role="alert" { (problem) } }).status(StatusCode::BAD_REQUEST)
     }
 
     fn page(&self, notice: &Markup) -> Page {
@@ -134,6 +157,7 @@ impl Draft {
         html! {
             form.card.stack method="post" action=(action) {
                 input type="hidden" name="version" value=(self.version);
+                @if let Some(filled) = self.filled { input type="hidden" name="filled" value=(filled.name()); }
                 @if let Some(fixed) = self.named_after {
                     label {
                         span { "Key" @if fixed > 0 { ", after " code { (name(&self.key[..fixed])) } } }
@@ -150,10 +174,11 @@ impl Draft {
                             "It is saved only if the key still has version " (self.version) ", and keeps its lease."
                         }
                     }
-                    select name="format" aria-label="The field holds" {
+                    select name="format" aria-label="Notation" {
                         option value="text" { "Text" }
-                        option value="hex" selected[self.is_hex] { "Hex" }
+                        option value="hex" selected[self.notation == Notation::Hex] { "Hex" }
                     }
+                    @if self.filled.is_some() { button name="convert" { "Convert" } }
                     a.button href=(back) { "Cancel" }
                     button.primary { "Save" }
                 }
@@ -166,13 +191,24 @@ fn too_large() -> String {
     format!("The console edits values of up to {}: use kvctl put.", size(MAX_SHOWN_BYTES as u64))
 }
 
-fn to_hex(bytes: &[u8]) -> String {
-    let row = |row: &[u8]| row.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
-    bytes.chunks(16).map(row).collect::<Vec<_>>().join("\n")
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u32> =
-        text.chars().filter(|c| !c.is_whitespace()).map(|c| c.to_digit(16)).collect::<Option<_>>()?;
-    digits.chunks(2).map(|pair| u8::try_from(pair[0] * 16 + pair.get(1)?).ok()).collect()
+    #[test]
+    fn the_menu_never_changes_the_value_in_the_field() {
+        for (fields, value, text, is_converted) in [
+            ("filled=hex&format=text&value=61+0d+0a", &b"a\r\n"[..], "61 0d 0a", false),
+            ("filled=hex&format=text&value=ff", b"\xff", "ff", false),
+            ("filled=hex&format=text&value=61+0a", b"a\n", "a\n", true),
+            ("filled=text&format=hex&value=cafe", b"cafe", "63 61 66 65", true),
+            ("format=hex&value=cafe", b"\xca\xfe", "ca fe", true),
+        ] {
+            let form = Query::parse(format!("version=1&{fields}").as_bytes());
+            let mut draft = Draft::parse("k".into(), b"", &form).unwrap();
+            assert_eq!(draft.convert().is_ok(), is_converted, "{fields}");
+            assert_eq!((&*draft.value().unwrap(), &*draft.text), (value, text));
+            assert_eq!(draft.filled, Some(draft.notation));
+        }
+    }
 }

@@ -6,6 +6,7 @@ pub(super) mod edit;
 pub(super) mod evidence;
 pub(super) mod history;
 mod listing;
+mod notation;
 pub(super) mod tree;
 pub(super) mod value;
 

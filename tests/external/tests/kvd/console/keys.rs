@@ -92,6 +92,9 @@ async fn binary_keys_and_deletes(browser: &mut Browser, url: &str, client: &Clie
     browser.open(&format!("{url}/keys?prefix=config/"))?;
     browser.follow("a[href$='%FF']")?;
     browser.follow("a[href^='/edit']")?;
+    browser.eval("document.querySelector('select').value = 'text'")?;
+    browser.follow("button.primary")?;
+    browser.wait_for_text("[role=alert]", "the field stays in hex")?;
     ensure!(browser.eval("document.querySelector('textarea').value += ' ab'")? == "00 01 fe 0d 0a ab");
     browser.follow("button.primary")?;
     ensure!(value(client, b"config/\xff").await?.context("no value")? == b"\x00\x01\xfe\r\n\xab");
