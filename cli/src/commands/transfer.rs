@@ -97,7 +97,7 @@ const fn is_transient(code: Option<ErrorCode>) -> bool {
 
 /// Puts a record, with retries until it is confirmed or `timeout` expires.
 pub(crate) async fn put(client: &Client, record: Record, timeout: Duration) -> Result<(), Failure> {
-    let Record { key, value, lease } = record;
+    let Record { key, value, lease, .. } = record;
     let Some(lease) = lease else {
         return Ok(write(client, Write::Put { key, value }, timeout).await.map(drop)?);
     };

@@ -3,6 +3,7 @@
 
 use std::io::{self, BufRead};
 
+use quorumkv_client::Limit;
 use quorumkv_records::error::{check_size, malformed};
 use quorumkv_records::lines::{self, Record};
 
@@ -33,7 +34,7 @@ impl<R: BufRead> Records for Documents<R> {
                 Some(_) => {
                     let (line, value) = self.json.value()?;
                     let record = lines::parse_object(&value).map_err(|problem| malformed(line, problem))?;
-                    check_size(&record, line)?;
+                    check_size(&record, line, Limit::ValueBytes)?;
                     return Ok(Some(record));
                 }
             }

@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use quorumkv_client::Limit;
 use quorumkv_records::error::{check_size, malformed};
-use quorumkv_records::lines::{self, Record};
+use quorumkv_records::lines::{self, Omission, Record};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 
 use super::documents::Json;
 use super::{Options, Records};
@@ -104,6 +106,8 @@ impl Range {
 struct KeyValueJson {
     key: String,
     value: Option<String>,
+    /// A number, or from the HTTP gateway a string.
+    lease: Option<Box<RawValue>>,
 }
 
 impl<R: BufRead> Responses<R> {
@@ -165,15 +169,16 @@ impl<R: BufRead> Responses<R> {
 
     fn key(&mut self) -> io::Result<()> {
         let (line, object) = self.json.value()?;
-        let KeyValueJson { key, value } =
+        let KeyValueJson { key, value, lease } =
             serde_json::from_slice(&object).map_err(|error| malformed(line, lines::describe(&error)))?;
         let decode =
             |text: &str| from_base64(text).map_err(|error| malformed(line, format!("not base64: {error}")));
-        let record = Record::new(decode(&key)?, decode(value.as_deref().unwrap_or_default())?);
+        let record = Record::new(decode(&key)?, decode(value.as_deref().unwrap_or_default())?)
+            .omitting(Omission::Lease, lease.is_some_and(|lease| lease.get().trim_matches('"') != "0"));
         if record.key.is_empty() {
             return Err(malformed(line, "the key is empty"));
         }
-        check_size(&record, line)?;
+        check_size(&record, line, Limit::LargeValueBytes)?;
         if self.answer.keys == 0 {
             self.answer.first = record.key.clone();
         }

@@ -4,6 +4,7 @@
 mod documents;
 mod etcd;
 mod header;
+mod omissions;
 mod rows;
 mod table;
 mod text;
@@ -15,6 +16,7 @@ use quorumkv_records::lines::{self, Record};
 
 use documents::Documents;
 use etcd::Responses;
+pub(crate) use omissions::Omissions;
 use table::Table;
 
 /// Options that accept input which is otherwise rejected.
@@ -47,7 +49,7 @@ pub(crate) fn open<'a>(input: impl Read + Send + 'a, options: Options) -> io::Re
         Some(_) => Box::new(Table::open(input)?),
         None => return Ok(JsonLinesInput { lines: input, is_as_given: true }),
     };
-    let lines = AsLines { records: converted, line: Cursor::default() };
+    let lines = AsLines { records: converted, line: Cursor::default(), omissions: Omissions::default() };
     Ok(JsonLinesInput { lines: Box::new(BufReader::with_capacity(BUFFER_BYTES, lines)), is_as_given: false })
 }
 
@@ -68,12 +70,14 @@ trait Records {
 struct AsLines<'a> {
     records: Box<dyn Records + Send + 'a>,
     line: Cursor<Vec<u8>>,
+    omissions: Omissions,
 }
 
 impl Read for AsLines<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.line.position() == self.line.get_ref().len() as u64 {
             let Some(record) = self.records.next()? else { return Ok(0) };
+            self.omissions.report(&record);
             let mut line = lines::format(&record.key, &record.value).into_bytes();
             line.push(b'\n');
             self.line = Cursor::new(line);

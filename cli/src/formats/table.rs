@@ -3,6 +3,7 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
+use quorumkv_client::Limit;
 use quorumkv_records::error::{check_size, malformed};
 use quorumkv_records::lines::Record;
 
@@ -88,7 +89,7 @@ impl<R: BufRead> Table<R> {
         if record.key.is_empty() {
             return Err(malformed(row.line, "the key is empty"));
         }
-        check_size(&record, row.line)?;
+        check_size(&record, row.line, Limit::ValueBytes)?;
         Ok(record)
     }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Request, Response, Write, WriteRequest};
 use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS};
+use quorumkv_protocol::{ClusterId, ErrorCode};
 use serde_json::Value;
 
 use crate::fake::{FakeNode, failed};
@@ -93,7 +93,7 @@ fn a_directory_keeps_its_newest_backups_and_all_other_files() {
     assert_eq!(kvctl_at(&[&node], &["backup", "--check", path(&third)]).code, 0);
 
     // The new backup stays although the clock has gone back.
-    [&future, &later].iter().for_each(|file| std::fs::write(file, "").unwrap());
+    [&future, &later].iter().for_each(|file| _ = std::fs::copy(&third, file).unwrap());
     let kept = BTreeSet::from([lock.clone(), other, later, added()]);
     assert_eq!(listed(), kept);
 
@@ -105,6 +105,34 @@ fn a_directory_keeps_its_newest_backups_and_all_other_files() {
         assert_eq!(kvctl_at(&[&node], &[&["backup"][..], &refused[..]].concat()).code, 2, "{refused:?}");
     }
     assert_eq!(listed(), kept);
+}
+
+#[test]
+fn keep_spares_the_backups_that_the_new_one_does_not_supersede() {
+    let (node, other, folder) = (filled(3), filled(1), tempfile::tempdir().unwrap());
+    other.set_status(|status| status.cluster = Some(ClusterId::new(8)));
+    let old =
+        [1, 2, 3, 4, 5].map(|day| folder.path().join(format!("backup-2020010{day}T000000.000Z.jsonl.gz")));
+    back_up(&other, &old[0]);
+    back_up(&filled(9), &old[1]);
+    std::fs::write(&old[2], r#"{"quorumkv_backup":99}"#).unwrap();
+    let cluster = &back_up(&node, &old[4])["cluster"];
+    std::fs::write(
+        &old[3],
+        format!(r#"{{"quorumkv_backup":3,"cluster":{cluster},"version":"1","taken":""}}"#),
+    )
+    .unwrap();
+    node.report_users();
+    let ran = kvctl_at(&[&node], &["backup", "--keep", "1", path(folder.path()), "-o", "table"]);
+    for (file, reason) in
+        old.iter().zip(["another cluster", "later version", "no readable header", "has the users"])
+    {
+        assert!(file.exists() && ran.stderr.contains(reason), "{}", ran.all());
+    }
+    assert!(!old[4].exists() && ran.text().contains(&format!("deleted {}", path(&old[4]))), "{}", ran.all());
+
+    assert!(kvctl_at(&[&node], &["backup", path(&old[0])]).stderr.contains("another cluster"));
+    assert!(kvctl_at(&[&node], &["export", "--file", path(&old[0])]).stderr.contains("is a backup"));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::access::{Proof, Rights, SecurityMode, SecurityStatus, Whoami};
 use quorumkv_protocol::client::{
-    Failure, Got, Item, NodeRole, NodeStatus, Request, Response, Scanned, SnapshotPage, Versioned, Write,
-    Written,
+    Consistency, Failure, Got, Item, NodeRole, NodeStatus, Request, Response, Scanned, SnapshotPage,
+    Versioned, Write, Written,
 };
 use quorumkv_protocol::entry::Outcome;
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
@@ -23,7 +23,8 @@ use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
 use quorumkv_protocol::history::{ClusterSettings, HistoryStatus};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::range::{KeyValue, RangePage, RangeRequest, RangeResult};
+use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, LeaseId, NodeId, Version};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(7);
 
@@ -253,6 +254,22 @@ impl State {
             .into()
     }
 
+    /// Serves a range as a scan, which a script may answer. Keys below `leased/` have a lease.
+    fn range(&mut self, RangeRequest { span, options, .. }: RangeRequest) -> AnyResponse {
+        let after = self.store.range::<Bytes, _>(..span.start()).next_back().map(|(key, _)| key.clone());
+        let (prefix, consistency) = (Bytes::new(), Consistency::Quorum);
+        let response = self.answer(Request::Scan { prefix, after, limit: options.limit, consistency });
+        let Response::Scanned(Scanned { items, more, at }) = response else { return response.into() };
+        let more = more && items.iter().all(|item| span.contains(&item.key));
+        let item = |Item { key, value }| KeyValue {
+            lease: key.starts_with(b"leased/").then_some(LeaseId::new(1)),
+            ..KeyMeta::default().item(key, value.value, value.version)
+        };
+        let items: Vec<_> = items.into_iter().filter(|item| span.contains(&item.key)).map(item).collect();
+        let result = RangeResult { count: items.len() as u64, items, more };
+        ExtensionResponse::Range(RangePage { result, at, snapshot: None }).into()
+    }
+
     fn put(&mut self, key: Bytes, value: Bytes) -> Outcome {
         self.version += 1;
         self.store.insert(key, Versioned { version: Version::new(self.version), value });
@@ -307,6 +324,7 @@ fn serve(mut stream: TcpStream, protocol: u16, state: &Mutex<State>) {
         let body: AnyResponse = match envelope.body {
             AnyRequest::Base(request) => state.lock().unwrap().answer(request).into(),
             AnyRequest::Extension(ExtensionRequest::Export(request)) => state.lock().unwrap().export(request),
+            AnyRequest::Extension(ExtensionRequest::Range(request)) => state.lock().unwrap().range(request),
             AnyRequest::Extension(request) => state.lock().unwrap().answer_extension(request).into(),
         };
         send(&mut stream, &AnyResponseEnvelope { correlation: envelope.correlation, body });

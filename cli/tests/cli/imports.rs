@@ -123,3 +123,30 @@ fn escapes_and_quotes_in_a_tab_separated_table_get_a_warning() {
         );
     }
 }
+
+#[test]
+fn what_an_import_drops_is_named_once() {
+    for (input, dropped) in [
+        (r#"{"kvs":[{"key":"YQ==","value":"Yg==","lease":-7}]}"#, Some("a lease")),
+        (r#"{"kvs":[{"key":"YQ==","value":"Yg==","lease":"7"}]}"#, Some("a lease")),
+        (r#"{"kvs":[{"key":"YQ==","value":"Yg==","lease":"0"}]}"#, None),
+        (r#"{"key":"a","value":"","version":{"modified":"4","lease":"a7"}}"#, Some("a lease")),
+        (r#"[{"key":"a","flags":42,"value":"Yg=="}]"#, Some("flags")),
+        (r#"{"Key":"a","Flags":0,"Value":null,"Session":"adf4"}"#, Some("a session")),
+        (r#"[{"key":"a","flags":0,"value":"","namespace":"team"}]"#, Some("a namespace")),
+        (r#"[{"key":"a","flags":0,"value":"","namespace":"default"}]"#, None),
+    ] {
+        let ran = kvctl_with(&FakeNode::start(), &["import", "-"], format!("{input}\n{input}\n").as_bytes());
+        assert_eq!((ran.code, ran.stderr.lines().count()), (0, usize::from(dropped.is_some())), "{input}");
+        assert!(dropped.is_none_or(|what| ran.stderr.contains(&format!("a is the first key with {what}"))));
+    }
+}
+
+#[test]
+fn an_export_says_that_it_has_no_leases() {
+    let node = FakeNode::start();
+    ["leased/a", "leased/b", "plain"].into_iter().for_each(|key| node.hold(key, ""));
+    assert!(kvctl_at(&[&node], &["export"]).stderr.contains("leased/a is the first key with a lease"));
+    let ran = kvctl_at(&[&node], &["export", "p", "--after", "a"]);
+    assert_eq!(ran.all(), "exit 0\n{\"key\":\"plain\",\"value\":\"\"}\n");
+}

@@ -5,14 +5,16 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::access::{AccessRows, AccessTable};
-use quorumkv_protocol::client::{Item, Request, Response, Scanned, SnapshotPage};
+use quorumkv_protocol::client::{Consistency, Item, Request, Response, Scanned, SnapshotPage};
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
 use quorumkv_protocol::extension::{AnyRequest, AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::range::{KeyValue, Order, RangeOptions, RangePage, RangeRequest, ReadPoint, Span};
 
 use crate::client::Client;
+use crate::client::range::RangeResponse;
 use crate::client::request::RequestError;
 use crate::client::snapshot::{SnapshotError, of_node};
 use crate::endpoint::Endpoint;
@@ -44,6 +46,53 @@ impl Client {
         let first = export.request(true, Some(ExportCursor { snapshot, lease: None, key: None }));
         export.position = Position::Next(endpoint, Box::new(first));
         Ok((rows.into_iter().collect(), export))
+    }
+
+    /// As a linearizable [`scan`](Self::scan), with the lease and the other metadata of each key. Unlike
+    /// [`range`](Self::range), it works with nodes of all releases.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn scan_with_metadata(
+        &self,
+        prefix: impl Into<Bytes>,
+        after: Option<Bytes>,
+        limit: u32,
+    ) -> Result<RangeResponse, ReadError> {
+        let prefix = prefix.into();
+        let mut span = Span::prefix(prefix.clone());
+        if let Some(after) = after.as_ref().filter(|after| **after >= prefix) {
+            span = span.after(after, Order::Ascending);
+        }
+        // A scan gives the answer for bounds that are no range.
+        let is_range = span.validate().is_ok() && !span.is_empty();
+        let request = |protocol: u16| -> AnyRequest {
+            if protocol >= TRANSACTIONS && is_range {
+                let (span, options) = (span.clone(), RangeOptions { limit, ..RangeOptions::default() });
+                ExtensionRequest::Range(RangeRequest {
+                    span,
+                    options,
+                    at: ReadPoint::Quorum,
+                    continues: false,
+                })
+                .into()
+            } else {
+                let (prefix, after) = (prefix.clone(), after.clone());
+                Request::Scan { prefix, after, limit, consistency: Consistency::Quorum }.into()
+            }
+        };
+        let (endpoint, response) = self.read_by_version(request).await?;
+        let page = match response {
+            AnyResponse::Extension(ExtensionResponse::Range(RangePage { result, at, .. })) => {
+                RangeResponse { at, items: result.items, more: result.more }
+            }
+            AnyResponse::Base(Response::Scanned(Scanned { items, more, at })) => {
+                RangeResponse { at, items: items.into_iter().map(plain_key).collect(), more }
+            }
+            _ => return Err(ReadError::UnexpectedAnswer(endpoint)),
+        };
+        // An empty page with `more` set has no key to continue from.
+        if page.more && page.items.is_empty() { Err(ReadError::UnexpectedAnswer(endpoint)) } else { Ok(page) }
     }
 }
 
@@ -123,7 +172,10 @@ fn with_default_metadata(SnapshotPage { snapshot, page }: SnapshotPage) -> Expor
     let Scanned { items, more, at } = page;
     let next =
         more.then(|| ExportCursor { snapshot, lease: None, key: items.last().map(|item| item.key.clone()) });
-    let item = |Item { key, value }| KeyMeta::default().item(key, value.value, value.version);
-    let items = items.into_iter().map(item).collect();
+    let items = items.into_iter().map(plain_key).collect();
     ExportPage { at, settings: ClusterSettings::default(), leases: Vec::new(), items, next }
+}
+
+fn plain_key(Item { key, value }: Item) -> KeyValue {
+    KeyMeta::default().item(key, value.value, value.version)
 }

@@ -2,13 +2,12 @@
 
 use std::io::{self, ErrorKind};
 
+use quorumkv_protocol::Limit;
+
 use crate::record::Record;
 
-/// The maximum size of a value that nodes accept, in bytes.
+/// The maximum size of a value that nodes accept by default, in bytes.
 pub const MAX_VALUE_BYTES: usize = 8 << 20;
-
-/// The maximum size of a key that nodes accept, in bytes.
-const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 /// A defect at a known line of the input.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +52,15 @@ pub fn located(error: io::Error, line: u64) -> io::Error {
     io::Error::new(error.kind(), Malformed { line, problem: error.to_string(), is_too_large: false })
 }
 
-/// Refuses a record that no node accepts, before it is copied or queued.
-pub fn check_size(record: &Record, line: u64) -> io::Result<()> {
-    let parts = [("key", record.key.len(), MAX_KEY_BYTES), ("value", record.value.len(), MAX_VALUE_BYTES)];
-    let Some((name, length, limit)) = parts.into_iter().find(|(_, length, limit)| length > limit) else {
+/// Refuses a record whose key no node accepts, or whose value exceeds `values`, before it is copied or queued.
+pub fn check_size(record: &Record, line: u64, values: Limit) -> io::Result<()> {
+    let parts = [("key", record.key.len(), Limit::KeyBytes), ("value", record.value.len(), values)];
+    let Some((name, length, limit)) =
+        parts.into_iter().find(|(_, length, limit)| limit.check(*length).is_err())
+    else {
         return Ok(());
     };
-    let problem = format!("the {name} has {length} bytes, and the limit is {limit}");
+    let problem = format!("the {name} has {length} bytes, and the limit is {}", limit.value());
     Err(io::Error::new(ErrorKind::InvalidData, Malformed { line, problem, is_too_large: true }))
 }
 

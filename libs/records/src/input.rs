@@ -13,6 +13,10 @@ pub const HEAD_BYTES: usize = 64 << 10;
 /// The size of the buffer between two readers.
 pub const BUFFER_BYTES: usize = 256 << 10;
 
+const ETCD_SNAPSHOT: &str = "it is a snapshot of etcd: unpack it with `etcdutl snapshot restore` (etcdctl before 3.5), \
+    start an etcd on that directory, and copy it with `kvd restore --from-etcd URL --to DIR`, which keeps revisions, \
+    leases and roles";
+
 /// An input after any number of conversions.
 pub type Reader<'a> = Box<dyn BufRead + Send + 'a>;
 
@@ -61,8 +65,7 @@ fn known_binary(head: &[u8]) -> Option<&'static str> {
         return Some(refusal);
     }
     // The database that etcd keeps, and saves as a snapshot, has this number in its first page.
-    (head.get(16..20) == Some(&[0xed, 0xda, 0x0c, 0xed]))
-        .then_some("it is a snapshot of etcd: restore it there, and import what `etcdctl get` writes")
+    (head.get(16..20) == Some(&[0xed, 0xda, 0x0c, 0xed])).then_some(ETCD_SNAPSHOT)
 }
 
 /// Returns the start of the input, at least to the end of the first non-blank line, and a reader of the whole

@@ -3,17 +3,19 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::error::located;
-pub use crate::record::Record;
+use crate::error::{MAX_VALUE_BYTES, located};
+pub use crate::record::{Omission, Record};
 use crate::text::{from_base64, shortened, text_or_base64, to_json};
 
-/// The maximum size of a record in bytes: a value at its limit, with every byte escaped, plus overhead.
-pub const MAX_RECORD: u64 = 64 << 20;
+/// The maximum size of a record in bytes: the longest value in base64, plus overhead.
+pub const MAX_RECORD: u64 = 88 << 20;
 
 /// An example record, for error messages.
 pub const EXAMPLE: &str = r#"{"key": "user/1", "value": "Anna"}"#;
@@ -128,7 +130,12 @@ pub fn format(key: &[u8], value: &[u8]) -> String {
 /// As [`format()`], with a `version` member.
 pub(crate) fn format_with(key: &[u8], value: &[u8], version: Option<impl Serialize>) -> String {
     let (key, key_base64) = text_or_base64(key);
-    let (value, value_base64) = text_or_base64(value);
+    // Escapes take up to six times the bytes, which for a longer value could exceed `MAX_RECORD`.
+    let (value, value_base64) = if value.len() > MAX_VALUE_BYTES {
+        (None, Some(STANDARD.encode(value)))
+    } else {
+        text_or_base64(value)
+    };
     to_json(&RecordJson {
         key: key.map(Cow::Borrowed),
         key_base64: key_base64.map(Cow::Owned),
@@ -157,7 +164,9 @@ pub(crate) fn is_backup_header(line: &[u8]) -> bool {
 
 /// The record in a JSON value.
 pub fn parse_object(text: &[u8]) -> Result<Record, String> {
-    parse_with::<IgnoredAny>(text).map(|(record, _)| record)
+    let (record, version) = parse_with::<Box<RawValue>>(text)?;
+    // The line may be taken from a backup.
+    Ok(record.omitting(Omission::Lease, version.is_some_and(|version| version.get().contains(r#""lease""#))))
 }
 
 /// As [`parse_object`], with the `version` member.
@@ -206,19 +215,32 @@ struct ConsulJson<'a> {
     /// It may be null, but not missing: a misspelt member would empty the key.
     #[serde(alias = "Value", deserialize_with = "Option::deserialize")]
     value: Option<Cow<'a, str>>,
-    #[serde(rename = "flags", alias = "Flags")]
-    _flags: u64,
+    #[serde(alias = "Flags")]
+    flags: u64,
+    #[serde(alias = "Session")]
+    session: Option<String>,
+    #[serde(alias = "Namespace")]
+    namespace: Option<String>,
+    #[serde(alias = "Partition")]
+    partition: Option<String>,
 }
 
 fn of_consul(line: &[u8]) -> Option<Result<Record, String>> {
-    let ConsulJson { key, value, .. } = serde_json::from_slice(line).ok()?;
+    let ConsulJson { key, value, flags, session, namespace, partition } =
+        serde_json::from_slice(line).ok()?;
     if key.is_empty() {
         return Some(Err("the key is empty".to_owned()));
     }
     let value = from_base64(value.as_deref().unwrap_or_default()).map_err(|error| {
         format!("the value is not base64, although there are flags, as Consul writes them: {error}")
     });
-    Some(value.map(|value| Record::new(key.into_owned().into(), value)))
+    let is_set = |name: Option<String>| name.is_some_and(|name| !name.is_empty() && name != "default");
+    Some(value.map(|value| {
+        Record::new(key.into_owned().into(), value)
+            .omitting(Omission::Flags, flags != 0)
+            .omitting(Omission::Session, is_set(session))
+            .omitting(Omission::Namespace, is_set(namespace) || is_set(partition))
+    }))
 }
 
 /// The members that may have caused an error. They stay unparsed, because a tree takes many times the memory
@@ -315,6 +337,15 @@ mod tests {
                 assert_eq!(parse(line.as_bytes()), Ok(Some(record)), "{line}");
             }
         }
+    }
+
+    #[test]
+    fn the_line_of_any_value_can_be_read_again() {
+        use quorumkv_protocol::Limit;
+
+        assert!(format(b"k", &vec![0; MAX_VALUE_BYTES + 1]).len() < 2 * MAX_VALUE_BYTES);
+        let value = (6 * Limit::ValueBytes.value()).max(Limit::LargeValueBytes.value().div_ceil(3) * 4);
+        assert!(value + 6 * Limit::KeyBytes.value() + 1024 < MAX_RECORD);
     }
 
     #[test]

@@ -12,12 +12,34 @@ pub struct Record {
     pub value: Bytes,
     /// Its lease. Only a backup has leases.
     pub lease: Option<LeaseId>,
+    /// What else its source had, which an import does not write.
+    pub omitted: Vec<Omission>,
+}
+
+/// A property of a key that an import drops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Omission {
+    /// A lease of etcd or kvd.
+    Lease,
+    /// The session of Consul that holds the key as a lock.
+    Session,
+    /// Consul's flags, unless they are zero.
+    Flags,
+    /// Consul's namespace or partition, unless it is the default one.
+    Namespace,
 }
 
 impl Record {
     /// A key without a lease.
     #[must_use]
     pub const fn new(key: Bytes, value: Bytes) -> Self {
-        Self { key, value, lease: None }
+        Self { key, value, lease: None, omitted: Vec::new() }
+    }
+
+    /// Notes that its source had this property, if `is_present`.
+    #[must_use]
+    pub fn omitting(mut self, omission: Omission, is_present: bool) -> Self {
+        self.omitted.extend(is_present.then_some(omission));
+        self
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct BackupArguments {
     /// Read a backup and verify its integrity
     #[arg(long)]
     pub(crate) check: bool,
-    /// Treat FILE as a directory: add a backup named by the time, then delete all but the newest N
+    /// Treat FILE as a directory: add a backup named by the time, then delete all but the newest N of this cluster
     #[arg(long, value_name = "N", conflicts_with = "check")]
     pub(crate) keep: Option<NonZeroUsize>,
 }

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use crate::commands::transfer;
 use crate::exit::Failure;
+use crate::warnings::warn;
 
 /// A lease is renewed at least this many times per TTL.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -32,7 +33,18 @@ pub(super) async fn grant(
             Err(error) if error.rejection() != Some(Rejection::LeaseExists(id)) => {
                 Err(Failure::from(error).context(&format!("cannot grant lease {id}")))
             }
-            _ => Ok(()),
+            Err(_) => {
+                if let Ok(Some(kept)) = client.time_to_live(id).await
+                    && kept.ttl_ms != ttl_ms
+                {
+                    warn(&format!(
+                        "lease {id} exists, and keeps its TTL of {} ms, not {ttl_ms} ms",
+                        kept.ttl_ms
+                    ));
+                }
+                Ok(())
+            }
+            Ok(_) => Ok(()),
         }
     };
     stream::iter(leases).map(grant).buffer_unordered(window).try_collect().await

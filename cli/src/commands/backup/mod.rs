@@ -17,6 +17,7 @@ use quorumkv_records::backup::{AccessTotals, Encoder, Header, Settings, Summary}
 use serde::Serialize;
 
 pub(crate) use arguments::{BACKUP_EXAMPLES, BackupArguments, RESTORE_EXAMPLES, RestoreArguments};
+pub(crate) use check::header_of;
 pub(crate) use restore::run as restore;
 
 use super::transfer::{self, Retries, Transient};
@@ -49,18 +50,27 @@ pub(crate) async fn run(
     timeout: Duration,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let Some(keep) = keep else { return write(client, &file, timeout, output).await };
+    let Some(keep) = keep else { return write(client, &file, timeout, output).await.map(drop) };
     if file == Path::new("-") {
         return Err(Failure::new(Code::Usage, "--keep needs a directory, not stdout"));
     }
     let rotation = Rotation::open(file, keep)?;
-    write(client, &rotation.next, timeout, output).await?;
-    rotation.prune()
+    let deleted = rotation.prune(&write(client, &rotation.next, timeout, output).await?)?;
+    if output.format == Format::Table {
+        deleted.iter().try_for_each(|file| output.line(&format!("deleted {}", file.display())))?;
+    }
+    Ok(())
 }
 
-async fn write(client: &Client, path: &Path, timeout: Duration, output: &mut Output) -> Result<(), Failure> {
+async fn write(
+    client: &Client,
+    path: &Path,
+    timeout: Duration,
+    output: &mut Output,
+) -> Result<Header, Failure> {
     let mut target = Target::open(path, ExistingPartial::Replace)?;
     let (bar, is_file) = (transfer::bar(None), target.partial().is_some());
+    let replaced = is_file.then(|| header_of(path)).flatten();
     let writing = async {
         let cluster = transfer::cluster_id(client, timeout).await?;
         let users = users::coverage(client, timeout).await?;
@@ -77,7 +87,13 @@ async fn write(client: &Client, path: &Path, timeout: Duration, output: &mut Out
     let summary = ended
         .map_err(|failure| if is_file { failure } else { failure.context("the backup is incomplete") })?;
     warn_if_users_are_missing(&summary);
-    if target.is_stdout() { Ok(()) } else { show("holds", &path.display().to_string(), &summary, output) }
+    if let Some(reason) = replaced.and_then(|old| rotation::distinction(&old, &summary.header)) {
+        warn(&format!("{} has replaced a file that {reason}; --keep spares such files", path.display()));
+    }
+    if !target.is_stdout() {
+        show("holds", &path.display().to_string(), &summary, output)?;
+    }
+    Ok(summary.header)
 }
 
 fn warn_if_users_are_missing(summary: &Summary) {
@@ -174,14 +190,16 @@ impl Backup<'_> {
         let first = match self.users {
             // The snapshot was taken with the users, so only its node can serve the page.
             Coverage::Included => self.page(&mut export, self.timeout.min(PAGE_TIMEOUT)).await?,
-            Coverage::Lacking | Coverage::Irrelevant => {
+            Coverage::Lacking { .. } | Coverage::Irrelevant => {
                 self.page(&mut export, self.timeout).await.map_err(CopyError::into_failure)?
             }
         };
         let first = first.expect("there is a first page");
         let settings = Settings { history: first.settings.history };
         let mut header = Header::new(self.cluster.clone(), first.at, taken, settings);
-        header.lacks_users = self.users == Coverage::Lacking;
+        if let Coverage::Lacking { requires_login } = self.users {
+            (header.lacks_users, header.requires_login) = (true, requires_login);
+        }
         let (mut encoder, mut page, mut text) = (Encoder::new(header), Some(first), String::new());
         if !access.is_empty() {
             target.make_private();

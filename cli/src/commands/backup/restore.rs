@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_client::{Client, Consistency, RequestError, ScanOptions, SnapshotError, Version};
+use quorumkv_records::backup::Header;
+use quorumkv_records::error::MAX_VALUE_BYTES;
 use serde::Serialize;
 
 use super::check::{self, Checked};
@@ -15,7 +17,7 @@ use crate::commands::pipeline::{self, Kind, Limits, Reader};
 use crate::commands::transfer::{self, Retries, Transient};
 use crate::exit::{Code, Failure};
 use crate::files::{Input, Recorder};
-use crate::output::{Format, Output};
+use crate::output::{Format, Output, shortened};
 use crate::warnings::warn;
 
 /// The maximum number of writes in flight.
@@ -32,7 +34,9 @@ pub(crate) async fn run(
     let (name, source) = (input.name(), input.open()?);
     let (size, path) = (source.size, source.path.clone());
     let mut recorder = Recorder::new(source).map_err(|error| input.failed("read", &error))?;
-    let Checked { mut summary, access, leases } = check::check(&name, &mut recorder, size)?;
+    let Checked { mut summary, access, leases, longest, unattachable } =
+        check::check(&name, &mut recorder, size)?;
+    check_values(longest, unattachable.as_deref())?;
     summary.access.take_if(|_| without_users);
     let access = summary.access.as_ref().map(|_| access);
     let checked = recorder.replay().map_err(|error| input.failed("read", &error))?;
@@ -70,6 +74,7 @@ pub(crate) async fn run(
         if merge { Ok(()) } else { compare_count(client, summary.records, timeout).await }
     };
     leases::keep_alive_during(client, &leases, writing).await?;
+    warn_of_settings(client, &summary.header).await;
     let (records, leases) = (summary.records.to_string(), summary.leases().to_string());
     match output.format {
         Format::Table => output.line(&format!("restored {} from {name}", contents(&summary))),
@@ -92,6 +97,37 @@ struct RestoredJson {
     users: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     roles: Option<String>,
+}
+
+/// Names, before anything is written, the values that need more than a node's defaults.
+fn check_values(longest: usize, unattachable: Option<&[u8]>) -> Result<(), Failure> {
+    if let Some(key) = unattachable {
+        let problem = format!(
+            "{} has a lease and more than {MAX_VALUE_BYTES} bytes; nothing was changed",
+            shortened(key, 200)
+        );
+        return Err(Failure::new(Code::Limit, problem).advise("`kvd restore FILE --to DIR` restores it"));
+    }
+    if longest > MAX_VALUE_BYTES {
+        warn(&format!("a value has {longest} bytes, so the nodes need a --max-request-bytes above that"));
+    }
+    Ok(())
+}
+
+/// Names the settings of the backup's cluster that this one lacks.
+async fn warn_of_settings(client: &Client, header: &Header) {
+    if (header.has_users() || header.requires_login) && users::is_open(client).await {
+        warn(
+            "the backup's cluster had logins, and this one is open to anyone: close it with --login require",
+        );
+    }
+    if let Some(history) = header.settings.and_then(|settings| settings.history)
+        && client.history_status().await.is_ok_and(|status| status.settings.history != Some(history))
+    {
+        warn(
+            "the backup's history setting is not restored, and this cluster has another: see `kvctl history on`",
+        );
+    }
 }
 
 /// Refuses a cluster that only `--merge` may write a backup of this version into.

@@ -1,11 +1,16 @@
 //! A directory of backups, of which the newest are kept.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorumkv_records::backup::Header;
+
+use super::check::header_of;
 use crate::exit::Failure;
+use crate::warnings::warn;
 
 /// The name of a backup, with `0` for each digit of its time. Names sort by time.
 const PATTERN: &str = "backup-00000000T000000.000Z.jsonl.gz";
@@ -39,11 +44,41 @@ impl Rotation {
         Ok(Self { directory, keep, next, _lock: lock })
     }
 
-    /// Deletes the oldest backups. The new one stays, even if the clock has gone back.
-    pub(super) fn prune(&self) -> Result<(), Failure> {
-        let mut others = list(&self.directory, "")?;
-        others.retain(|file| *file != self.next);
-        others.iter().rev().skip(self.keep.get() - 1).try_for_each(|file| remove(file))
+    /// Deletes the oldest of the backups that the new one supersedes, and returns them. The new one stays, even if the
+    /// clock has gone back.
+    pub(super) fn prune(&self, new: &Header) -> Result<Vec<PathBuf>, Failure> {
+        let (mut superseded, mut spared) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for file in list(&self.directory, "")?.into_iter().filter(|file| *file != self.next) {
+            match header_of(&file)
+                .map_or_else(|| Some("has no readable header".to_owned()), |old| distinction(&old, new))
+            {
+                Some(reason) => spared.entry(reason).or_default().push(file),
+                None => superseded.push(file),
+            }
+        }
+        for (reason, files) in spared {
+            warn(&format!(
+                "{} {reason}: --keep neither counts nor deletes such files ({} here)",
+                files[files.len() - 1].display(),
+                files.len()
+            ));
+        }
+        superseded.truncate(superseded.len().saturating_sub(self.keep.get() - 1));
+        superseded.iter().try_for_each(|file| remove(file))?;
+        Ok(superseded)
+    }
+}
+
+/// Why a new backup is no substitute for an old one, as the predicate of a sentence about the old one.
+pub(super) fn distinction(old: &Header, new: &Header) -> Option<String> {
+    if old.cluster != new.cluster {
+        Some(format!("is a backup of another cluster ({}, not {})", old.cluster, new.cluster))
+    } else if old.version > new.version {
+        Some("is a backup of a later version than the cluster has now".to_owned())
+    } else if old.has_users() && new.lacks_users {
+        Some("has the users and roles that the new backup lacks".to_owned())
+    } else {
+        None
     }
 }
 

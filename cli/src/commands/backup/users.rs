@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorumkv_client::access::{AccessSettings, AccessTable, Edit, Record, RowKey, SecurityMode};
+use quorumkv_client::access::{
+    AccessSettings, AccessTable, Edit, Record, RowKey, SecurityMode, SecurityStatus,
+};
 use quorumkv_client::{Client, RequestError};
 
 use crate::commands::access::change;
@@ -16,7 +18,7 @@ pub(super) enum Coverage {
     /// All of them: the client is an administrator.
     Included,
     /// None, although the cluster may have some.
-    Lacking,
+    Lacking { requires_login: bool },
     /// None, and the cluster has neither users nor logins.
     Irrelevant,
 }
@@ -30,16 +32,29 @@ pub(super) async fn coverage(client: &Client, timeout: Duration) -> Result<Cover
     if whoami.admin {
         return Ok(Coverage::Included);
     }
+    let statuses = statuses(client).await;
     if whoami.name.is_some() {
-        return Ok(Coverage::Lacking);
+        return Ok(Coverage::Lacking { requires_login: !admits_anyone(&statuses) });
     }
-    // All nodes are asked, because one that is behind may not know the users yet.
+    let may_have_users = statuses.iter().any(|status| status.has_users || status.login != SecurityMode::Off);
+    Ok(if may_have_users { Coverage::Lacking { requires_login: false } } else { Coverage::Irrelevant })
+}
+
+/// Whether a node is known to serve clients without a login.
+pub(super) async fn is_open(client: &Client) -> bool {
+    admits_anyone(&statuses(client).await)
+}
+
+fn admits_anyone(statuses: &[SecurityStatus]) -> bool {
+    statuses.iter().any(|status| status.login != SecurityMode::Require)
+}
+
+/// All nodes are asked, because one that is behind may not know the users yet.
+async fn statuses(client: &Client) -> Vec<SecurityStatus> {
     let asking = client.with_timeout(MODES_TIMEOUT);
-    let statuses =
+    let answers =
         join_all(client.endpoints().iter().map(|endpoint| asking.security_status(endpoint.as_str()))).await;
-    let may_have_users =
-        statuses.iter().flatten().any(|status| status.has_users || status.login != SecurityMode::Off);
-    Ok(if may_have_users { Coverage::Lacking } else { Coverage::Irrelevant })
+    answers.into_iter().flatten().collect()
 }
 
 /// Fails, before anything is written, if the users cannot be restored. With `replaces`, they may replace others.

@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use indicatif::ProgressBar;
-use quorumkv_client::{Client, Consistency, ScanOptions};
+use quorumkv_client::{Client, RequestError};
 use quorumkv_records::lines;
 use serde::Serialize;
 
 use resume::Origin;
 
 use crate::commands::scan::PAGE;
-use crate::commands::transfer;
+use crate::commands::{backup, transfer};
 use crate::exit::{Code, Failure};
 use crate::files::{ExistingPartial, Target};
 use crate::options::bytes_of;
@@ -65,6 +65,12 @@ pub(crate) async fn run(
     let path = file.as_deref().unwrap_or(Path::new("-"));
     let mut target =
         Target::open(path, if resume { ExistingPartial::Keep } else { ExistingPartial::Replace })?;
+    if target.partial().is_some() && backup::header_of(path).is_some() {
+        warn(&format!(
+            "{} is a backup, and is replaced by an export, without versions, leases and users",
+            path.display()
+        ));
+    }
     let mut pages = Pages { client, prefix, after, timeout, records: 0, bar: transfer::bar(None) };
     let ended = match target.partial().map(|partial| partial.path().to_owned()) {
         Some(partial) => write_file(&mut pages, &mut target, &partial, resume).await,
@@ -156,15 +162,27 @@ struct Pages<'a> {
 impl Pages<'_> {
     /// Writes the lines of all pages.
     async fn copy(&mut self, target: &mut Target) -> Result<(), Failure> {
-        let mut text = String::new();
+        let (mut text, mut has_leases) = (String::new(), false);
         loop {
-            let options =
-                ScanOptions { after: self.after.clone(), limit: PAGE, consistency: Consistency::Quorum };
-            let page = transfer::page(self.client, &self.prefix, &options, self.timeout);
+            let (prefix, after) = (&self.prefix, &self.after);
+            let page = transfer::request(self.client, self.timeout, |client| async move {
+                client
+                    .scan_with_metadata(prefix.clone(), after.clone(), PAGE)
+                    .await
+                    .map_err(RequestError::Read)
+            });
             let page = page.await.map_err(|error| self.stopped(error.into()))?;
+            if !has_leases && let Some(leased) = page.items.iter().find(|item| item.lease.is_some()) {
+                has_leases = true;
+                warn(&format!(
+                    "{} is the first key with a lease: an export has no leases, so such keys never expire after an \
+                     import; `kvctl backup` keeps them",
+                    shortened(&leased.key, 200)
+                ));
+            }
             text.clear();
             for item in &page.items {
-                text.push_str(&lines::format(&item.key, &item.value.value));
+                text.push_str(&lines::format(&item.key, &item.value));
                 text.push('\n');
             }
             target.write(text.as_bytes())?;

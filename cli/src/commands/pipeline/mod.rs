@@ -23,6 +23,7 @@ pub(super) use reader::{Kind, Reader};
 use crate::checkpoint::{Checkpoint, Mark};
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
+use crate::formats::Omissions;
 
 /// The maximum number of bytes of keys and values in flight, unless a single record has more.
 const MAX_IN_FLIGHT: usize = 32 << 20;
@@ -124,6 +125,7 @@ impl Pipeline {
     }
 
     async fn start_all(&mut self, batches: &mut mpsc::Receiver<Batch>) -> Result<(), Failure> {
+        let mut omissions = Omissions::default();
         loop {
             let batch = self.next_batch(batches).await?;
             if batch.is_empty() {
@@ -139,7 +141,10 @@ impl Pipeline {
                         return Err(Failure::new(Code::Other, message).detail("line", number.to_string()));
                     }
                     Ok(None) => self.ledger.close(number),
-                    Ok(Some(record)) => self.start(number, record).await?,
+                    Ok(Some(record)) => {
+                        omissions.report(&record);
+                        self.start(number, record).await?;
+                    }
                 }
             }
             self.save_sometimes().await?;

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read};
 
 use indicatif::ProgressBar;
-use quorumkv_client::ErrorCode;
+use quorumkv_client::{ErrorCode, Limit};
 use quorumkv_records::error::{Malformed, check_size, is_defect};
 use quorumkv_records::lines::{Line, Lines};
 use quorumkv_records::{backup, input};
@@ -110,7 +110,8 @@ fn fill(batch: &mut Vec<Line>, lines: &mut Lines<impl BufRead>, last: u64) -> io
     {
         let Some(line) = lines.next()? else { return Ok(false) };
         if let Ok(Some(record)) = &line.record {
-            check_size(record, line.number)?;
+            // The client checks the limit of the node, which may be lower.
+            check_size(record, line.number, Limit::LargeValueBytes)?;
         }
         bytes += lines.text().len() as u64;
         batch.push(line);

@@ -37,6 +37,9 @@ pub struct Header {
     /// Whether the cluster has users or logins, and the backup was taken without the right to read its users.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_users: bool,
+    /// Whether, in addition, the cluster refused clients without a login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requires_login: bool,
 }
 
 /// The settings that a backup keeps.
@@ -95,7 +98,21 @@ impl Header {
     /// The header of a new backup.
     #[must_use]
     pub const fn new(cluster: String, version: Version, taken: String, settings: Settings) -> Self {
-        Self { format: FORMAT, cluster, version, taken, settings: Some(settings), lacks_users: false }
+        Self {
+            format: FORMAT,
+            cluster,
+            version,
+            taken,
+            settings: Some(settings),
+            lacks_users: false,
+            requires_login: false,
+        }
+    }
+
+    /// Whether the backup has users, roles or their settings.
+    #[must_use]
+    pub const fn has_users(&self) -> bool {
+        self.format == FORMAT_WITH_ACCESS
     }
 
     pub(super) fn parse(line: &[u8]) -> Result<Self, String> {

@@ -230,7 +230,7 @@ impl<'a> Reader<'a> {
         let key_limit = if is_plain { Limit::KeyBytes } else { Limit::TrackedKeyBytes };
         key_limit
             .check(item.key.len())
-            .and(Limit::ValueBytes.check(item.value.len()))
+            .and(Limit::LargeValueBytes.check(item.value.len()))
             .map_err(|rejection| rejection.to_string())
     }
 
