@@ -1,10 +1,32 @@
 # docs/helm.md is the manual of this chart.
 
+# For `condition: quorumkv.enabled` in a parent chart. It has no default, which would override the parent's tags.
+# enabled: true
+
+# Shared with a parent chart. The chart reads no other global value.
+global:
+  # Wins over image.registry.
+  imageRegistry: ""
+  imagePullSecrets: []
+
+# Names begin with fullnameOverride, or with RELEASE-nameOverride, or with RELEASE. A change makes a new, empty cluster.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects; the labels also for pods.
+commonLabels: {}
+commonAnnotations: {}
+# For all pods, unless a program has its own.
+priorityClassName: ""
+
 image:
+  # Replaces the registry in `repository`.
+  registry: ""
   # The image of the Dockerfile, in your registry.
   repository: quorumkv
   # The chart's appVersion if empty.
   tag: ""
+  # Such as sha256:…; it wins over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
   pullSecrets: []
@@ -37,9 +59,16 @@ kvd:
     requests: {cpu: 250m, memory: 512Mi}
   # Further settings, such as `KVD_CACHE_MIB: 256`.
   env: {}
+  podLabels: {}
   podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
+  # A podAntiAffinity here replaces that of `antiAffinity`.
+  affinity: {}
+  topologySpreadConstraints: []
+  # Also nodePorts by the ports' names, loadBalancerClass, loadBalancerSourceRanges and externalTrafficPolicy.
+  service: {type: ClusterIP, labels: {}, annotations: {}}
 
 keeperd:
   replicas: 3
@@ -47,9 +76,13 @@ keeperd:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   env: {}
+  podLabels: {}
   podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
 
 brokerd:
   enabled: false
@@ -58,19 +91,26 @@ brokerd:
   resources:
     requests: {cpu: 250m, memory: 512Mi}
   env: {}
+  podLabels: {}
   podAnnotations: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  service: {type: ClusterIP, labels: {}, annotations: {}}
 
 backup:
   # An existing PersistentVolumeClaim for backups of kvd. If this is empty, none are taken.
   claim: ""
   schedule: "17 2 * * *"
-  # The number of backups that stay.
+  # The number of backups that stay. Those of other clusters stay too.
   keep: 7
   # A backup that takes longer is ended, so that it does not hold up the next ones.
   deadlineSeconds: 21600
-  # Also those of a restore.
+  # These three also hold for a restore.
+  podLabels: {}
+  podAnnotations: {}
   resources:
     requests: {cpu: 100m, memory: 128Mi}
 

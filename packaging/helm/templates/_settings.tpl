@@ -5,7 +5,7 @@ template restarts all pods.
 {{- define "quorumkv.settings" -}}
 {{- $values := .root.Values }}
 {{- $ports := get (include "quorumkv.ports" .root | fromYaml) .name -}}
-POD_HOST: $(POD_NAME).{{ .root.Release.Name }}-pods.{{ include "quorumkv.domain" .root }}
+POD_HOST: $(POD_NAME).{{ include "quorumkv.name" .root }}-pods.{{ include "quorumkv.domain" .root }}
 HOST: 0.0.0.0
 ADMIN_PORT: {{ $ports.admin }}
 # The server creates this directory, and so keeps it private. The volume's root belongs to fsGroup.
@@ -25,7 +25,7 @@ ZOOKEEPER: {{ printf "%s/%s" (include "quorumkv.zookeeper" .root) .name | quote 
 ETCD_LISTEN: {{ . }}
 {{- end }}
 {{- if eq .name "kvd" }}
-{{- $service := printf "%s-kvd" .root.Release.Name }}
+{{- $service := printf "%s-kvd" (include "quorumkv.name" .root) }}
 {{- $qualified := printf "%s.%s" $service .root.Release.Namespace }}
 {{- if not (dig "limits" "memory" "" ($values.kvd.resources | default dict)) }}
 # Without a limit, kvd would size its cache from the memory of the whole machine.
@@ -39,9 +39,15 @@ PAGE_PORT: {{ $ports.console }}
 {{- end }}
 {{- end }}
 
-{{/* The variables of `name`: its settings, overridden by those of its `env`. */}}
+{{/* The variables of `name`: its settings and those of kvctl, overridden by those of its `env`. */}}
 {{- define "quorumkv.env" -}}
-{{- $variables := dict }}
+{{- /* The certificate names pods and Services, but not localhost. It may ask for the status, and read no key. */}}
+{{- $prefix := include "quorumkv.name" .root }}
+{{- $host := printf (eq .name "kvd" | ternary "$(POD_NAME).%s-pods" "%s-kvd") $prefix }}
+{{- $variables := dict "KVCTL_ENDPOINTS" (printf "%s.%s:5000" $host (include "quorumkv.domain" .root)) }}
+{{- if and .root.Values.tls.secret (eq .root.Values.tls.mode "require") }}
+{{- $_ := set $variables "KVCTL_SECURE" "/tls" }}
+{{- end }}
 {{- range $key, $value := include "quorumkv.settings" . | fromYaml }}
 {{- $_ := set $variables (printf "%s_%s" (upper $.name) $key) $value }}
 {{- end }}
@@ -53,7 +59,7 @@ PAGE_PORT: {{ $ports.console }}
     fieldRef: {fieldPath: metadata.name}
 - name: {{ upper .name }}_CLUSTER_SIZE
   valueFrom:
-    configMapKeyRef: {name: {{ .root.Release.Name }}-sizes, key: {{ .name }}}
+    configMapKeyRef: {name: {{ include "quorumkv.name" .root }}-sizes, key: {{ .name }}}
 {{- range $key, $value := $variables }}
 - name: {{ quote $key }}
   {{- /* As text, a large number would have an exponent. */}}

@@ -12,17 +12,11 @@ spec:
       backoffLimit: 3
       activeDeadlineSeconds: {{ int .Values.backup.deadlineSeconds }}
       template:
-        metadata:
-          labels:
-            {{- include "quorumkv.selector" $it | nindent 12 }}
-        spec:
-          {{- include "quorumkv.pod" (dict "root" . "placement" .Values.kvd) | nindent 10 }}
-          automountServiceAccountToken: false
-          restartPolicy: Never
+        {{- include "quorumkv.job" $it | nindent 8 }}
           containers:
             - name: backup
               {{- include "quorumkv.container" . | nindent 14 }}
-              command: [kvctl, backup, --keep, "{{ int .Values.backup.keep }}", /backups/{{ .Release.Name }}]
+              command: [kvctl, backup, --output=table, --keep, "{{ int .Values.backup.keep }}", /backups/{{ include "quorumkv.name" . }}]
               env:
                 - {name: KVCTL_ENDPOINTS, value: {{ include "quorumkv.endpoints" . | quote }}}
                 {{- if .Values.tls.secret }}

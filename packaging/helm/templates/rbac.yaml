@@ -15,13 +15,13 @@ rules:
     verbs: [get]
     resourceNames:
       {{- range include "quorumkv.programs" . | fromJsonArray }}
-      - {{ $.Release.Name }}-{{ . }}
+      - {{ include "quorumkv.name" $ }}-{{ . }}
       {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   {{- $metadata | nindent 2 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}-servers}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "quorumkv.name" . }}-servers}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}-servers, namespace: {{ .Release.Namespace | quote }}}
+  - {kind: ServiceAccount, name: {{ include "quorumkv.name" . }}-servers, namespace: {{ .Release.Namespace | quote }}}

@@ -4,12 +4,12 @@
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-{{ .Release.Name }}-kvd-0
+  name: data-{{ include "quorumkv.name" . }}-kvd-0
   namespace: {{ .Release.Namespace | quote }}
   labels:
-    {{- include "quorumkv.selector" (dict "root" . "name" "kvd") | nindent 4 }}
+    {{- include "quorumkv.labels" (dict "root" . "name" "kvd") | nindent 4 }}
   annotations:
-    helm.sh/resource-policy: keep
+    {{- merge (dict "helm.sh/resource-policy" "keep") (.Values.commonAnnotations | default dict) | toYaml | nindent 4 }}
 spec:
   {{- include "quorumkv.claim" .Values.kvd.storage | nindent 2 }}
 ---
@@ -21,13 +21,7 @@ metadata:
 spec:
   backoffLimit: 1
   template:
-    metadata:
-      labels:
-        {{- include "quorumkv.selector" $it | nindent 8 }}
-    spec:
-      {{- include "quorumkv.pod" (dict "root" . "placement" .Values.kvd) | nindent 6 }}
-      automountServiceAccountToken: false
-      restartPolicy: Never
+    {{- include "quorumkv.job" $it | nindent 4 }}
       containers:
         - name: restore
           {{- include "quorumkv.container" . | nindent 10 }}
@@ -43,7 +37,7 @@ spec:
             - {name: backups, mountPath: /backups, readOnly: true}
       volumes:
         - name: data
-          persistentVolumeClaim: {claimName: data-{{ .Release.Name }}-kvd-0}
+          persistentVolumeClaim: {claimName: data-{{ include "quorumkv.name" . }}-kvd-0}
         - name: backups
           persistentVolumeClaim: {claimName: {{ quote .Values.restore.claim }}, readOnly: true}
 {{- end }}

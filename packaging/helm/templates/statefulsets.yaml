@@ -8,7 +8,7 @@ metadata:
   {{- include "quorumkv.metadata" $it | nindent 2 }}
 spec:
   replicas: {{ if and (eq $name "kvd") $.Values.restore.file }}0{{ else }}{{ $values.replicas }}{{ end }}
-  serviceName: {{ $.Release.Name }}-pods
+  serviceName: {{ include "quorumkv.name" $ }}-pods
   # No pod is ready without a quorum, so OrderedReady would wait for the first one forever.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int $.Values.minReadySeconds }}
@@ -18,30 +18,24 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "quorumkv.selector" $it | nindent 8 }}
-        app.kubernetes.io/component: server
+        {{- $own := dict "app.kubernetes.io/component" "server" }}
+        {{- include "quorumkv.labels" (dict "root" $ "name" $name "own" $own "labels" $values.podLabels) | nindent 8 }}
       {{- with $values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       {{- include "quorumkv.pod" (dict "root" $ "placement" $values) | nindent 6 }}
-      serviceAccountName: {{ $.Release.Name }}-servers
+      serviceAccountName: {{ include "quorumkv.name" $ }}-servers
       terminationGracePeriodSeconds: {{ int $.Values.terminationGracePeriodSeconds }}
-      {{- $peers := dict "matchLabels" (include "quorumkv.selector" $it | fromYaml) | toJson }}
+      {{- $affinity := dict "podAntiAffinity" (include "quorumkv.antiAffinity" $it | fromYaml) }}
+      {{- range $kind, $rules := $values.affinity }}
+      {{- $_ := set $affinity $kind $rules }}
+      {{- end }}
       affinity:
-        podAntiAffinity:
-          {{- if eq $.Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {{ $peers }}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ . }}
-                labelSelector: {{ $peers }}
-            {{- end }}
+        {{- toYaml $affinity | nindent 8 }}
+      {{- with $values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- end }}
       containers:
         - name: {{ $name }}
           {{- include "quorumkv.container" $ | nindent 10 }}

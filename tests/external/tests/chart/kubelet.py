@@ -80,6 +80,8 @@ class Pod:
         self.address = ""
         self.is_deleted = self.is_started = self.is_ready = self.is_stopping = False
         self.restarts = 0
+        # The flags for its volumes, once it runs.
+        self.mounted: list[str] = []
 
     def run(self) -> None:
         claims = [it["persistentVolumeClaim"] for it in self.spec.get("volumes", []) if "persistentVolumeClaim" in it]
@@ -91,7 +93,8 @@ class Pod:
         if not self.send("POST", "/binding", {"metadata": self.identity(), "target": {"name": "docker"}}):
             return
         self.address = self.kubelet.network.new_address()
-        flags = [*self.mounts(), *self.names(), *self.confinement()]
+        self.mounted = self.mounts()
+        flags = [*self.mounted, *self.names(), *self.confinement()]
         while True:
             status = self.run_container(flags)
             if self.is_deleted or self.spec["restartPolicy"] == "Never":

@@ -91,6 +91,18 @@ class Release:
         self.wait(f"kvd has {count} voters", are_there)
         return {addresses[member["address"]]: member for member in members}
 
+    def expect_status_in(self, program: str) -> None:
+        """Waits until plain `kvctl status` succeeds with the variables and the files of a pod."""
+        pod, network = self.pod(program, 0), self.kubelet.network
+        variables = [f"--env={name}={value}" for name, value in pod.variables().items()]
+
+        def succeeds() -> bool:
+            flags, image = [*pod.mounted, *pod.confinement(), *variables], pod.container["image"]
+            command = network.command(network.brief_address(), flags, image, ["kvctl", "status"])
+            return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+        self.wait(f"kvctl status works in {pod.name}", succeeds)
+
     def expect_keepers(self, count: int) -> None:
         def counts(ordinal: int) -> bool:
             lines = self.pod("keeperd", ordinal).get("admin", "/metrics")[1].splitlines()

@@ -11,7 +11,7 @@ from containers import Network, output
 from kubelet import Kubelet
 from plane import Plane
 from release import Release, say
-from values import check_values
+from values import check_dependency, check_values
 
 NAMESPACE = "team"
 LOG_LINES = 15
@@ -31,6 +31,7 @@ def start_in_order(release: Release) -> None:
     release.expect_nodes(3)
     release.kubelet.may_start = lambda _: True
     release.kvctl("put", "greeting", "hello")
+    release.expect_status_in("kvd")
     assert release.pod("kvd", 0).get("etcd", "/health")[0] == 200
     for host in ("kv-kvd", f"kv-kvd.{release.domain}", "other.example"):
         status, _ = release.pod("kvd", 0).get("console", "/", host=f"{host}:7500")
@@ -138,6 +139,8 @@ def suspend_and_start_in_parallel(release: Release) -> None:
     after = release.expect_nodes(3)
     assert all(before[ordinal]["node"] == after[ordinal]["node"] for ordinal in range(3))
     assert release.kvctl("get", "greeting")["value"] == "hello"
+    release.expect_status_in("kvd")
+    release.expect_status_in("keeperd")
 
 
 def make_secrets(release: Release, scratch: Path) -> Path:
@@ -155,6 +158,7 @@ def main(scratch: Path, label: str) -> None:
     network = Network(scratch / "bin", label)
     plane = Plane(scratch, network.gateway).__enter__()
     check_values(plane)
+    check_dependency(plane)
     say("passed: check_values")
     plane.namespace(NAMESPACE)
     release = Release(Kubelet(plane, network, NAMESPACE, scratch / "pods"), "kv")

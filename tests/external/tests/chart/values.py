@@ -1,5 +1,8 @@
 """What the API server and the controllers make of the chart. No pod runs."""
 
+import json
+import shutil
+
 from kube_api import Json, until
 from plane import CHART, Plane
 
@@ -69,3 +72,39 @@ def check_values(plane: Plane) -> None:
 
     plane.helm(NAMESPACE, "install", "new", CHART, f"--set={RESTORE}")
     expect_refusal("insecure=true", "has not succeeded", "new")
+
+
+def check_dependency(plane: Plane) -> None:
+    """A parent has the chart three times, of which one is turned off."""
+    parent, namespace = plane.directory / "parent", "dependency"
+    shutil.copytree(CHART, parent / "charts/quorumkv")
+    dependencies = [{"name": "quorumkv", "version": "*", "alias": it, "condition": f"{it}.enabled"} for it in "abc"]
+    chart = {"apiVersion": "v2", "name": "app", "version": "1.0.0", "dependencies": dependencies}
+    terms = [{"matchExpressions": [{"key": "disk", "operator": "Exists"}]}]
+    kvd = {
+        "podLabels": {"tier": "db", "app.kubernetes.io/name": "other"},
+        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}},
+        "service": {"type": "NodePort", "annotations": {"owner": "us"}},
+    }
+    common = {"enabled": True, "insecure": True, "commonLabels": {"team": "x"}, "priorityClassName": "high"}
+    values = {
+        "global": {"imageRegistry": "mirror:5000", "imagePullSecrets": ["one", {"name": "two"}]},
+        "a": {**common, "kvd": kvd, "image": {"repository": "example.org/team/quorumkv", "tag": "1"}},
+        "b": {**common, "nameOverride": "b"},
+        "c": {"enabled": False},
+    }
+    (parent / "Chart.yaml").write_text(json.dumps(chart))
+    (parent / "values.yaml").write_text(json.dumps(values))
+    plane.namespace(namespace)
+    plane.helm(namespace, "install", "app", parent)
+    sets = f"/apis/apps/v1/namespaces/{namespace}/statefulsets"
+    first, second = (plane.api.get(f"{sets}/{name}")["spec"] for name in ("app-kvd", "app-b-kvd"))
+    assert first["selector"] != second["selector"]
+    pod, labels = first["template"]["spec"], first["template"]["metadata"]["labels"]
+    assert labels.items() >= {"team": "x", "tier": "db", "app.kubernetes.io/name": "kvd"}.items(), labels
+    assert pod["containers"][0]["image"] == "mirror:5000/team/quorumkv:1", pod
+    assert pod["imagePullSecrets"] == [{"name": "one"}, {"name": "two"}], pod
+    assert (pod["priorityClassName"], pod["affinity"].keys()) == ("high", {"nodeAffinity", "podAntiAffinity"}), pod
+    service = plane.api.get(f"/api/v1/namespaces/{namespace}/services/app-kvd")
+    assert (service["spec"]["type"], service["metadata"]["annotations"]["owner"]) == ("NodePort", "us"), service
+    plane.helm(namespace, "uninstall", "app")
