@@ -40,17 +40,8 @@ pub(crate) struct CredentialArguments {
 /// What the options name. The secret is read once, so its file may be a pipe.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Credentials {
-    tls: Option<ClientTls>,
-    /// The files of `tls`, for etcd's API.
-    pub(crate) tls_files: Option<TlsFiles>,
+    pub(crate) tls: Option<ClientTls>,
     pub(crate) login: Option<(String, Secret)>,
-}
-
-/// The authorities, and the files of a client certificate and its key.
-#[derive(Clone, Debug)]
-pub(crate) struct TlsFiles {
-    pub(crate) trust: Trust,
-    pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl Credentials {
@@ -84,10 +75,9 @@ impl CredentialArguments {
             }
             (None, None) => None,
         };
-        let tls_files = trust.map(|trust| TlsFiles { trust, identity });
-        let tls = tls_files.clone().map(|files| ClientTls::new(files.trust, files.identity)).transpose()?;
+        let tls = trust.map(|trust| ClientTls::new(trust, identity)).transpose()?;
         let login = login.map(|(user, file)| Secret::read(file).map(|secret| (user.to_owned(), secret)));
-        Ok(Credentials { tls, tls_files, login: login.transpose()? })
+        Ok(Credentials { tls, login: login.transpose()? })
     }
 
     fn login(&self) -> Result<Option<(&str, &Path)>, Failure> {

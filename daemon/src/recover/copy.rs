@@ -32,6 +32,7 @@ pub(super) fn fill(
         skipped_to,
         settings: Some(state.settings()).filter(|settings| *settings != ClusterSettings::default()),
         leases: leases.map(|lease| Lease { phase: LeasePhase::Fresh, ..lease }).collect(),
+        access: Vec::new(),
     })
 }
 

@@ -64,8 +64,8 @@ pub struct RestoreFlags {
     /// of a backup's age]
     #[arg(long, value_name = "N")]
     pub bump: Option<u64>,
-    /// Do not restore the backup's users and roles
-    #[arg(long, conflicts_with = "from_etcd")]
+    /// Do not restore users and roles. The new cluster is then open, unless its nodes' flags require a login
+    #[arg(long)]
     pub without_users: bool,
     /// Write the report as JSON
     #[arg(long)]
@@ -79,13 +79,16 @@ pub struct RestoreFlags {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Moving from etcd")]
 pub struct EtcdFlags {
-    /// Copy a running etcd instead of a backup, with its revisions and leases; client URLs of one cluster,
+    /// Copy a running etcd instead of a backup, with its revisions, leases and roles; client URLs of one cluster,
     /// separated by commas
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub from_etcd: Vec<String>,
     /// Keep up with etcd's writers until `finish` is typed, or SIGUSR1 arrives. Without this, stop them first
     #[arg(long)]
     pub follow: bool,
+    /// Only report what would not be copied, or would not work afterwards. The writers may keep running
+    #[arg(long, conflicts_with = "follow")]
+    pub dry_run: bool,
     /// How long nothing must write to etcd before the copy is complete [default: 3s, or 12s while an API server of
     /// Kubernetes is registered]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -99,7 +102,7 @@ pub struct EtcdFlags {
     /// PEM file of that certificate's key [env: ETCDCTL_KEY]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// User who may read all keys. The password is taken from ETCDCTL_PASSWORD, or asked for [env: ETCDCTL_USER]
+    /// User with the role root, or who may at least read all keys. The password is taken from ETCDCTL_PASSWORD, or asked for [env: ETCDCTL_USER]
     #[arg(long, value_name = "NAME[:PASSWORD]")]
     pub user: Option<String>,
 }

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::access::Row;
-use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::KeyMeta;
@@ -13,6 +12,7 @@ use quorumkv_state::{Record, Staging, State};
 use super::RecoverError;
 use super::new::Inheritance;
 use super::progress::Progress;
+use super::sizes::Sizes;
 
 /// The epoch of all loaded keys. It has no leader, and precedes the first epoch of the new cluster.
 pub(super) const EPOCH: Epoch = Epoch::new(1, NodeId::new(0));
@@ -23,10 +23,9 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The maximum number of keys in a batch.
 const BATCH_KEYS: usize = 8192;
 
-/// A state that is being filled. Nothing remains if this is dropped before it is [finished](Self::finish).
+/// A state that is being filled. Nothing remains if this is dropped before it is [installed](Self::install).
 pub(super) struct Loader {
     staging: Staging,
-    leases: Vec<Lease>,
     batch: Vec<(Bytes, Record)>,
     batch_bytes: usize,
     /// The keys and the bytes that were written.
@@ -39,7 +38,6 @@ impl Loader {
     pub(super) fn begin(state: &State, version: Version) -> Result<Self, RecoverError> {
         Ok(Self {
             staging: Staging::begin(state, EntryId::new(EPOCH, version)).map_err(RecoverError::make)?,
-            leases: Vec::new(),
             batch: Vec::new(),
             batch_bytes: 0,
             written: (0, 0),
@@ -52,12 +50,7 @@ impl Loader {
         self.staging.load_access(rows).map_err(RecoverError::make)
     }
 
-    /// Adds a lease.
-    pub(super) fn add_lease(&mut self, lease: Lease) {
-        self.leases.push(lease);
-    }
-
-    /// Adds a key that was not added before. It must be within the limits, and its lease must be added too.
+    /// Adds a key that was not added before. It must be within the limits, and its lease must be inherited.
     pub(super) fn add_key(&mut self, item: KeyValue) -> Result<(), RecoverError> {
         let meta = KeyMeta::of(&item);
         self.batch_bytes += item.key.len() + item.value.len();
@@ -67,17 +60,6 @@ impl Loader {
     }
 
     /// Makes the keys the content of the state.
-    pub(super) fn finish(
-        mut self,
-        history: Option<Retention>,
-        skipped_to: Version,
-    ) -> Result<Inheritance, RecoverError> {
-        let leases = std::mem::take(&mut self.leases);
-        self.install()?;
-        Ok(inheritance(history, skipped_to, leases))
-    }
-
-    /// As [`finish`](Self::finish), for a caller that then applies entries of [`EPOCH`], and adds the leases last.
     pub(super) fn install(mut self) -> Result<(), RecoverError> {
         self.write()?;
         self.staging.install_loaded().map_err(RecoverError::make)
@@ -98,7 +80,9 @@ pub(super) fn inheritance(
     history: Option<Retention>,
     skipped_to: Version,
     leases: Vec<Lease>,
+    sizes: &Sizes,
 ) -> Inheritance {
-    let settings = Some(ClusterSettings { protocol: TRANSACTIONS, history, ..ClusterSettings::default() });
-    Inheritance { epoch: EPOCH.counter(), skipped_to, settings, leases }
+    let settings =
+        Some(ClusterSettings { protocol: sizes.protocol(), history, ..ClusterSettings::default() });
+    Inheritance { epoch: EPOCH.counter(), skipped_to, settings, leases, access: Vec::new() }
 }

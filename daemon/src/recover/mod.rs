@@ -17,6 +17,7 @@ mod new;
 mod progress;
 mod report;
 mod restore;
+mod sizes;
 mod survivor;
 mod target;
 mod working_copy;

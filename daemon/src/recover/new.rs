@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorumkv_protocol::access::{AccessSettings, Record, Row, RowChange};
 use quorumkv_protocol::entry::Reconfiguration;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -23,6 +24,13 @@ use crate::storage::{mark, wal_epoch};
 /// no port, so nothing is contacted there.
 const NO_ADDRESS: &str = "unassigned";
 
+/// The setting that makes all nodes require a login. The first login adds the key for tokens.
+pub(super) const CLOSED: Record = Record::Settings(AccessSettings { auth_enabled: true, token_key: None });
+
+/// The warning for a cluster that had users, and lacks [`CLOSED`].
+pub(super) const OPEN: &str =
+    "the new cluster is open to anyone, unless its nodes start with --secure or --login require";
+
 /// What a new cluster takes over from the old one, besides the content of its state.
 pub(super) struct Inheritance {
     /// The highest counter of an epoch so far.
@@ -33,6 +41,8 @@ pub(super) struct Inheritance {
     pub(super) settings: Option<ClusterSettings>,
     /// The leases to add to the state, or to replace in it.
     pub(super) leases: Vec<Lease>,
+    /// The users, roles and their settings to add to the state.
+    pub(super) access: Vec<Record>,
 }
 
 /// A new cluster of one node.
@@ -106,23 +116,26 @@ impl NewCluster {
     }
 }
 
-/// Skips versions, and then applies the first entries of the new cluster: the inherited settings and leases, and
+/// Skips versions, and then applies the first entries of the new cluster: the inherited settings, leases and users, and
 /// the configuration in which `member` is alone. Returns that configuration.
 fn open(
     state: &State,
     inheritance: Inheritance,
     member: Member,
 ) -> Result<Configuration, Box<dyn std::error::Error>> {
-    let Inheritance { epoch, skipped_to, settings, leases } = inheritance;
+    let Inheritance { epoch, skipped_to, settings, leases, access } = inheritance;
     let epoch = Epoch::new(epoch + 1, member.node);
     let next = || EntryId::new(epoch, state.applied().version.next());
     state.skip_to(skipped_to)?;
     // Watches and reads from before the gap must fail, because the old cluster may have gone on.
     let settings = settings.map(|settings| ClusterSettings { compacted: next().version, ..settings });
+    let version = next().version;
+    let put = |record| Control::Access(Box::new(RowChange::Put(Row { version, created: version, record })));
     let controls: Vec<_> = settings
         .map(Control::Settings)
         .into_iter()
         .chain(leases.into_iter().map(Control::PutLease))
+        .chain(access.into_iter().map(put))
         .collect();
     if !controls.is_empty() {
         let body = Body::Write(Mutation { controls, ..Mutation::default() });

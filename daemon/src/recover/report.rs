@@ -7,7 +7,7 @@ use quorumkv_protocol::membership::Configuration;
 use serde_json::{Value, json};
 
 use super::RecoverError;
-use super::new::NewCluster;
+use super::new::{NewCluster, OPEN};
 use super::survivor::Survivor;
 
 /// The findings in the given directories.
@@ -92,6 +92,9 @@ impl<'a> Report<'a> {
                  changes of secrets",
                 best.last.version
             );
+            if !best.access().settings().is_some_and(|settings| settings.auth_enabled) {
+                let _ = writeln!(text, "warning: {OPEN}");
+            }
         }
         match made {
             Some(made) => text.push_str(&made.text(self.bump, to, &best.cluster.to_string())),

@@ -12,14 +12,19 @@ use std::time::SystemTime;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::Row;
 use quorumkv_records::backup::{AccessTotals, BackupError, Header, Item, Reader, Summary};
+use quorumkv_records::error::MAX_VALUE_BYTES;
 use quorumkv_state::State;
 use serde_json::json;
 
 use super::flags::RestoreFlags;
-use super::loader::Loader;
-use super::new::{Inheritance, NewCluster};
+use super::loader::{self, Loader};
+use super::new::{CLOSED, Inheritance, NewCluster, OPEN};
+use super::sizes::Sizes;
 use super::target::{self, Operation, Target};
 use super::{RecoverError, bump, etcd, parse_address};
+
+const CLOSED_WITHOUT_USERS: &str = "the new cluster requires a login, as the old one did, and has no users: start it with \
+    --secure, or with --admins and --users; or restore with --without-users, which leaves it open";
 
 /// Makes the first node of a new cluster from a backup, or from etcd.
 ///
@@ -43,7 +48,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<(), RecoverError> {
     })?;
     target.finish(&built)?;
     let summary = summary.expect("it was loaded");
-    let restored = Restored { file: &backup.name, summary, with_users: !flags.without_users, bump, made };
+    let restored = Restored { backup: &backup, summary, with_users: !flags.without_users, bump, made };
     let text = if flags.json { restored.json() } else { restored.text(&flags.to) };
     writeln!(io::stdout(), "{text}").map_err(RecoverError::Output)
 }
@@ -57,6 +62,9 @@ fn default_bump(header: &Header) -> Result<u64, RecoverError> {
 struct Backup {
     name: String,
     reader: Reader<'static>,
+    sizes: Sizes,
+    /// Whether what was loaded makes the nodes require a login.
+    is_closed: bool,
 }
 
 impl Backup {
@@ -69,7 +77,12 @@ impl Backup {
         } else {
             Box::new(File::open(path).map_err(BackupError::Io).map_err(failed)?)
         };
-        Ok(Self { reader: Reader::open(file).map_err(failed)?, name })
+        Ok(Self {
+            reader: Reader::open(file).map_err(failed)?,
+            name,
+            sizes: Sizes::above(MAX_VALUE_BYTES),
+            is_closed: false,
+        })
     }
 
     /// Reads the rest into an empty state.
@@ -80,19 +93,29 @@ impl Backup {
         with_users: bool,
     ) -> Result<(Inheritance, Summary), RecoverError> {
         let version = self.reader.header().version;
-        let (mut loader, mut access) = (Loader::begin(state, version)?, Vec::new());
+        let (mut loader, mut access, mut leases) = (Loader::begin(state, version)?, Vec::new(), Vec::new());
         let failed = |source| RecoverError::Backup { name: self.name.clone(), source };
         loop {
             match self.reader.next_item().map_err(failed)? {
                 Item::Access(record) => access.push(Row { version, created: version, record }),
-                Item::Lease(lease) => loader.add_lease(lease),
-                Item::Key(item) => loader.add_key(item)?,
+                Item::Lease(lease) => leases.push(lease),
+                Item::Key(item) => {
+                    self.sizes.add(&item);
+                    loader.add_key(item)?;
+                }
                 Item::End(summary) => {
                     if with_users && !access.is_empty() {
+                        self.is_closed = access.iter().any(|row| row.record == CLOSED);
                         loader.add_access(access)?;
                     }
                     let history = summary.header.settings.and_then(|settings| settings.history);
-                    return Ok((loader.finish(history, skipped_to)?, summary));
+                    loader.install()?;
+                    let mut inheritance = loader::inheritance(history, skipped_to, leases, &self.sizes);
+                    if with_users && summary.header.requires_login {
+                        self.is_closed = true;
+                        inheritance.access.push(CLOSED);
+                    }
+                    return Ok((inheritance, summary));
                 }
             }
         }
@@ -101,7 +124,7 @@ impl Backup {
 
 /// The result of a restore.
 struct Restored<'a> {
-    file: &'a str,
+    backup: &'a Backup,
     summary: Summary,
     with_users: bool,
     bump: u64,
@@ -110,7 +133,7 @@ struct Restored<'a> {
 
 impl Restored<'_> {
     fn text(&self, to: &Path) -> String {
-        let Self { file, summary, bump, made, .. } = self;
+        let Self { backup: Backup { name: file, .. }, summary, bump, made, .. } = self;
         let Header { cluster, version, taken, settings, .. } = &summary.header;
         let mut text = format!(
             "restored: {} keys and {} leases from {file}, of cluster {cluster} at version {version}, taken {taken}\n",
@@ -127,7 +150,19 @@ impl Restored<'_> {
         if let Some(users) = self.users() {
             let _ = writeln!(text, "users: {users}");
         }
+        for warning in self.warnings() {
+            let _ = writeln!(text, "warning: {warning}");
+        }
         text + &made.text(*bump, to, cluster)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let logins = if self.backup.is_closed {
+            self.summary.header.lacks_users.then_some(CLOSED_WITHOUT_USERS)
+        } else {
+            self.users().map(|_| OPEN)
+        };
+        logins.map(str::to_owned).into_iter().chain(self.backup.sizes.warning()).collect()
     }
 
     /// What became of the users, if the old cluster can have had any.
@@ -148,9 +183,11 @@ impl Restored<'_> {
 
     fn json(&self) -> String {
         json!({
-            "file": self.file,
+            "file": self.backup.name,
             "backup": self.summary,
             "users_restored": self.with_users && self.summary.access.is_some(),
+            "requires_login": self.backup.is_closed,
+            "warnings": self.warnings(),
             "bump": self.bump.to_string(),
             "made": self.made.json(),
         })

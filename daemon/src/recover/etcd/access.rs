@@ -5,9 +5,11 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorumkv_etcd::client::{Client, ConnectError, Tls};
+use quorumkv_etcd::client::{Client, ConnectError, get_page};
 use quorumkv_etcd::messages::AuthenticateRequest;
 use quorumkv_etcd::status::Status;
+use quorumkv_secure::{ClientTls, FailureKind, TlsFailure, Trust};
+use quorumkv_server::settings::expand_path;
 use rustix::termios::{self, LocalModes, OptionalActions};
 use tokio::time::timeout;
 
@@ -21,27 +23,51 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Access {
     /// At least one.
     pub(super) endpoints: Vec<String>,
-    tls: Option<Tls>,
-    login: Option<AuthenticateRequest>,
+    tls: Option<ClientTls>,
+    /// That of `tls`, if this client has a certificate.
+    trust: Option<Trust>,
+    pub(super) login: Option<AuthenticateRequest>,
 }
 
 impl Access {
     /// Reads the files and the password. etcdctl's variables stand in for missing flags; clap does not read them,
     /// because they must not disturb the restore of a backup.
     pub(super) fn of(flags: &EtcdFlags) -> Result<Self, EtcdError> {
-        let authority = read("--cacert", flags.cacert.as_ref(), "ETCDCTL_CACERT")?;
-        let certificate = read("--cert", flags.cert.as_ref(), "ETCDCTL_CERT")?;
-        let key = read("--key", flags.key.as_ref(), "ETCDCTL_KEY")?;
-        let tls = match (&authority, certificate.as_deref(), key.as_deref()) {
+        let authority = file("--cacert", flags.cacert.as_ref(), "ETCDCTL_CACERT")?;
+        let certificate = file("--cert", flags.cert.as_ref(), "ETCDCTL_CERT")?;
+        let key = file("--key", flags.key.as_ref(), "ETCDCTL_KEY")?;
+        let trust = authority.clone().filter(|_| certificate.is_some()).map(Trust::Authority);
+        let tls = match (authority, certificate, key) {
             (None, None, None) => None,
             (None, ..) => {
                 return Err(usage("--cert and --key need --cacert, the CA that signed etcd's certificate"));
             }
             (_, Some(_), None) | (_, None, Some(_)) => return Err(usage("give both --cert and --key")),
-            (Some(authority), certificate, key) => Some(Tls::from_pem(authority, certificate.zip(key))?),
+            (Some(authority), certificate, key) => {
+                Some(ClientTls::new(Trust::Authority(authority), certificate.zip(key))?)
+            }
         };
         let user = flags.user.clone().or_else(|| variable("ETCDCTL_USER"));
-        Ok(Self { endpoints: flags.from_etcd.clone(), tls, login: user.as_deref().map(login).transpose()? })
+        Ok(Self {
+            endpoints: flags.from_etcd.clone(),
+            tls,
+            trust,
+            login: user.as_deref().map(login).transpose()?,
+        })
+    }
+
+    /// Whether an endpoint that serves this client refuses one without a certificate. In doubt, it does.
+    pub(super) async fn needs_certificate(&self, endpoint: &str) -> bool {
+        let Some(trust) = self.trust.clone().filter(|_| !endpoint.starts_with("http://")) else {
+            return false;
+        };
+        let Ok(anonymous) = ClientTls::new(trust, None) else { return true };
+        !matches!(timeout(CONNECT_TIMEOUT, Client::connect_tls(endpoint, &anonymous)).await, Ok(Ok(_)))
+    }
+
+    /// The status and the text of a page of an endpoint.
+    pub(super) async fn page(&self, endpoint: &str, path: &str) -> io::Result<(u16, String)> {
+        timeout(CONNECT_TIMEOUT, get_page(endpoint, self.tls.as_ref(), path)).await?
     }
 
     /// Connects to an endpoint and logs in. After [`EtcdError::Unreachable`], another one may work.
@@ -87,12 +113,14 @@ fn explain(endpoint: &str, error: &ConnectError) -> EtcdError {
             return usage(&format!("{endpoint} needs --cacert, the CA that signed etcd's certificate"));
         }
         ConnectError::Tcp(_) => "is etcd running there?",
-        _ if text.contains("not valid for name") => "use one of those names in the URL",
-        _ if text.contains("invalid peer certificate") => {
-            "--cacert must be the CA that signed etcd's certificate"
-        }
-        _ if text.contains("alert") => "give --cert and --key of a client that etcd trusts",
-        ConnectError::Tls(_) => "if this port has no TLS, use http://",
+        ConnectError::Tls(cause) => match TlsFailure::of(cause).map(|failure| failure.kind) {
+            Some(FailureKind::Untrusted) => {
+                "--cacert must be the CA that signed etcd's certificate, which names hosts: use one of those names in the URL"
+            }
+            Some(FailureKind::Rejected) => "give --cert and --key of a client that etcd trusts",
+            Some(FailureKind::NotTls) => "if this port has no TLS, use http://",
+            _ => return unreachable(endpoint, &text),
+        },
         ConnectError::Http2(_) => {
             "is this etcd's client port? With TLS it needs https://, --cacert, and usually --cert and --key"
         }
@@ -108,9 +136,17 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn read(flag: &'static str, path: Option<&PathBuf>, name: &str) -> Result<Option<Vec<u8>>, EtcdError> {
-    let Some(path) = path.cloned().or_else(|| variable(name).map(PathBuf::from)) else { return Ok(None) };
-    std::fs::read(&path).map(Some).map_err(|source| EtcdError::File { flag, path, source })
+/// The existing file that a flag names, or else the variable `name`.
+fn file(flag: &'static str, path: Option<&PathBuf>, name: &str) -> Result<Option<PathBuf>, EtcdError> {
+    let path = match (path, variable(name)) {
+        (Some(path), _) => path.clone(),
+        (None, Some(text)) => expand_path(text).map_err(|error| usage(&format!("{name}: {error}")))?,
+        (None, None) => return Ok(None),
+    };
+    match path.metadata() {
+        Ok(_) => Ok(Some(path)),
+        Err(source) => Err(EtcdError::File { flag, path, source }),
+    }
 }
 
 /// Parses `NAME[:PASSWORD]`. As for etcdctl, the name may have colons if the password is in the variable.

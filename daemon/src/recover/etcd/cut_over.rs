@@ -11,6 +11,7 @@ use quorumkv_protocol::{LeaseId, Version};
 use quorumkv_state::{State, Values};
 use tokio::time::{sleep, timeout};
 
+use super::accounts::Accounts;
 use super::checksum::{self, Checksum, Verified};
 use super::mirror::Mirror;
 use super::operator::Operator;
@@ -70,7 +71,10 @@ pub(super) async fn follow(mirror: &mut Mirror<'_>, mut operator: Operator) -> R
 }
 
 /// Waits until nothing has written for the quiet period, and the copy is verified.
-pub(super) async fn finish(mirror: &mut Mirror<'_>, flags: &EtcdFlags) -> Result<Copied, RecoverError> {
+pub(super) async fn finish(
+    mirror: &mut Mirror<'_>,
+    flags: &EtcdFlags,
+) -> Result<(Copied, Accounts), RecoverError> {
     mirror.catch_up().await?;
     let quiet = flags.quiet_period.map_or_else(|| default_quiet_period(mirror.state), Ok)?;
     let (began, mut warned) = (Instant::now(), None::<Instant>);
@@ -97,7 +101,10 @@ fn default_quiet_period(state: &State) -> Result<Duration, RecoverError> {
 }
 
 /// `None` if a client writes meanwhile.
-async fn attempt(mirror: &mut Mirror<'_>, quiet: Duration) -> Result<Option<Copied>, RecoverError> {
+async fn attempt(
+    mirror: &mut Mirror<'_>,
+    quiet: Duration,
+) -> Result<Option<(Copied, Accounts)>, RecoverError> {
     if !stays_quiet(mirror, quiet.min(LULL)).await? {
         return Ok(None);
     }
@@ -112,6 +119,8 @@ async fn attempt(mirror: &mut Mirror<'_>, quiet: Duration) -> Result<Option<Copi
         return Ok(None);
     }
     let leases = mirror.source.leases().await?;
+    // Changes of users make no revision, so they cannot be followed.
+    let accounts = Accounts::read(&mut mirror.source).await?;
     // The copy ends with the last read of the revision, so the slow steps come before it.
     mirror.state.persist().map_err(RecoverError::make)?;
     mirror.catch_up().await?;
@@ -126,7 +135,8 @@ async fn attempt(mirror: &mut Mirror<'_>, quiet: Duration) -> Result<Option<Copi
         return Err(EtcdError::Mismatch { revision, found, expected }.into());
     }
     check_leases(mirror.state, in_use, &leases)?;
-    Ok(Some(Copied { revision, keys, leases, verified, checksum, quiet: mirror.last_write.seen.elapsed() }))
+    let quiet = mirror.last_write.seen.elapsed();
+    Ok(Some((Copied { revision, keys, leases, verified, checksum, quiet }, accounts)))
 }
 
 /// Catches up at least once, until the last write is `period` old. Returns false at a new write.

@@ -4,9 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorumkv_etcd::client::TlsError;
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_secure::FileError;
 use thiserror::Error;
 
 /// Why etcd was not copied.
@@ -28,7 +28,7 @@ pub enum EtcdError {
     },
     /// The certificates cannot be used.
     #[error("{0}: check --cacert, --cert and --key")]
-    Tls(#[from] TlsError),
+    Tls(#[from] FileError),
     /// No endpoint serves. The text has the reason for each of them.
     #[error("cannot reach etcd: {0}")]
     Unreachable(String),

@@ -33,7 +33,8 @@ pub(super) fn convert(kv: messages::KeyValue, revision: Version) -> Result<KeyVa
 
 /// Whether kvd can hold a key, and change it while history is on. If not, the operator is told.
 pub(super) fn fits(item: &KeyValue) -> bool {
-    let checked = Limit::TrackedKeyBytes.check(item.key.len()).and(Limit::ValueBytes.check(item.value.len()));
+    let checked =
+        Limit::TrackedKeyBytes.check(item.key.len()).and(Limit::LargeValueBytes.check(item.value.len()));
     checked.inspect_err(|reason| note(format_args!("cannot hold {}: {reason}", name(&item.key)))).is_ok()
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use quorumkv_etcd::service::RequestLimits;
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation};
 use quorumkv_protocol::range::Projection;
 use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
@@ -13,12 +14,16 @@ use super::watch::{Change, Interruption, Watch};
 use super::{EtcdError, item, note};
 use crate::recover::RecoverError;
 use crate::recover::loader::{EPOCH, Loader};
+use crate::recover::sizes::Sizes;
 
 /// The copies in a row that may be lost to compactions.
 const MAX_COPIES: u32 = 10;
 
 /// The watches in a row that may fail before all keys are copied again.
 const MAX_WATCHES: u32 = 3;
+
+/// The bytes of a put besides its key and its value, at most.
+const PUT_OVERHEAD: usize = 32;
 
 /// The state detaches a replaced key from its lease only if it knows of leases, and etcd's are added last. So each
 /// entry mentions this one, whose id stands for none in etcd.
@@ -33,6 +38,14 @@ pub(super) struct Mirror<'a> {
     pub(super) last_write: Write,
     /// The number of keys that were deleted by the end of their lease.
     pub(super) expired_keys: u64,
+    pub(super) sizes: Sizes,
+}
+
+/// What a read of all keys has found.
+pub(super) struct Pass {
+    last_write: Write,
+    pub(super) keys: u64,
+    pub(super) sizes: Sizes,
 }
 
 /// A write of one of etcd's clients.
@@ -48,8 +61,8 @@ pub(super) struct Write {
 impl<'a> Mirror<'a> {
     /// Copies all keys.
     pub(super) async fn begin(mut source: Source, state: &'a State) -> Result<Self, RecoverError> {
-        let last_write = copy(&mut source, state).await?;
-        Ok(Self { source, state, watch: None, last_write, expired_keys: 0 })
+        let Pass { last_write, sizes, .. } = read_all(&mut source, Some(state)).await?;
+        Ok(Self { source, state, watch: None, last_write, expired_keys: 0, sizes })
     }
 
     /// The revision of etcd that the state is equal to.
@@ -83,7 +96,8 @@ impl<'a> Mirror<'a> {
 
     async fn begin_anew(&mut self, reason: &str) -> Result<(), RecoverError> {
         note(format_args!("{reason}; beginning anew"));
-        self.last_write = copy(&mut self.source, self.state).await?;
+        let pass = read_all(&mut self.source, Some(self.state)).await?;
+        (self.last_write, self.sizes) = (pass.last_write, pass.sizes);
         Ok(())
     }
 
@@ -109,7 +123,10 @@ impl<'a> Mirror<'a> {
                 self.last_write = Write { revision, seen: Instant::now(), what };
             }
         }
-        let effects = changes.into_iter().map(|change| effect(change, revision)).collect::<Result<_, _>>()?;
+        let effects = changes
+            .into_iter()
+            .map(|change| effect(change, revision, &mut self.sizes))
+            .collect::<Result<_, _>>()?;
         let body = Body::Write(Mutation { effects, controls: vec![ANY_LEASE], completion: None });
         let entry = Entry { id: EntryId::new(EPOCH, revision), body: body.into() };
         self.state.apply(&[entry]).map_err(RecoverError::make)
@@ -132,31 +149,39 @@ impl<'a> Mirror<'a> {
     }
 }
 
-/// Replaces the content of the state by etcd's newest revision, which may have been written just now.
-async fn copy(source: &mut Source, state: &State) -> Result<Write, RecoverError> {
+/// Checks etcd's newest revision, which may have been written just now, and makes it the content of the state.
+pub(super) async fn read_all(source: &mut Source, state: Option<&State>) -> Result<Pass, RecoverError> {
     for _ in 0..MAX_COPIES {
         let (revision, seen) = (source.revision().await?, Instant::now());
         let Some(keys) = source.count(revision).await? else { continue };
-        note(format_args!("copying {keys} keys at revision {revision} from {}", source.endpoint()));
-        let (mut loader, mut unfit) = (Loader::begin(state, revision)?, 0);
+        let verb = if state.is_some() { "copying" } else { "checking" };
+        note(format_args!("{verb} {keys} keys at revision {revision} from {}", source.endpoint()));
+        let mut loader = state.map(|state| Loader::begin(state, revision)).transpose()?;
+        let (mut sizes, mut unfit) = (Sizes::above(RequestLimits::DEFAULT.bytes - PUT_OVERHEAD), 0);
         let load = |item| {
             unfit += u64::from(!item::fits(&item));
+            sizes.add(&item);
             // The scan continues, to name all of them.
-            if unfit == 0 { loader.add_key(item) } else { Ok(()) }
+            loader.as_mut().filter(|_| unfit == 0).map_or(Ok(()), |loader| loader.add_key(item))
         };
         match pages::scan(source, revision, load).await? {
             _ if unfit > 0 => return Err(EtcdError::Unfit(unfit).into()),
             Scan::Compacted => note(format_args!("etcd has compacted revision {revision}; beginning anew")),
             Scan::Complete => {
-                loader.install()?;
-                return Ok(Write { revision, seen, what: "too many writes to follow".to_owned() });
+                loader.map(Loader::install).transpose()?;
+                let last_write = Write { revision, seen, what: "too many writes to follow".to_owned() };
+                return Ok(Pass { last_write, keys, sizes });
             }
         }
     }
     Err(EtcdError::Outrun(MAX_COPIES).into())
 }
 
-fn effect(Change { kv, is_delete }: Change, revision: Version) -> Result<Effect, EtcdError> {
+fn effect(
+    Change { kv, is_delete }: Change,
+    revision: Version,
+    sizes: &mut Sizes,
+) -> Result<Effect, EtcdError> {
     if is_delete {
         let unknown =
             || EtcdError::Inconsistent(format!("it deletes {}, which it never had", item::name(&kv.key)));
@@ -166,6 +191,7 @@ fn effect(Change { kv, is_delete }: Change, revision: Version) -> Result<Effect,
     if !item::fits(&item) {
         return Err(EtcdError::Unfit(1));
     }
+    sizes.add(&item);
     Ok(Effect::Put { meta: KeyMeta::of(&item), key: item.key, value: item.value })
 }
 

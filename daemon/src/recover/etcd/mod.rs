@@ -1,9 +1,11 @@
 //! `kvd restore --from-etcd`: creates a new cluster from a running etcd (docs/moving.md).
 //!
+//! A [`Survey`] first names what will not work.
 //! A [`Mirror`] copies the keys at one revision, and then applies etcd's later revisions as entries with the same
 //! versions. The [`cut_over`] waits until nothing writes any more, and verifies the result.
 
 mod access;
+mod accounts;
 mod checksum;
 mod cut_over;
 mod error;
@@ -11,31 +13,34 @@ mod item;
 mod mirror;
 mod operator;
 mod pages;
+mod report;
 mod source;
+mod survey;
 mod watch;
 
 use std::fmt::Arguments;
 use std::io::{self, Write};
-use std::path::Path;
 use std::time::SystemTime;
 
 use quorumkv_protocol::history::Retention;
 use quorumkv_state::State;
-use serde_json::json;
 use tokio::runtime::Runtime;
 
 pub use error::EtcdError;
 
 use super::flags::RestoreFlags;
-use super::new::NewCluster;
+use super::new::{Inheritance, NewCluster};
+use super::sizes::Sizes;
 use super::target::{Operation, Target};
 use super::{RecoverError, bump, loader};
 use crate::coordination::HostPort;
 use access::Access;
 use cut_over::Copied;
-use mirror::Mirror;
+use mirror::{Mirror, Pass};
 use operator::Operator;
+use report::{Findings, Moved};
 use source::Source;
+use survey::Survey;
 
 /// Makes the first node of a new cluster from etcd.
 pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Result<(), RecoverError> {
@@ -45,85 +50,63 @@ pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Resul
     let mut source = runtime.block_on(Source::connect(access))?;
     let bump = flags.bump.unwrap_or_else(|| bump::default(SystemTime::now(), SystemTime::now()));
     bump::apply(runtime.block_on(source.revision())?, bump)?;
-    let target = Target::claim(&flags.to, Operation::Restore)?;
-    let built = target.work_directory().join("new");
-    let (cluster, mut copied) = (format!("{:x}", source.cluster()), None);
-    let made = NewCluster::make(&built, address, |state| {
-        let copied = copied.insert(runtime.block_on(copy(source, state, flags))?);
-        let skipped_to = bump::apply(copied.revision, bump)?;
-        Ok(loader::inheritance(Some(Retention::default()), skipped_to, copied.leases.clone()))
-    })?;
-    target.finish(&built)?;
-    let moved = Moved { cluster, copied: copied.expect("it was copied"), bump, made };
-    let text = if flags.json { moved.json() } else { moved.text(&flags.to) };
+    let survey = runtime.block_on(Survey::take(&mut source, !flags.without_users))?;
+    let text = if flags.etcd.dry_run {
+        runtime.block_on(check(source, survey, flags.json))?
+    } else {
+        for warning in survey.warnings() {
+            note(format_args!("warning: {warning}"));
+        }
+        let target = Target::claim(&flags.to, Operation::Restore)?;
+        let (built, mut result) = (target.work_directory().join("new"), None);
+        let made = NewCluster::make(&built, address, |state| {
+            let (copied, findings, sizes) =
+                result.insert(runtime.block_on(copy(source, survey, state, flags))?);
+            let skipped_to = bump::apply(copied.revision, bump)?;
+            let inheritance =
+                loader::inheritance(Some(Retention::default()), skipped_to, copied.leases.clone(), sizes);
+            Ok(Inheritance { access: findings.survey.records(), ..inheritance })
+        })?;
+        target.finish(&built)?;
+        let (copied, findings, _) = result.expect("it was copied");
+        let moved = Moved { findings, copied, bump, made };
+        if flags.json { moved.json() } else { moved.text(&flags.to) }
+    };
     writeln!(io::stdout(), "{text}").map_err(RecoverError::Output)
 }
 
-async fn copy(source: Source, state: &State, flags: &RestoreFlags) -> Result<Copied, RecoverError> {
+/// Reads all keys, and stores none. Returns the report.
+async fn check(mut source: Source, survey: Survey, is_json: bool) -> Result<String, RecoverError> {
+    let Pass { keys, sizes, .. } = mirror::read_all(&mut source, None).await?;
+    Ok(findings(&source, survey, &sizes).report(keys, is_json))
+}
+
+async fn copy(
+    source: Source,
+    survey: Survey,
+    state: &State,
+    flags: &RestoreFlags,
+) -> Result<(Copied, Findings, Sizes), RecoverError> {
     // It listens from the start, because the signal would otherwise end the process.
     let operator = flags.etcd.follow.then(Operator::listen).transpose().map_err(RecoverError::make)?;
     let mut mirror = Mirror::begin(source, state).await?;
     if let Some(operator) = operator {
+        if let Some(warning) = mirror.sizes.warning() {
+            note(format_args!("warning: {warning}"));
+        }
         cut_over::follow(&mut mirror, operator).await?;
     }
-    cut_over::finish(&mut mirror, &flags.etcd).await
+    let (copied, accounts) = cut_over::finish(&mut mirror, &flags.etcd).await?;
+    Ok((copied, findings(&mirror.source, survey.with(accounts), &mirror.sizes), mirror.sizes))
+}
+
+fn findings(source: &Source, survey: Survey, sizes: &Sizes) -> Findings {
+    let warnings = survey.warnings().into_iter().chain(sizes.warning()).collect();
+    Findings { cluster: format!("{:x}", source.cluster()), survey, warnings }
 }
 
 /// Tells the operator what happens.
 fn note(line: Arguments<'_>) {
     // Stderr may be closed.
     let _ = writeln!(io::stderr(), "kvd: {line}");
-}
-
-/// The result of a move.
-struct Moved {
-    /// etcd's id of its cluster.
-    cluster: String,
-    copied: Copied,
-    bump: u64,
-    made: NewCluster,
-}
-
-impl Moved {
-    fn text(&self, to: &Path) -> String {
-        let Self { cluster, copied, bump, made } = self;
-        let Copied { revision, keys, leases, verified, checksum, quiet } = copied;
-        let expired = match checksum.keys() - keys {
-            0 => String::new(),
-            expired => format!("; {expired} of them expired afterwards"),
-        };
-        format!(
-            "restored: {keys} keys and {} leases of etcd's cluster {cluster} at revision {revision}\n\
-             verified: both have {} keys with checksum {checksum} at revision {verified}{expired}; nothing wrote \
-             to etcd in the last {:.1} s\n\
-             {}\n\
-             next: stop etcd, because later writes to it are not copied. Start kvd with {} and --etcd-listen, and \
-             point the clients at it; then add nodes with empty directories: `kvctl member add HOST:PORT`.",
-            leases.len(),
-            checksum.keys(),
-            quiet.as_secs_f64(),
-            made.summary(*bump, to),
-            made.flags(to),
-        )
-    }
-
-    fn json(&self) -> String {
-        let Copied { revision, keys, leases, verified, checksum, .. } = &self.copied;
-        json!({
-            "etcd": {
-                "cluster": self.cluster,
-                "revision": revision.to_string(),
-                "keys": keys.to_string(),
-                "leases": leases.len().to_string(),
-            },
-            "verified": {
-                "revision": verified.to_string(),
-                "keys": checksum.keys().to_string(),
-                "checksum": checksum.to_string(),
-            },
-            "bump": self.bump.to_string(),
-            "made": self.made.json(),
-        })
-        .to_string()
-    }
 }

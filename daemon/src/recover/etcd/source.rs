@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
-    ResponseHeader,
+    ResponseHeader, Rpc,
 };
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
@@ -29,7 +29,7 @@ const CONCURRENT_LEASES: usize = 64;
 
 /// A cluster of etcd, through one of its members.
 pub(super) struct Source {
-    access: Access,
+    pub(super) access: Access,
     /// The index of the endpoint in use.
     current: usize,
     client: Client,
@@ -98,6 +98,14 @@ impl Source {
         self.retry(async |client| client.with_response_limit(limit).call(request.clone()).await).await
     }
 
+    /// Makes a call. The inner error is one that a retry would repeat.
+    pub(super) async fn call<R: Rpc + Clone>(
+        &mut self,
+        request: R,
+    ) -> Result<Result<R::Response, Status>, EtcdError> {
+        self.retry(async |client| client.call(request.clone()).await).await
+    }
+
     /// All leases, with the time that they have left.
     pub(super) async fn leases(&mut self) -> Result<Vec<Lease>, EtcdError> {
         let fetch = async |client: &Client| {
@@ -115,9 +123,7 @@ impl Source {
     /// Whether a lease has expired or was revoked.
     pub(super) async fn has_ended(&mut self, lease: LeaseId) -> Result<bool, EtcdError> {
         let id = lease.get().cast_signed();
-        let time = self
-            .retry(async |client| client.call(LeaseTimeToLiveRequest { id, keys: false }).await)
-            .await??;
+        let time = self.call(LeaseTimeToLiveRequest { id, keys: false }).await??;
         // The leader answers, and may not have applied an expiry yet. Its last second counts as ended too.
         Ok(time.ttl <= 0)
     }

@@ -13,8 +13,8 @@ use tokio::time::timeout;
 /// How long the events of a revision that exists may take.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most memory for one response, and for the events of one revision.
-const MAX_BYTES: usize = 32 << 20;
+/// The most memory for one response, and for the events of one revision. The longest value fits.
+const MAX_BYTES: usize = 72 << 20;
 
 /// A watch of all keys.
 pub(super) struct Watch {

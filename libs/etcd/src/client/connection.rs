@@ -1,8 +1,7 @@
-//! Opens an HTTP/2 connection, with or without TLS.
+//! Opens a connection, with or without TLS.
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::Arc;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
@@ -10,16 +9,11 @@ use futures::FutureExt;
 use h2::client::SendRequest;
 use http::Uri;
 use http::uri::{Authority, Scheme};
+use quorumkv_secure::{ClientTls, Stream, alpn};
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 
 use crate::server::transport::Transport;
 
@@ -31,6 +25,8 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 /// The largest frame that a server may send.
 const MAX_FRAME: u32 = 1 << 20;
+
+const MAX_PAGE_BYTES: u64 = 1 << 20;
 
 /// Why there is no connection.
 #[derive(Debug, Error)]
@@ -52,68 +48,6 @@ pub enum ConnectError {
     Http2(#[from] h2::Error),
 }
 
-/// Why certificates cannot be used.
-#[derive(Debug, Error)]
-pub enum TlsError {
-    /// There is no valid certificate of a CA.
-    #[error("the CA's file has no valid certificate in PEM format")]
-    Authority,
-    /// There is no valid certificate of the client.
-    #[error("the client's certificate file has no valid certificate in PEM format")]
-    Certificate,
-    /// There is no private key.
-    #[error("the key file has no unencrypted private key in PEM format ({0})")]
-    Key(pem::Error),
-    /// The key is of an unsupported kind, or is not that of the certificate.
-    #[error("the client's certificate and key cannot be used together: {0}")]
-    Identity(rustls::Error),
-}
-
-/// The CAs that a client trusts, and its own certificate.
-#[derive(Clone, Debug)]
-pub struct Tls(Arc<ClientConfig>);
-
-impl Tls {
-    /// Parses the certificates of the CAs, and optionally the client's certificate chain and its private key.
-    ///
-    /// # Errors
-    /// See [`TlsError`].
-    pub fn from_pem(authorities: &[u8], identity: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authorities).flatten());
-        if roots.is_empty() {
-            return Err(TlsError::Authority);
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions")
-            .with_root_certificates(roots);
-        let mut config = match identity {
-            None => builder.with_no_client_auth(),
-            Some((chain, key)) => {
-                let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
-                let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(TlsError::Certificate)?;
-                let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Key)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certify(chain, &key)?)))
-            }
-        };
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Self(Arc::new(config)))
-    }
-}
-
-/// Unlike rustls' own constructor, this accepts certificates of X.509 version 1, which etcd does too.
-fn certify(
-    chain: Vec<CertificateDer<'static>>,
-    key: &PrivateKeyDer<'static>,
-) -> Result<CertifiedKey, TlsError> {
-    let identity = CertifiedKey::new(chain, ring::sign::any_supported_type(key).map_err(TlsError::Identity)?);
-    match identity.keys_match() {
-        Err(error @ rustls::Error::InconsistentKeys(_)) => Err(TlsError::Identity(error)),
-        _ => Ok(identity),
-    }
-}
-
 /// An open connection. It closes when it and all of its streams are dropped.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -123,24 +57,47 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A URL without a scheme means TLS if there are settings for it.
-    pub(super) async fn open(url: &str, tls: Option<&Tls>) -> Result<Self, ConnectError> {
-        let (scheme, authority) = parse(url).ok_or(ConnectError::Url)?;
-        let scheme = scheme.unwrap_or(if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
-        let tls = if scheme == Scheme::HTTPS { Some(tls.ok_or(ConnectError::NoTls)?) } else { None };
-        let socket = TcpStream::connect(authority.as_str()).await.map_err(ConnectError::Tcp)?;
-        socket.set_nodelay(true).map_err(ConnectError::Tcp)?;
-        let requests = match tls {
-            None => start(socket).await?,
-            Some(Tls(config)) => {
-                let host = authority.host().trim_matches(['[', ']']).to_owned();
-                let name = ServerName::try_from(host).map_err(|_| ConnectError::Url)?;
-                let socket = TlsConnector::from(Arc::clone(config)).connect(name, socket).await;
-                start(socket.map_err(ConnectError::Tls)?).await?
-            }
-        };
-        Ok(Self { scheme, authority, requests })
+    pub(super) async fn open(url: &str, tls: Option<&ClientTls>) -> Result<Self, ConnectError> {
+        let (scheme, authority, stream) = dial(url, tls, &[b"h2"]).await?;
+        Ok(Self { scheme, authority, requests: start(stream).await? })
     }
+}
+
+/// Reads a page that etcd serves beside gRPC. Returns its status, and up to a mebibyte of it. There is no deadline.
+///
+/// # Errors
+/// The connection fails, or the answer is not HTTP.
+pub async fn get_page(url: &str, tls: Option<&ClientTls>, path: &str) -> io::Result<(u16, String)> {
+    let (_, authority, mut stream) = dial(url, tls, alpn::NONE).await.map_err(io::Error::other)?;
+    // In HTTP/1.0 the body has no chunks, and ends with the connection.
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n\r\n").as_bytes()).await?;
+    stream.flush().await?;
+    let mut answer = Vec::new();
+    stream.take(MAX_PAGE_BYTES).read_to_end(&mut answer).await?;
+    let answer = String::from_utf8_lossy(&answer);
+    let page = answer.split_once("\r\n\r\n").and_then(|(head, body)| {
+        Some((head.strip_prefix("HTTP/")?.split_whitespace().nth(1)?.parse().ok()?, body.to_owned()))
+    });
+    page.ok_or_else(|| io::Error::other("the answer is not HTTP/1"))
+}
+
+/// A URL without a scheme means TLS if there are settings for it.
+async fn dial(
+    url: &str,
+    tls: Option<&ClientTls>,
+    protocols: alpn::Protocols,
+) -> Result<(Scheme, Authority, Stream), ConnectError> {
+    let (scheme, authority) = parse(url).ok_or(ConnectError::Url)?;
+    let scheme = scheme.unwrap_or(if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
+    let tls = if scheme == Scheme::HTTPS { Some(tls.ok_or(ConnectError::NoTls)?) } else { None };
+    let socket = TcpStream::connect(authority.as_str()).await.map_err(ConnectError::Tcp)?;
+    socket.set_nodelay(true).map_err(ConnectError::Tcp)?;
+    let host = authority.host().trim_matches(['[', ']']);
+    let stream = match tls {
+        None => socket.into(),
+        Some(tls) => tls.handshake(socket, host, protocols).await.map_err(ConnectError::Tls)?,
+    };
+    Ok((scheme, authority, stream))
 }
 
 fn parse(url: &str) -> Option<(Option<Scheme>, Authority)> {

@@ -16,8 +16,9 @@ use h2::client::ResponseFuture;
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::{Parts, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
+use quorumkv_secure::ClientTls;
 
-pub use connection::{ConnectError, Tls, TlsError};
+pub use connection::{ConnectError, get_page};
 pub use requests::prefix_end;
 pub use stream::{Receiver, Sender};
 
@@ -51,7 +52,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`ConnectError`].
-    pub async fn connect_tls(url: &str, tls: &Tls) -> Result<Self, ConnectError> {
+    pub async fn connect_tls(url: &str, tls: &ClientTls) -> Result<Self, ConnectError> {
         Connection::open(url, Some(tls)).await.map(Self::new)
     }
 

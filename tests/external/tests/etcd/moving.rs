@@ -3,6 +3,7 @@
 mod access;
 mod support;
 
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use quorumkv_etcd::messages::{
     PutRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
+use quorumkv_tests::command::run;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -250,6 +252,31 @@ async fn keys_that_kvd_cannot_hold_are_all_named() -> Result<()> {
         "{said}"
     );
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_and_a_move_name_what_will_not_work() -> Result<()> {
+    let flags = |_: &str| {
+        ["--enable-v2", "--max-request-bytes=16000000", "--max-txn-ops", "500"].map(String::from).to_vec()
+    };
+    let (server, destination) = tokio::try_join!(Etcd::start_with(flags), Destination::prepare())?;
+    let etcd = Client::connect(server.address()).await?;
+    etcd.call(PutRequest::new("routes", vec![0; 9 << 20])).await?;
+    let url = format!("{}/v2/keys/network/config", server.address());
+    run(Command::new("curl").args(["-sf", "--noproxy", "*", "-XPUT", "-dvalue=x", &url]))?;
+    let (checked, _) = destination.restore(server.address(), &["--dry-run"])?.succeeds().await?;
+    ensure!(!destination.cluster.data_dir(0).exists());
+    for text in [
+        "among them /network",
+        "--max-request-bytes 16000000",
+        "--max-txn-ops 500",
+        "10485760 or more: routes",
+    ] {
+        ensure!(checked["warnings"].to_string().contains(text), "{checked}");
+    }
+    let (report, said) = destination.restore(server.address(), &[AT_ONCE])?.succeeds().await?;
+    ensure!(report["warnings"] == checked["warnings"] && said.starts_with("kvd: warning"), "{report} {said}");
+    destination.start_equal_to(&etcd, &report).await.map(drop)
 }
 
 #[test]

@@ -4,11 +4,10 @@ mod enabling;
 mod rights;
 mod tokens;
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use quorumkv_etcd::client::{Client, Tls, prefix_end};
+use quorumkv_etcd::client::{Client, prefix_end};
 use quorumkv_etcd::messages::permission::Type;
 use quorumkv_etcd::messages::{
     AuthDisableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleListRequest,
@@ -16,17 +15,15 @@ use quorumkv_etcd::messages::{
     Permission, RangeRequest, UserAddOptions,
 };
 use quorumkv_etcd::status::{Code, Status};
+use quorumkv_secure::{ClientTls, Trust};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// A connection to node `i`, with the certificate in a folder or without one.
 async fn connect(cluster: &Cluster, i: usize, folder: Option<&Path>) -> Result<Client> {
-    let read =
-        |folder: &Path| anyhow::Ok((fs::read(folder.join("cert.pem"))?, fs::read(folder.join("key.pem"))?));
-    let identity = folder.map(read).transpose()?;
-    let identity = identity.as_ref().map(|(certificate, key)| (&certificate[..], &key[..]));
-    let (tls, url) = (Tls::from_pem(&fs::read(cluster.certs().ca())?, identity)?, cluster.etcd_url(i));
+    let identity = folder.map(|folder| (folder.join("cert.pem"), folder.join("key.pem")));
+    let (tls, url) = (ClientTls::new(Trust::Authority(cluster.certs().ca()), identity)?, cluster.etcd_url(i));
     Ok(wait_until(WAIT_TIMEOUT, "a node accepts TLS", async || Client::connect_tls(&url, &tls).await).await?)
 }
 

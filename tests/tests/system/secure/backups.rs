@@ -35,6 +35,7 @@ async fn users_are_in_an_administrators_backup_and_come_back() -> Result<()> {
     has(&shell.run(&old, Caller::User("copier"), "backup keys.jsonl", 0).await?, "lacks the users")?;
     ensure!(!fs::read_to_string(shell.path().join("keys.jsonl"))?.contains("web"));
     ensure!(shell.run(&old, ADMIN, "export", 0).await? == "{\"key\":\"app/k\",\"value\":\"hello\"}\n");
+    a_backup_without_users_stays_closed(&shell).await?;
     let checksum = access_checksum(&shell, &old).await?;
 
     let copy = single("/copy").start(&zookeeper).await?;
@@ -70,6 +71,18 @@ async fn users_are_in_an_administrators_backup_and_come_back() -> Result<()> {
         shell.end(new, &secrets).await?;
     }
     shell.end(old, &secrets).await
+}
+
+async fn a_backup_without_users_stays_closed(shell: &Shell) -> Result<()> {
+    let keepers = ZooKeeper::start(1)?;
+    let plain = Cluster::builder().nodes(1).prepare(&keepers.connect_string()).await?;
+    let mut kvd = Command::new(kvd_binary()?);
+    kvd.args(["restore", "keys.jsonl", "--address", plain.endpoint(0), "--to"]).arg(plain.data_dir(0));
+    has(&String::from_utf8(kvd.current_dir(shell.path()).output().await?.stdout)?, "requires a login")?;
+    plain.start_node(0)?;
+    plain.wait_node_ready(0).await?;
+    ensure!(plain.kvctl(&["get", "app/k"]).await?.status.code() == Some(8));
+    Ok(plain.end().await?)
 }
 
 async fn restore_online(shell: &Shell, cluster: &Cluster) -> Result<()> {

@@ -59,7 +59,7 @@ struct Bench<'a> {
 
 impl<'a> Bench<'a> {
     async fn connect(arguments: &'a EtcdArguments, options: &ClientOptions) -> Result<Self, Failure> {
-        let connector = Connector::new(options)?;
+        let connector = Connector::new(options);
         let mut connections = Vec::new();
         for endpoint in arguments.etcd.iter().cycle().take(arguments.connections as usize) {
             connections.push(connector.connect(endpoint).await?);

@@ -78,7 +78,7 @@ impl Service {
         AuthRoleGrantPermissionRequest { name, perm }: AuthRoleGrantPermissionRequest,
     ) -> Result<AuthResponse, Status> {
         let grant =
-            grant(&perm.ok_or(Status::PERMISSION_NOT_GIVEN)?).ok_or(Status::INVALID_AUTH_MANAGEMENT)?;
+            perm.ok_or(Status::PERMISSION_NOT_GIVEN)?.grant().ok_or(Status::INVALID_AUTH_MANAGEMENT)?;
         self.change(call, format!("grant a permission to role {name}"), |table| {
             let mut role = existing(table, &name)?;
             role.grants.retain(|other| other.scope != grant.scope);
@@ -126,10 +126,14 @@ fn scope(key: &[u8], range_end: &[u8]) -> Option<Scope> {
     }
 }
 
-fn grant(permission: &Permission) -> Option<Grant> {
-    let kind = Type::try_from(permission.perm_type).ok()?;
-    let scope = scope(&permission.key, &permission.range_end)?;
-    Some(Grant { scope, read: kind != Type::Write, write: kind != Type::Read })
+impl Permission {
+    /// The same rights in kvd; `None` if it has no keys, or an unknown type.
+    #[must_use]
+    pub fn grant(&self) -> Option<Grant> {
+        let kind = Type::try_from(self.perm_type).ok()?;
+        let scope = scope(&self.key, &self.range_end)?;
+        Some(Grant { scope, read: kind != Type::Write, write: kind != Type::Read })
+    }
 }
 
 fn permission(grant: &Grant) -> Option<Permission> {
@@ -163,7 +167,7 @@ mod tests {
         ];
         for ((key, range_end), perm_type) in ranges.into_iter().zip([0, 1, 2].into_iter().cycle()) {
             let granted = Permission { perm_type, key: key.into(), range_end: range_end.into() };
-            assert_eq!(grant(&granted).as_ref().and_then(permission), Some(granted));
+            assert_eq!(granted.grant().as_ref().and_then(permission), Some(granted));
         }
     }
 
@@ -173,7 +177,7 @@ mod tests {
             [(0, "", ""), (0, "", "a"), (0, "a", "a"), (0, "b", "a"), (3, "a", "")]
         {
             let permission = Permission { perm_type, key: key.into(), range_end: range_end.into() };
-            assert!(grant(&permission).is_none(), "{permission:?}");
+            assert!(permission.grant().is_none(), "{permission:?}");
         }
     }
 }

@@ -5,6 +5,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorumkv_etcd::client::Client;
+use quorumkv_etcd::messages::{AuthUserChangePasswordRequest, AuthenticateRequest, PutRequest, RangeRequest};
+use quorumkv_etcd::status::Status;
+use quorumkv_tests::cluster::WAIT_TIMEOUT;
 use quorumkv_tests::command::run;
 use quorumkv_tests::zookeeper::ReservedPort;
 
@@ -55,14 +58,19 @@ async fn an_etcd_with_tls_needs_the_right_certificates() -> Result<()> {
         (&url, &[ca], 5, "--cert and --key"),
         (&url, &[ca, ("cert", "stranger.crt"), ("key", "stranger.key")], 5, "--cert and --key"),
         (&url, &[ca, cert], 2, "give both --cert and --key"),
-        (&url, &[ca, cert, ("key", "client.crt")], 2, "no unencrypted private key"),
+        (&url, &[ca, cert, ("key", "client.crt")], 2, "private key in it"),
         (&url, &[("cacert", "absent"), cert, key], 2, "(--cacert): No such file"),
         (&url, &[("cacert", "stranger.crt"), cert, key], 5, "--cacert must be the CA"),
         (&by_name, &[ca, cert, key], 5, "use one of those names"),
     ] {
         destination.refuses(restore(url, files)?, code, advice).await?;
     }
-    let (report, _) = restore(&url, &[ca, cert, key])?.succeeds().await?;
+    let files = flags(directory.path(), &[ca, cert, key]);
+    let with = |flag| destination.restore(&url, &[&files[0], &files[1], &files[2], AT_ONCE, flag]);
+    let (report, _) = with("--dry-run")?.succeeds().await?;
+    ensure!(report["access"]["requires_login"] == true, "{report}");
+    let (report, said) = with("--without-users")?.succeeds().await?;
+    ensure!(said.contains("open to anyone"), "{said}");
     destination.start_equal_to(&etcd, &report).await.map(drop)
 }
 
@@ -100,9 +108,31 @@ async fn an_etcd_with_users_needs_one_who_may_read_all_keys() -> Result<()> {
     etcdctl("--user=root:secret auth disable")?;
     etcdctl("auth enable")?;
     etcdctl("--user=root:secret put later value")?;
+    etcdctl("--user=root:secret role grant-permission app write later")?;
     restore.type_line("finish").await?;
     let (report, _) = restore.succeeds().await?;
     ensure!(report["etcd"]["keys"] == "101", "{report}");
+    ensure!(report["warnings"].to_string().contains("no password: app."), "{report}");
+    is_closed_and_has_the_roles(&destination).await
+}
+
+async fn is_closed_and_has_the_roles(Destination { cluster, .. }: &Destination) -> Result<()> {
+    cluster.start_node(0)?;
+    cluster.wait_node_ready(0).await?;
+    let kvd = Client::connect(&cluster.etcd_url(0)).await?.with_timeout(WAIT_TIMEOUT);
+    let login = async |name: &str, password: &str| {
+        let request = AuthenticateRequest { name: name.into(), password: password.into() };
+        anyhow::Ok(kvd.with_metadata("token", &kvd.call(request).await?.token)?)
+    };
+    let root = login("root", "secret").await?;
+    ensure!(kvd.call(RangeRequest::key("later")).await.err() == Some(Status::USER_EMPTY));
+    let (name, password) = ("app".into(), "open".into());
+    root.call(AuthUserChangePasswordRequest { name, password, hashed_password: String::new() }).await?;
+    let app = login("app", "open").await?;
+    ensure!(app.call(RangeRequest::key("key/00001")).await?.count == 1);
+    app.call(PutRequest::new("later", "")).await?;
+    ensure!(app.call(RangeRequest::key("later")).await.err() == Some(Status::PERMISSION_DENIED));
+    ensure!(app.call(PutRequest::new("key/1", "")).await.err() == Some(Status::PERMISSION_DENIED));
     Ok(())
 }
 

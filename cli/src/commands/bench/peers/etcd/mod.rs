@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_client::Endpoint;
-use quorumkv_etcd::client::{Client, ConnectError, Tls};
+use quorumkv_etcd::client::{Client, ConnectError};
 use quorumkv_etcd::messages::{MemberListRequest, PutRequest, RangeRequest, Rpc, StatusRequest};
 use quorumkv_etcd::status::{self, Status};
+use quorumkv_secure::ClientTls;
 use serde_json::json;
 
 use super::syncs::{self, Syncs};
@@ -48,7 +49,7 @@ impl Kv {
 
     pub(in crate::commands::bench) async fn connect_with(
         endpoint: &Endpoint,
-        tls: Option<&Tls>,
+        tls: Option<&ClientTls>,
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let connect = async {

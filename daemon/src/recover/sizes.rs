@@ -1,0 +1,78 @@
+//! The values that a new cluster holds, but cannot write again with its default settings.
+
+use std::collections::BTreeSet;
+
+use quorumkv_protocol::Limit;
+use quorumkv_protocol::hello::{LARGE_ENTRIES, TRANSACTIONS};
+use quorumkv_protocol::range::KeyValue;
+use quorumkv_records::text::shortened;
+
+/// The keys that a warning names.
+const MAX_NAMED: usize = 20;
+
+/// Collects the keys whose size exceeds a limit.
+pub(super) struct Sizes {
+    limit: usize,
+    named: BTreeSet<String>,
+    has_more: bool,
+    /// The longest key with its value.
+    largest: usize,
+    /// Whether earlier releases cannot hold one of the values.
+    has_large_value: bool,
+}
+
+impl Sizes {
+    pub(super) const fn above(limit: usize) -> Self {
+        Self { limit, named: BTreeSet::new(), has_more: false, largest: 0, has_large_value: false }
+    }
+
+    pub(super) fn add(&mut self, item: &KeyValue) {
+        self.has_large_value |= Limit::ValueBytes.check(item.value.len()).is_err();
+        let size = item.key.len() + item.value.len();
+        if size > self.limit {
+            self.largest = self.largest.max(size);
+            self.named.insert(shortened(&item.key, 200));
+            if self.named.len() > MAX_NAMED {
+                self.named.pop_last();
+                self.has_more = true;
+            }
+        }
+    }
+
+    /// The version of the protocol that all members need.
+    pub(super) const fn protocol(&self) -> u16 {
+        if self.has_large_value { LARGE_ENTRIES } else { TRANSACTIONS }
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        let names = self.named.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let more = if self.has_more { " and more" } else { "" };
+        // A transaction has more in its request than the key and the value.
+        let needed = (self.largest + (64 << 10)).next_multiple_of(1 << 20);
+        (self.largest > 0).then(|| format!(
+            "large values are copied, but can be written again only if all nodes have --max-request-bytes {needed} \
+             or more: {names}{more}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumkv_protocol::Version;
+    use quorumkv_protocol::mutation::KeyMeta;
+
+    use super::*;
+
+    #[test]
+    fn large_values_are_named_and_keep_earlier_releases_out() {
+        let mut sizes = Sizes::above(100);
+        let mut add = |key: &'static str, length| {
+            sizes.add(&KeyMeta::default().item(key.into(), vec![0; length].into(), Version::new(1)));
+            (sizes.protocol(), sizes.warning().unwrap_or_default())
+        };
+        assert_eq!(add("a", 99), (TRANSACTIONS, String::new()));
+        assert_eq!(add("b", 8 << 20).0, TRANSACTIONS);
+        let (protocol, warning) = add("c", (8 << 20) + 1);
+        assert!(protocol == LARGE_ENTRIES && warning.ends_with("9437184 or more: b, c"), "{warning}");
+    }
+}
