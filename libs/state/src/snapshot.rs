@@ -88,6 +88,15 @@ impl SnapshotSource {
 }
 
 impl View {
+    /// Whether other replicas have the same rows at this version. The first configuration is in no entry, so a
+    /// node that joined later and replays the log lacks it until the first change of members replaces it.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn is_comparable(&self) -> Result<bool, ReadError> {
+        Ok(self.snapshot().get(self.store().meta(), format::CONFIGURATION)?.is_some())
+    }
+
     /// The digest of the chunk that begins at `cursor`, and the cursor of the next one. The chunk is the same
     /// as that of a [`SnapshotSource`].
     ///

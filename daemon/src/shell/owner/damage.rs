@@ -57,6 +57,10 @@ impl Owner {
     pub(super) fn digest(&self, DigestTask { epoch, compare }: DigestTask, view: View) {
         let (done, database) = (self.done.clone(), view.database());
         self.node.tasks.spawn_blocking(move || {
+            // A row that cannot be read is reported by the digest that covers it.
+            if matches!(view.is_comparable(), Ok(false)) {
+                return;
+            }
             let _ = done.send(match view.digest(&compare.begin, compare.bytes as usize) {
                 Ok((digest, next)) => Done::Digested { database, epoch, round: compare.round, digest, next },
                 Err(error) if error.is_damage() => Done::StateDamaged { database, what: error.to_string() },
