@@ -158,15 +158,21 @@ fn without_zookeeper(statuses: &[EndpointStatus]) -> Option<String> {
     let away: Vec<String> = away.iter().map(|(endpoint, _)| endpoint.to_string()).collect();
     match (away.is_empty(), connected.is_empty()) {
         (true, _) => None,
-        (_, true) if find_leader(statuses).is_none() => Some(
-            "ZooKeeper is unreachable and there is no leader: reads and writes wait until it is back"
-                .to_owned(),
-        ),
-        (_, true) => Some(
-            "ZooKeeper is unreachable: reads and writes continue, but no new leader can be elected"
-                .to_owned(),
-        ),
+        (_, true) => {
+            Some(outage_note(find_leader(statuses).is_some(), problems(statuses).is_empty()).to_owned())
+        }
         (_, false) => Some(format!("without ZooKeeper, and so not electable: {}", away.join(", "))),
+    }
+}
+
+/// Reads need a quorum but no leader. In an unhealthy cluster, something else may keep requests from succeeding.
+const fn outage_note(has_leader: bool, is_healthy: bool) -> &'static str {
+    match (has_leader, is_healthy) {
+        (false, _) => "ZooKeeper is unreachable and there is no leader: writes wait until it is back",
+        (true, true) => {
+            "ZooKeeper is unreachable: reads and writes continue, but no new leader can be elected"
+        }
+        (true, false) => "ZooKeeper is unreachable: no new leader can be elected",
     }
 }
 
@@ -367,5 +373,16 @@ impl<'a> NodeJson<'a> {
             }),
             security: security.json(&node.endpoint),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::outage_note;
+
+    #[test]
+    fn an_outage_of_zookeeper_is_not_said_to_stop_reads_nor_to_spare_an_unhealthy_cluster() {
+        assert!(outage_note(false, false).ends_with("leader: writes wait until it is back"));
+        assert!(!outage_note(true, false).contains("continue"));
     }
 }
