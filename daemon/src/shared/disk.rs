@@ -5,12 +5,22 @@ use quorumkv_state::Shortage;
 use super::Node;
 
 impl Node {
-    /// The owner reports what this node's disk lacks, and whether another voter's disk is known to be full.
-    pub(crate) fn set_disk(&self, shortage: Option<Shortage>, is_other_disk_full: bool) {
+    /// The owner reports what this node's disk lacks.
+    pub(crate) fn set_disk(&self, shortage: Option<Shortage>) {
         self.metrics.disk_full(shortage.is_some());
-        self.change(|published| {
-            (published.shortage, published.is_other_disk_full) = (shortage, is_other_disk_full);
-        });
+        self.change(|published| published.shortage = shortage);
+    }
+
+    /// The owner reports whether this node leads, and refuses puts because no quorum has space.
+    pub(crate) fn set_refuses_growth(&self, refuses: bool) {
+        match (self.published().refuses_growth, refuses) {
+            (false, true) => {
+                tracing::warn!("no majority has disk space: writes are refused; deletes and reads are served")
+            }
+            (true, false) => tracing::info!("this node no longer refuses writes for lack of space"),
+            _ => return,
+        }
+        self.change(|published| published.refuses_growth = refuses);
     }
 
     /// What this node's disk lacks.
@@ -18,15 +28,17 @@ impl Node {
         self.published().shortage
     }
 
-    /// Why writes are refused, if the reason is a disk. Only the leader knows of the disks of other nodes.
+    /// Describes a lack of space on this node, or one that has writes refused. Only the leader knows of the latter.
     pub(crate) fn disk_remark(&self) -> Option<String> {
         let published = self.published();
-        match published.shortage {
-            Some(shortage) => Some(format!("{shortage}: writes are refused")),
-            None if published.is_other_disk_full => {
-                Some("the disk of another node is nearly full: writes are refused".to_owned())
+        Some(match (published.shortage, published.refuses_growth) {
+            (Some(shortage), true) => format!("{shortage}: writes are refused"),
+            (Some(shortage), false) => format!("{shortage}: writes need a majority of nodes with space"),
+            (None, true) => {
+                "the disk of another node is nearly full, and no majority has space: writes are refused"
+                    .to_owned()
             }
-            None => None,
-        }
+            (None, false) => return None,
+        })
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::client::Takeover;
-use quorumkv_replica::Timestamp;
+use quorumkv_replica::{Stall, Status, Timestamp};
 use tokio::sync::watch;
 
 use super::Node;
@@ -72,13 +72,14 @@ impl Node {
     }
 
     /// Records how many voters this node reaches.
-    pub(super) fn record_reachable(&self, voters: usize, now: Timestamp) {
+    pub(super) fn record_reachable(&self, status: &Status, now: Timestamp) {
         let reached = Timestamp::from_micros(self.reached.load(Ordering::Relaxed));
-        let is_majority = voters >= self.majority.load(Ordering::Relaxed);
+        let is_majority = status.reachable >= self.majority.load(Ordering::Relaxed);
         if is_majority {
             self.reached.store(now.as_micros(), Ordering::Relaxed);
         }
-        self.cut_off.store(!is_majority && now.since(reached) >= CUT_OFF_AFTER, Ordering::Relaxed);
+        let is_isolated = !is_majority && now.since(reached) >= CUT_OFF_AFTER;
+        self.cut_off.store(is_isolated || status.stall == Some(Stall::State), Ordering::Relaxed);
     }
 
     /// Whether no other node is needed for a quorum.
@@ -86,8 +87,8 @@ impl Node {
         self.majority.load(Ordering::Relaxed) == 1
     }
 
-    /// Whether this node has not reached a majority of the voters for a while. Clients should then ask other
-    /// nodes.
+    /// Whether this node has not reached a majority of the voters for a while, or cannot apply what they
+    /// commit. Clients should then ask other nodes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.cut_off.load(Ordering::Relaxed)
     }

@@ -149,8 +149,8 @@ struct Published {
     degraded: Option<String>,
     /// What this node's disk lacks.
     shortage: Option<Shortage>,
-    /// Whether this node leads, and refuses writes because of another voter's disk.
-    is_other_disk_full: bool,
+    /// Whether this node leads, and refuses writes because no quorum has space.
+    refuses_growth: bool,
     takeover: Option<Takeover>,
     gave_up: Option<(Epoch, String, Instant)>,
     damage: Option<DamageRecord>,
@@ -183,7 +183,7 @@ impl Node {
             forming: "the cluster is being formed: the node has just started".to_owned(),
             degraded: None,
             shortage: None,
-            is_other_disk_full: false,
+            refuses_growth: false,
             takeover: None,
             gave_up: None,
             damage: None,
@@ -289,7 +289,7 @@ impl Node {
         }
         self.outsider.store(role(&status) == NodeRole::Outsider, Ordering::Relaxed);
         self.publish_service();
-        self.record_reachable(status.reachable, now);
+        self.record_reachable(&status, now);
         let leadership = match (status.role, status.leader.and_then(|leader| self.address_of(leader))) {
             (NodeRole::Leader, _) => Leadership::Leading,
             (NodeRole::Follower, Some(address)) => Leadership::Following { epoch: status.promise, address },

@@ -79,6 +79,9 @@ impl Node {
             return "the state is damaged, which this node found before its restart: it is not used, and about to be replaced by the leader's"
                 .to_owned();
         }
+        if let Some(stall) = status.stall {
+            return stall.to_string();
+        }
         if let Some(what) = self.undecided() {
             return what;
         }
@@ -97,6 +100,9 @@ impl Node {
         if silence > LEADER_SILENCE {
             return format!("the leader has not been heard for {} s", silence.as_secs());
         }
+        if self.is_cut_off() {
+            return "this node cannot reach a majority of the members".to_owned();
+        }
         if status.restoring {
             return "a snapshot is being received".to_owned();
         }
@@ -109,8 +115,8 @@ impl Node {
         self.published().undecided.filter(is_recent).map(|(what, _)| what)
     }
 
-    /// Whether this node can serve writes and quorum reads. A full disk does not count: a load balancer must
-    /// still send it the deletes that free space.
+    /// Whether this node can serve writes and quorum reads. A nearly full disk does not count: a load
+    /// balancer must still send it the deletes that free space.
     pub(crate) fn is_ready(&self) -> bool {
         !self.is_drained()
             && !self.stopping.is_cancelled()
@@ -119,6 +125,8 @@ impl Node {
                     && now.since(status.leader_heard) <= LEADER_SILENCE
                     && !status.restoring
                     && !status.damaged
+                    && status.stall.is_none()
+                    && !self.is_cut_off()
             })
     }
 

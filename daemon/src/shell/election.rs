@@ -50,6 +50,8 @@ pub(super) struct Election {
     allocating: bool,
     resigning: bool,
     deposing: bool,
+    /// Whether this node's pod is stopping, and waits for a successor.
+    handing_over: bool,
     /// Since when this node's znode has been the lowest while nobody leads.
     idle_since: Timestamp,
     /// Since when another znode has been the lowest while nobody leads.
@@ -73,6 +75,7 @@ impl Election {
             allocating: false,
             resigning: false,
             deposing: false,
+            handing_over: false,
             idle_since: Timestamp::ZERO,
             stuck_since: Timestamp::ZERO,
         }
@@ -86,7 +89,7 @@ impl Election {
                 None
             }
             Event::Elected => {
-                if self.node.is_drained() || status.damaged {
+                if self.declines(status) {
                     self.is_lowest = true;
                     self.resign();
                     return None;
@@ -174,9 +177,7 @@ impl Election {
         let incumbent =
             heard.filter(|&leader| leader != self.node.id).and_then(|leader| self.node.address_of(leader));
         self.coordinator.set_enrolment(match incumbent {
-            _ if status.membership != Membership::Voter || status.damaged || self.node.is_drained() => {
-                EnrolPolicy::NEVER
-            }
+            _ if status.membership != Membership::Voter || self.declines(status) => EnrolPolicy::NEVER,
             Some(incumbent) => EnrolPolicy::Wait { incumbent, at_most: self.grace },
             None => EnrolPolicy::Enrol,
         });
@@ -205,7 +206,7 @@ impl Election {
         let waits = status.role == NodeRole::Follower
             && status.membership == Membership::Voter
             && self.node.has_zookeeper()
-            && !(hears_a_leader || self.is_lowest || status.damaged || self.node.is_drained());
+            && !(hears_a_leader || self.is_lowest || self.declines(status));
         let is_stuck = waits && now.since(self.stuck_since) >= self.coordinator.stretch(self.grace * 2);
         if !waits || is_stuck {
             self.stuck_since = now;
@@ -217,7 +218,7 @@ impl Election {
     /// successor and this node does not lead.
     pub(super) fn on_resigned(&mut self, is_done: bool, status: &Status) {
         self.resigning = false;
-        if !is_done && (status.role != NodeRole::Leader || self.node.is_drained()) {
+        if !is_done && (status.role != NodeRole::Leader || self.is_leaving()) {
             self.resign();
         }
     }
@@ -235,6 +236,24 @@ impl Election {
             self.coordinator.set_enrolment(EnrolPolicy::NEVER);
             self.resign();
         }
+    }
+
+    /// Stays out of the election for as long as a successor `is_wanted`. Unlike a drained node, this one keeps
+    /// serving clients.
+    pub(super) fn hand_over(&mut self, is_wanted: bool) {
+        if !std::mem::replace(&mut self.handing_over, is_wanted) && is_wanted {
+            self.coordinator.set_enrolment(EnrolPolicy::NEVER);
+            self.resign();
+        }
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.handing_over || self.node.is_drained()
+    }
+
+    /// Whether this node should not become the leader.
+    fn declines(&self, status: &Status) -> bool {
+        self.is_leaving() || status.damaged || status.stall.is_some()
     }
 
     /// Leaves the election permanently, so that a successor takes over at once.
@@ -288,7 +307,7 @@ impl Election {
     }
 
     fn resign(&mut self) {
-        let has_znode = self.is_lowest || self.node.is_drained();
+        let has_znode = self.is_lowest || self.is_leaving();
         if !has_znode || std::mem::replace(&mut self.resigning, true) {
             return;
         }

@@ -62,6 +62,7 @@ fn status(role: NodeRole) -> Status {
         fresh: None,
         restoring: false,
         damaged: false,
+        stall: None,
         reachable: 1,
         membership: Membership::Voter,
     }
@@ -110,4 +111,22 @@ async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
     assert!(!election.is_stuck(&leader, false, after(200)), "it leads");
     election.is_lowest = true;
     assert!(!election.is_stuck(&follower, false, after(300)), "it is first itself");
+}
+
+#[tokio::test]
+async fn a_leader_that_hands_over_keeps_resigning_until_that_is_called_off() {
+    let mut seat = seat();
+    for is_wanted in [true, false] {
+        seat.election.hand_over(is_wanted);
+        seat.election.on_resigned(false, &status(NodeRole::Leader));
+        assert_eq!(seat.election.resigning, is_wanted);
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_node_declines_its_election() {
+    let mut seat = seat();
+    let stalled = Status { stall: Some(quorumkv_replica::Stall::Log), ..status(NodeRole::Follower) };
+    seat.election.on_event(Event::Elected, &stalled);
+    assert!(seat.election.resigning && !seat.election.allocating);
 }

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumkv_node::host::log_stall;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_replica::Status;
+use quorumkv_replica::{Stall, Status};
 use quorumkv_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
@@ -51,6 +52,8 @@ pub(super) struct Maintenance {
     min_free_bytes: u64,
     /// When the disk last became full.
     full_since: Instant,
+    /// The stall that was last logged.
+    stall: Option<Stall>,
     done_at: Instant,
     /// Whether the state is being made durable, so that the log can be trimmed.
     persisting: bool,
@@ -95,6 +98,7 @@ impl Maintenance {
             directory,
             min_free_bytes,
             full_since: Instant::now(),
+            stall: None,
             done_at: Instant::now(),
             persisting: false,
             scrub: Some(scrub),
@@ -114,6 +118,7 @@ impl Maintenance {
             return;
         }
         self.done_at = now;
+        log_stall(std::mem::replace(&mut self.stall, status.stall), status.stall);
         let is_applied =
             |damaged: &DamagedSegment| log.reader().highest_upto(damaged.sequence) <= status.applied.get();
         let must_go = self.damaged.as_ref().is_some_and(is_applied);
@@ -252,20 +257,20 @@ impl Maintenance {
     }
 
     /// Publishes the result of a free-space check, and logs a change. Returns whether this node's disk counts
-    /// as full. `is_any_disk_full` is the replica's view of all voters.
-    pub(super) fn on_disk_checked(&mut self, found: Option<Shortage>, is_any_disk_full: bool) -> bool {
+    /// as full.
+    pub(super) fn on_disk_checked(&mut self, found: Option<Shortage>) -> bool {
         let before = self.node.disk_shortage();
         if before.is_none() && found.is_some() {
             self.full_since = Instant::now();
         }
         let own = found.or_else(|| before.filter(|_| self.full_since.elapsed() < MIN_FULL_TIME));
-        // The replica still has the result of the last check.
-        let elsewhere = before.is_none() && is_any_disk_full;
-        self.node.set_disk(own, elsewhere);
+        self.node.set_disk(own);
         match own {
             _ if own == before => {}
-            Some(shortage) => tracing::warn!("{shortage}: writes are refused; deletes and reads are served"),
-            None => tracing::info!("the disk has free space again: writes are accepted"),
+            Some(shortage) => {
+                tracing::warn!("{shortage}: writes are refused unless a majority of the nodes has space")
+            }
+            None => tracing::info!("the disk has free space again"),
         }
         own.is_some()
     }

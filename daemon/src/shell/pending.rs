@@ -174,8 +174,8 @@ impl Pending {
             }
             ErrorCode::ReadTimedOut => "too few members answered in time: is a majority of the nodes up?".to_owned(),
             ErrorCode::DiskFull => {
-                "the disk of a node is nearly full (kvctl status tells which): free some space there, or delete keys \
-                 (deletes and reads still work); nothing was written"
+                "the disk of a node is nearly full (kvctl status tells which), and no majority has space: free some \
+                 space there, or delete keys (deletes and reads still work); nothing was written"
                     .to_owned()
             }
             ErrorCode::Corruption => {

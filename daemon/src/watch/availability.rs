@@ -37,7 +37,9 @@ impl Hub {
             Outage::Drained => "this node is drained",
             Outage::NotMember => "this node is not a member of a cluster",
             Outage::Damaged => "the state of this node is damaged",
-            Outage::CutOff => "this node cannot reach a majority of the members",
+            Outage::CutOff => {
+                "this node cannot reach a majority of the members, or its disk is stalled or full"
+            }
             Outage::Leaderless | Outage::Stale => "this node is not up to date with a leader",
         })
     }

@@ -3,6 +3,7 @@
 pub(crate) mod interface;
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration};
-use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId};
 use quorumkv_replica::{
     Degraded, Election, Input, Log, Machine, Notice, Recovered, Replica, Reply, Settings, Timestamp, Token,
     Unreadable,
@@ -26,6 +27,13 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a barrier may take before it fails.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two attempts to store entries on a full disk.
+const STORE_RETRY: Duration = Duration::from_millis(250);
+
+/// How long a leader's disk is nearly full before it steps down. Disks of one size fill together, and the
+/// followers need this time to report theirs.
+const FULL_LEADER_GRACE: Duration = Duration::from_secs(2);
 
 /// All that the replica sees of a [`StateMachine`]: its members.
 #[derive(Debug)]
@@ -58,6 +66,14 @@ pub struct Driver<S: StateMachine> {
     failed_barriers: Vec<u64>,
     /// When the leader was last heard from, and the ticks since.
     silence: (Timestamp, u32),
+    /// Since when the disk is nearly full.
+    full_since: Option<Timestamp>,
+    /// Committed entries that wait for disk space. The replica's limit on unapplied entries bounds them.
+    unstored: VecDeque<Arc<Entry<S::Payload>>>,
+    /// When storing them is next attempted.
+    retry_at: Timestamp,
+    /// An established epoch of which the state machine learns once it has applied them.
+    elected: Option<Epoch>,
 }
 
 impl<S: StateMachine> Driver<S> {
@@ -67,7 +83,16 @@ impl<S: StateMachine> Driver<S> {
         let never = Duration::from_secs(u64::from(u32::MAX));
         let settings = Settings { election: Election::BuiltIn, compare: never, ..Settings::default() };
         let replica = Replica::new(me, recovered, AppliedMembers(members.into(), PhantomData), settings);
-        Self { replica, me, failed_barriers: Vec::new(), silence: (Timestamp::ZERO, 0) }
+        Self {
+            replica,
+            me,
+            failed_barriers: Vec::new(),
+            silence: (Timestamp::ZERO, 0),
+            full_since: None,
+            unstored: VecDeque::new(),
+            retry_at: Timestamp::ZERO,
+            elected: None,
+        }
     }
 
     /// Passes an input to the replica.
@@ -76,7 +101,15 @@ impl<S: StateMachine> Driver<S> {
         if matches!(input, Input::PeerHeard(node) if self.leader() == Some(node)) {
             self.silence.1 = 0;
         }
+        if let Input::DiskFull(is_full) = input {
+            self.full_since = is_full.then_some(self.full_since.unwrap_or(at));
+        }
         self.replica.handle(at, input);
+    }
+
+    /// Whether committed entries wait for disk space. The first of them may be stored in part.
+    pub fn awaits_space(&self) -> bool {
+        !self.unstored.is_empty()
     }
 
     /// Proposes a membership change. One that cannot be made now is dropped, for the caller to repeat.
@@ -102,6 +135,7 @@ impl<S: StateMachine> Driver<S> {
     /// Reports that a peer's snapshot has replaced the state.
     pub fn report_installed(&mut self, at: Timestamp, snapshot: EntryId, machine: &S) {
         self.copy_members(machine);
+        self.unstored.retain(|entry| entry.id.version > snapshot.version);
         self.handle(at, Input::Installed { snapshot });
     }
 
@@ -166,12 +200,7 @@ pub fn run<S: StateMachine, H: Host<S>>(host: &mut H) -> Result<(), H::Error> {
         // Peers and the disk work on the new entries while the committed ones are applied.
         host.send(effects.sends);
         host.persist(effects.persist, effects.log, effects.when_durable);
-        let mut has_input = !effects.apply.is_empty();
-        if S::APPLIES_SINGLY {
-            effects.apply.into_iter().try_for_each(|entry| apply(host, vec![entry]))?;
-        } else if has_input {
-            apply(host, effects.apply)?;
-        }
+        let mut has_input = apply(host, effects.apply)?;
         if !effects.replies.is_empty() {
             has_input |= end_barriers(host, effects.replies);
         }
@@ -185,17 +214,45 @@ pub fn run<S: StateMachine, H: Host<S>>(host: &mut H) -> Result<(), H::Error> {
     }
 }
 
+/// Applies the entries that have waited for space, and then these. Returns whether any were applied.
 fn apply<S: StateMachine, H: Host<S>>(
     host: &mut H,
-    entries: Vec<Arc<Entry<S::Payload>>>,
-) -> Result<(), H::Error> {
-    host.before_apply(&entries)?;
-    let now = host.now();
-    host.parts().1.on_event(now, Event::Committed(entries));
+    committed: Vec<Arc<Entry<S::Payload>>>,
+) -> Result<bool, H::Error> {
     let at = host.timestamp();
-    let (driver, machine) = host.parts();
-    driver.report_applied(at, machine);
-    Ok(())
+    let driver = host.parts().0;
+    // A snapshot that is being received may share files with the store, and makes the entries obsolete.
+    let must_wait = driver.awaits_space() && (at < driver.retry_at || driver.replica.status().restoring);
+    driver.unstored.extend(committed);
+    if must_wait {
+        return Ok(false);
+    }
+    let mut has_applied = false;
+    while host.parts().0.awaits_space() {
+        let unstored = &mut host.parts().0.unstored;
+        let count = if S::APPLIES_SINGLY { 1 } else { unstored.len() };
+        let entries: Vec<_> = unstored.drain(..count).collect();
+        match host.before_apply(&entries) {
+            Err(error) if host.lacks_space(&error) => {
+                let driver = host.parts().0;
+                entries.into_iter().rev().for_each(|entry| driver.unstored.push_front(entry));
+                driver.retry_at = at + STORE_RETRY;
+                return Ok(has_applied);
+            }
+            stored => stored?,
+        }
+        let now = host.now();
+        host.parts().1.on_event(now, Event::Committed(entries));
+        let at = host.timestamp();
+        let (driver, machine) = host.parts();
+        driver.report_applied(at, machine);
+        has_applied = true;
+    }
+    if let Some(epoch) = host.parts().0.elected.take() {
+        let now = host.now();
+        host.parts().1.on_event(now, Event::Elected(epoch));
+    }
+    Ok(has_applied)
 }
 
 /// Returns whether the state machine received an input.
@@ -219,8 +276,16 @@ fn end_barriers<S: StateMachine>(host: &mut impl Host<S>, replies: Vec<(Token, R
 pub(crate) fn on_notice<S: StateMachine>(host: &mut impl Host<S>, notice: &Notice) -> bool {
     host.on_notice(notice);
     let event = match *notice {
+        // A leader evaluates requests against all that was committed before its epoch.
+        Notice::Established { epoch, .. } if host.parts().0.awaits_space() => {
+            host.parts().0.elected = Some(epoch);
+            return false;
+        }
         Notice::Established { epoch, .. } => Event::Elected(epoch),
-        Notice::SteppedDown { .. } => Event::SteppedDown,
+        Notice::SteppedDown { .. } => {
+            host.parts().0.elected = None;
+            Event::SteppedDown
+        }
         Notice::Reconfigured { .. } | Notice::ConfigurationCommitted { .. } => {
             let replica = &host.parts().0.replica;
             Event::Reconfiguring(replica.configuration().id != replica.committed_configuration().id)
@@ -240,6 +305,10 @@ pub(crate) fn on_notice<S: StateMachine>(host: &mut impl Host<S>, notice: &Notic
 
 /// A degraded leader steps down only if another could do better.
 fn should_step_down<S: StateMachine>(host: &mut impl Host<S>, cause: Degraded) -> bool {
-    let is_sole_voter = host.parts().1.applied().1.voters.len() == 1;
-    !is_sole_voter && (cause != Degraded::DiskFull || host.has_successor_with_space())
+    let at = host.timestamp();
+    let (driver, machine) = host.parts();
+    let is_sole_voter = machine.applied().1.voters.len() == 1;
+    let stays_full = driver.full_since.is_some_and(|since| at.since(since) >= FULL_LEADER_GRACE);
+    let needs_successor = driver.awaits_space() || (stays_full && !driver.replica.refuses_growth());
+    !is_sole_voter && (cause != Degraded::DiskFull || needs_successor)
 }

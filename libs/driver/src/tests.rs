@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use quorumkv_protocol::entry::{Entry, EvaluatedWrite as Write};
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_protocol::peer::{HeartbeatReply, PeerEnvelope, PeerMessage, VoteReply};
+use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Recovered, Task, Timestamp};
 
 use crate::driver::on_notice;
@@ -13,6 +14,7 @@ struct Recorder {
     applied: EntryId,
     members: Configuration,
     barrier: Option<u64>,
+    leads: bool,
     ended: Vec<(u64, bool)>,
 }
 
@@ -30,6 +32,7 @@ impl StateMachine for Recorder {
         match event {
             Event::Committed(entries) => self.applied = entries[entries.len() - 1].id,
             Event::Barrier(number, is_ready) => self.ended.push((number, is_ready)),
+            Event::Elected(_) => self.leads = true,
             _ => {}
         }
     }
@@ -45,7 +48,7 @@ struct Server {
     at: Timestamp,
     unsynced: Option<PersistId>,
     store: Result<(), ()>,
-    others_have_space: bool,
+    is_full: bool,
 }
 
 impl Server {
@@ -53,8 +56,40 @@ impl Server {
         let member = |n| Member { node: NodeId::new(n), address: format!("h{n}:1") };
         let members = Configuration::first((1..=voters).map(member).collect());
         let driver = Driver::new(NodeId::new(1), &Recovered::fresh(), members.clone());
-        let machine = Recorder { applied: EntryId::ZERO, members, barrier: None, ended: Vec::new() };
-        Self { driver, machine, at: Timestamp::ZERO, unsynced: None, store: Ok(()), others_have_space: false }
+        let machine =
+            Recorder { applied: EntryId::ZERO, members, barrier: None, leads: false, ended: Vec::new() };
+        Self { driver, machine, at: Timestamp::ZERO, unsynced: None, store: Ok(()), is_full: false }
+    }
+
+    /// A leader whose disk has been full for this long.
+    fn full_leader(voters: u64, others_have_space: bool, full_for: Duration) -> Self {
+        let mut server = Self::new(voters);
+        let (epoch, last, none) = (Epoch::new(1, NodeId::new(1)), EntryId::ZERO, Version::ZERO);
+        server.driver.handle(server.at, Input::DiskFull(true));
+        server.at = server.at + full_for;
+        server.driver.handle(server.at, Input::Elected { counter: 1 });
+        let reply = HeartbeatReply {
+            epoch,
+            promise: epoch,
+            durable: last,
+            applied: none,
+            restoring: false,
+            disk_full: !others_have_space,
+            damaged: false,
+            compared: None,
+        };
+        for body in
+            [VoteReply::Granted { epoch, last, committed: none }.into(), PeerMessage::HeartbeatReply(reply)]
+        {
+            run(&mut server).unwrap();
+            server.driver.handle(server.at, Input::Persisted(server.unsynced.unwrap()));
+            run(&mut server).unwrap();
+            for from in (2..=voters).map(NodeId::new) {
+                let envelope = PeerEnvelope { correlation: 0, body: body.clone() };
+                server.driver.handle(server.at, Input::Message { from, envelope });
+            }
+        }
+        server
     }
 
     /// Runs for five seconds.
@@ -93,22 +128,36 @@ impl Host<Recorder> for Server {
     }
     fn start(&mut self, _: Task) {}
     fn on_notice(&mut self, _: &Notice) {}
-    fn has_successor_with_space(&self) -> bool {
-        self.others_have_space
+    fn lacks_space(&self, (): &()) -> bool {
+        self.is_full
     }
 }
 
 #[test]
 fn a_leader_steps_down_only_if_another_could_do_better() {
-    let steps_down = |voters, others_have_space| {
+    let steps_down = |voters, others_have_space, seconds| {
         let stalled = Degraded::LogStalled(Duration::from_secs(9));
         [Degraded::NoQuorum { heard: 1, needed: 2 }, stalled, Degraded::DiskFull].map(|cause| {
-            on_notice(&mut Server { others_have_space, ..Server::new(voters) }, &Notice::Degraded(cause))
+            let mut server = Server::full_leader(voters, others_have_space, Duration::from_secs(seconds));
+            on_notice(&mut server, &Notice::Degraded(cause))
         })
     };
-    assert_eq!(steps_down(1, true), [false; 3]);
-    assert_eq!(steps_down(3, false), [true, true, false]);
-    assert_eq!(steps_down(3, true), [true; 3]);
+    assert_eq!(steps_down(1, true, 2), [false; 3]);
+    assert_eq!(steps_down(3, false, 2), [true, true, false]);
+    assert_eq!(steps_down(3, true, 1), [true, true, false]);
+    assert_eq!(steps_down(3, true, 2), [true; 3]);
+}
+
+#[test]
+fn entries_wait_for_space_and_leadership_waits_for_them() {
+    let mut server = Server { store: Err(()), is_full: true, ..Server::new(1) };
+    server.advance(true).unwrap();
+    assert!(server.driver.awaits_space() && !server.machine.leads);
+    assert_eq!(server.machine.applied, EntryId::ZERO);
+    server.store = Ok(());
+    server.advance(true).unwrap();
+    assert!(!server.driver.awaits_space() && server.machine.leads);
+    assert_eq!(server.machine.applied, server.driver.replica.status().last);
 }
 
 #[test]

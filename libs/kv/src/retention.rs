@@ -1,4 +1,4 @@
-//! Decides when to compact the history: by age, by size, and when a disk is nearly full
+//! Decides when to compact the history: by age, by size, and when no quorum has space
 //! (docs/design/history.md#compaction).
 
 use std::collections::VecDeque;
@@ -79,8 +79,13 @@ impl Compactor {
             else state.history_start_within(retention.max_bytes) > compacted);
         let by_size =
             is_too_large.then(|| state.history_start_within(retention.max_bytes / 4 * 3).min(applied));
+        let frees_enough = || {
+            mutant!(SmallHistoryDropped => true,
+            else state.history_start_within(turn.settings.negligible_history_bytes) > compacted)
+        };
         // Only what is from since the last check stays, for the readers that are under way.
-        let by_space = turn.is_disk_full.then(|| applied_before.min(self.last_change).next());
+        let by_space =
+            (turn.is_disk_full && frees_enough()).then(|| applied_before.min(self.last_change).next());
         by_age.max(by_size).max(by_space).filter(|&mark| mark > compacted)
     }
 }

@@ -201,6 +201,20 @@ mutants! {
     /// The history is not compacted when it exceeds its size.
     HistorySizeIgnored,
 
+    // Full and stalled disks (docs/design/storage.md#full-and-stalled-disks).
+    /// One full voter has puts refused, although a quorum has space.
+    OneFullDiskRefuses,
+    /// Puts are accepted although no quorum has space.
+    FullMajorityAccepts,
+    /// One full voter costs all nodes their history.
+    OneFullDiskCompacts,
+    /// A history is dropped for space although that frees next to nothing.
+    SmallHistoryDropped,
+    /// A full voter campaigns as early as those with space.
+    FullVoterCampaigns,
+    /// A follower whose log does not sync reports no stall.
+    StallUnnoticed,
+
     // Watches (docs/design/watches.md).
     /// The ring does not advance over entries without events, so progress never reaches them.
     RingSkipsEmptyEntries,

@@ -7,7 +7,9 @@ use std::time::Instant;
 use quorumkv_driver::{AppliedMembers, Driver, ReplicaInput, StateMachine};
 use quorumkv_protocol::membership::{Change, Member};
 use quorumkv_protocol::{ClusterId, NodeId};
-use quorumkv_replica::{Degraded, Input, Notice, Outgoing, PersistId, Replica, Status, Task, Timestamp};
+use quorumkv_replica::{
+    Degraded, Input, Notice, Outgoing, PersistId, Replica, Stall, Status, Task, Timestamp,
+};
 use quorumkv_wal as wal;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -78,7 +80,11 @@ impl<S: StateMachine> ReplicaHost<S> {
         if let (Input::Tick, Some(keepalive)) = (&input, &self.keepalive) {
             keepalive.tick();
         }
+        let before = matches!(input, Input::Tick).then(|| self.replica().status().stall);
         self.driver.handle(self.now(), input);
+        if let Some(before) = before {
+            log_stall(before, self.replica().status().stall);
+        }
     }
 
     /// Passes a peer event to the replica.
@@ -186,6 +192,15 @@ impl<S: StateMachine> ReplicaHost<S> {
     #[must_use]
     pub fn leader(&self) -> Option<Member> {
         self.replica().configuration().member(self.driver.leader()?).cloned()
+    }
+}
+
+/// Logs that a stall of this node's disk has begun or ended, if so.
+pub fn log_stall(before: Option<Stall>, now: Option<Stall>) {
+    match now {
+        _ if now == before => {}
+        Some(stall) => tracing::warn!("{stall}"),
+        None => tracing::info!("this member no longer counts as stalled"),
     }
 }
 

@@ -150,7 +150,9 @@ impl Leader {
         if !next.is_sound() {
             return Err(Refusal::Unsound);
         }
-        let live = next.count(|voter| self.is_live(core, voter));
+        let is_stalled =
+            |voter| self.progress.get(&voter).is_some_and(|it| it.stall.has_expired(&core.settings));
+        let live = next.count(|voter| self.is_live(core, voter) && !is_stalled(voter));
         let nodes = |of: &Configuration| of.voters.iter().map(|voter| voter.node).collect::<Vec<_>>();
         if nodes(&next) != nodes(current) && live < next.quorum() && !force {
             let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

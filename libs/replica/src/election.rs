@@ -29,6 +29,10 @@ const ANNOUNCEMENT_LIFETIME: Duration = Duration::from_millis(350);
 /// The heartbeat intervals that a voter waits for each voter with a better log.
 const HEARTBEATS_PER_RANK: u32 = 2;
 
+/// How long a voter whose disk is nearly full leaves the election to the others. Then it campaigns, because they
+/// may all be waiting too.
+const ABSTENTION: Duration = Duration::from_secs(2);
+
 /// Tracks which members are leaderless.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
@@ -83,6 +87,8 @@ impl Candidacy {
         // A voter that is connected and has not announced yet may have the best log.
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
+        let abstains = mutant!(FullVoterCampaigns => false, else core.disk_full && !core.is_sole_voter());
+        let pause = if abstains { pause + ABSTENTION } else { pause };
         if core.now.since(since) < pause + heartbeat * HEARTBEATS_PER_RANK * better {
             return None;
         }

@@ -218,6 +218,8 @@ pub struct Settings {
     pub quorum_silence: Duration,
     /// How long a sync of the leader's log may take before it reports itself as degraded.
     pub sync_stall: Duration,
+    /// How long a follower may store nothing of what is committed before it counts as down.
+    pub follower_stall: Duration,
     /// Timeouts that wait for a sync grow with the measured sync times, up to syncs of this length. With
     /// zero, they are fixed.
     pub slowest_sync: Duration,
@@ -258,6 +260,8 @@ pub struct Settings {
     pub lease_keys_per_entry: usize,
     /// How often the leader considers compacting the history.
     pub compaction_check: Duration,
+    /// A history of at most this size is not dropped for lack of space, since that would free too little.
+    pub negligible_history_bytes: u64,
 }
 
 impl Default for Settings {
@@ -269,6 +273,7 @@ impl Default for Settings {
             resend: Duration::from_millis(500),
             quorum_silence: Duration::from_secs(3),
             sync_stall: Duration::from_secs(5),
+            follower_stall: Duration::from_secs(5),
             slowest_sync: Duration::from_secs(20),
             own_pause: Duration::from_secs(1),
             hedge: Duration::from_millis(20),
@@ -286,6 +291,7 @@ impl Default for Settings {
             lease_checkpoint: Duration::from_secs(2),
             lease_keys_per_entry: MAX_EFFECTS,
             compaction_check: Duration::from_secs(1),
+            negligible_history_bytes: 16 << 20,
         }
     }
 }

@@ -165,7 +165,7 @@ impl Leader {
         if core.is_full() {
             return core.refuse(token, ErrorCode::Overloaded);
         }
-        if request.value_bytes().is_some() && self.is_disk_full(core) {
+        if request.value_bytes().is_some() && self.refuses_growth(core) {
             return core.refuse(token, ErrorCode::DiskFull);
         }
         let members = core.members_below(request.protocol());
@@ -189,16 +189,6 @@ impl Leader {
         mutant!(AnsweredBeforeCommit => core.out.answer(token, crate::waiting::written(&entry)),
             else core.waiting.add(token, id, asked, deadline));
         core.append_own(entry);
-    }
-
-    /// Whether the disk of this node, or of a recently heard voter, is nearly full. One is enough: a node
-    /// whose log cannot grow exits, and the cluster would lose its nodes one by one.
-    pub(crate) fn is_disk_full<M: Machine>(&self, core: &Core<M>) -> bool {
-        let silence = core.settings.quorum_silence;
-        let is_full = |(&node, peer): (&NodeId, &Progress)| {
-            peer.disk_full && core.now.since(peer.heard) < silence && core.configuration().is_voter(node)
-        };
-        core.disk_full || self.progress.iter().any(is_full)
     }
 
     /// Advances the commit version and replicates to all peers. Returns true if the configuration changed.
@@ -326,6 +316,7 @@ impl Leader {
         for progress in self.progress.values_mut().filter(|progress| progress.is_stuck(now, timeout)) {
             progress.disconnected();
         }
+        self.progress.values_mut().for_each(|progress| progress.tick(now, core.committed, settings));
         if now >= self.heartbeat_due {
             self.heartbeat_due = now + settings.heartbeat;
             if self.established && !self.progress.is_empty() {
@@ -405,6 +396,7 @@ impl Leader {
     fn has_voter_with_space<M: Machine>(&self, core: &Core<M>) -> bool {
         let has_space = |peer: &Progress| {
             !peer.disk_full
+                && !peer.stall.has_expired(&core.settings)
                 && core.now.since(peer.heard) < core.settings.quorum_silence
                 && core.log.last().since(peer.matched) <= core.settings.catch_up
         };

@@ -178,7 +178,7 @@ pub struct LeaderTurn<'a> {
     pub committed: Version,
     /// Whether the log takes more entries that can wait, such as expiries.
     pub has_capacity: bool,
-    /// Whether the disk of a voter is nearly full.
+    /// Whether the disks of so many voters are nearly full that the others are no quorum.
     pub is_disk_full: bool,
     /// The settings of the replica.
     pub settings: &'a Settings,

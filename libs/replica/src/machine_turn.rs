@@ -14,7 +14,7 @@ impl Leader {
         if !self.is_established() || core.removed.is_some() {
             return;
         }
-        let (confirmed, is_disk_full) = (self.lease(core), self.is_disk_full(core));
+        let (confirmed, is_disk_full) = (self.lease(core), self.is_out_of_space(core));
         for logged in 0.. {
             let mut turn = LeaderTurn {
                 now: core.now,

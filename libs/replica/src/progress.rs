@@ -7,6 +7,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::{EntryId, Version};
 
 use crate::input::Settings;
+use crate::stall::StallTimer;
 use crate::time::Timestamp;
 
 /// The assumed throughput of a slow replica.
@@ -39,6 +40,8 @@ pub(crate) struct Progress {
     pub(crate) reading: bool,
     /// Whether its disk is nearly full, as last reported.
     pub(crate) disk_full: bool,
+    /// Runs while it answers, but acknowledges nothing of what is committed.
+    pub(crate) stall: StallTimer,
     /// Whether its state is damaged, as last reported.
     pub(crate) damaged: bool,
     /// The configuration that removes it. Replication continues until that is committed.
@@ -78,6 +81,7 @@ impl Progress {
             confirmed: Timestamp::ZERO,
             reading: false,
             disk_full: false,
+            stall: StallTimer::IDLE,
             damaged: false,
             leaving: None,
         }
@@ -204,6 +208,14 @@ impl Progress {
             Phase::Restoring { .. } => {}
         }
         self.forget_in_flight();
+    }
+
+    /// Advances the stall timer. A replica that receives a snapshot owes no acknowledgements.
+    pub(crate) fn tick(&mut self, now: Timestamp, committed: Version, settings: &Settings) {
+        let is_due = self.matched < committed
+            && now.since(self.heard) < settings.quorum_silence
+            && !matches!(self.phase, Phase::Restoring { .. });
+        self.stall.tick(now, is_due.then_some(self.matched.get()), settings);
     }
 
     /// Whether the appends in flight have timed out.

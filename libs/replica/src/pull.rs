@@ -4,6 +4,7 @@
 //! module also has the serving side.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
@@ -29,6 +30,8 @@ struct Pull {
     asked: Timestamp,
     /// Fetches in a row without an answer.
     unanswered: u32,
+    /// Whether a chunk could not be stored since the last fetch.
+    rejected: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +67,10 @@ impl Chunks {
 /// Unanswered fetches after which a candidate looks for another source.
 const MAX_UNANSWERED_FETCHES: u32 = 3;
 
+/// The pause after a snapshot did not fit on a disk that is still full. The source cannot trim its log while it
+/// serves one, so attempts without a pause would fill its disk too.
+const FULL_DISK_BACKOFF: Duration = Duration::from_secs(30);
+
 /// A snapshot beyond this version would exhaust the version space.
 const MAX_SNAPSHOT_VERSION: Version = Version::new(1 << 62);
 
@@ -77,6 +84,7 @@ impl Pull {
             phase: Phase::Asking,
             asked: Timestamp::ZERO,
             unanswered: 0,
+            rejected: false,
         }
     }
 }
@@ -149,6 +157,7 @@ impl Puller {
         let Some(pull) = &mut self.pull else { return };
         pull.phase = Phase::Asking;
         pull.asked = core.now;
+        pull.rejected = false;
         let fetch =
             Propagate::Fetch { epoch: pull.epoch, after, resume: pull.position.clone(), whole: pull.whole };
         core.out.send(pull.source, PeerMessage::Propagate(fetch));
@@ -234,6 +243,7 @@ impl Puller {
         if let Some(pull) = self.chunks.reported(&mut self.pull) {
             pull.position = None;
             pull.phase = Phase::Asking;
+            pull.rejected = true;
         }
     }
 
@@ -250,7 +260,9 @@ impl Puller {
     /// follower can only ask its leader, and keeps retrying until the leader changes.
     pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>, is_candidate: bool) -> bool {
         let Some(pull) = &mut self.pull else { return false };
-        if pull.phase != Phase::Asking || core.now.since(pull.asked) < core.settings.resend {
+        let backs_off = pull.rejected && core.disk_full && !is_candidate;
+        let pause = if backs_off { FULL_DISK_BACKOFF } else { core.settings.resend };
+        if pull.phase != Phase::Asking || core.now.since(pull.asked) < pause {
             return false;
         }
         pull.unanswered += 1;

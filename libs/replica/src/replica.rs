@@ -25,6 +25,7 @@ use crate::machine::{LeaseRequest, Machine};
 use crate::pull::Puller;
 use crate::reads::Reader;
 use crate::samples::Samples;
+use crate::stall::StallDetector;
 use crate::time::Timestamp;
 
 mod entries;
@@ -49,6 +50,7 @@ pub struct Replica<M: Machine> {
     puller: Puller,
     reader: Reader,
     samples: Samples,
+    stalls: StallDetector,
 }
 
 /// The replica's role in the epoch in `promise`.
@@ -77,6 +79,7 @@ impl<M: Machine> Replica<M> {
             puller: Puller::default(),
             reader: Reader::default(),
             samples: Samples::default(),
+            stalls: StallDetector::IDLE,
         }
     }
 
@@ -275,6 +278,7 @@ impl<M: Machine> Replica<M> {
         self.detector.tick(self.core.now);
         self.check_leader();
         self.tick_pull();
+        self.stalls.tick(&self.core, &self.follower);
         self.reader.tick(&mut self.core);
     }
 

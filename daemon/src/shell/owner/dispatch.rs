@@ -162,7 +162,10 @@ impl Owner {
             Done::Deposed => return self.election.on_deposed(),
             Done::Resigned(is_done) => return self.election.on_resigned(is_done, &self.replica.status()),
             Done::DiskChecked(shortage) => {
-                Input::DiskFull(self.maintenance.on_disk_checked(shortage, self.replica.is_disk_full()))
+                let is_full = self.maintenance.on_disk_checked(shortage);
+                self.step_replica(Input::DiskFull(is_full));
+                let leads = self.replica.status().role == NodeRole::Leader;
+                return self.node.set_refuses_growth(leads && self.replica.refuses_growth());
             }
         };
         self.step_replica(input);
@@ -171,7 +174,8 @@ impl Owner {
     /// The progress of the slowest live follower. Without the entries after it, that follower would need a
     /// snapshot, and sending one takes longer than clients take to write as much again.
     fn slowest_follower(&self) -> Option<Version> {
-        let replicas = self.replica.progress().into_iter();
+        let replicas =
+            self.replica.progress().into_iter().filter(|it| !self.replica.is_peer_stalled(it.node));
         replicas.filter(|replica| replica.live && !replica.restoring).map(|replica| replica.matched).min()
     }
 

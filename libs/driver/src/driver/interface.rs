@@ -91,9 +91,15 @@ pub trait Host<S: StateMachine> {
     /// Stores committed entries, before the state machine applies and acknowledges them.
     ///
     /// # Errors
-    /// They cannot be stored. They are not applied, and the server has to stop.
+    /// They cannot be stored. They are not applied, and the server has to stop unless it
+    /// [lacks space](Self::lacks_space).
     fn before_apply(&mut self, _entries: &[Arc<Entry<S::Payload>>]) -> Result<(), Self::Error> {
         Ok(())
+    }
+
+    /// Whether storing failed for lack of space. It is then repeated with the same entries until it succeeds.
+    fn lacks_space(&self, _error: &Self::Error) -> bool {
+        false
     }
 
     /// Reports the result of a membership change. One that is refused is proposed again later.
@@ -107,9 +113,4 @@ pub trait Host<S: StateMachine> {
 
     /// Observes the decision to step down.
     fn on_step_down(&mut self, _cause: Degraded) {}
-
-    /// Whether another leader would accept the writes that this server's full disk cannot take.
-    fn has_successor_with_space(&self) -> bool {
-        false
-    }
 }

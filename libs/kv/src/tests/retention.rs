@@ -32,7 +32,7 @@ impl Leader {
             committed: self.applied,
             has_capacity: true,
             is_disk_full: self.is_disk_full,
-            settings: &Settings::default(),
+            settings: &Settings { negligible_history_bytes: 2, ..Settings::default() },
             replies: &mut Vec::new(),
             unconfirmed: None,
         };
@@ -73,4 +73,11 @@ fn a_full_disk_leaves_only_the_history_since_the_last_check() {
     leader.write_up_to(9);
     leader.is_disk_full = true;
     assert_eq!([2, 3, 4, 5].map(|second| leader.mark_at(second)), [Some(6), Some(10), None, None]);
+}
+
+#[test]
+fn full_disks_leave_a_history_that_would_free_too_little() {
+    let mut leader = Leader { is_disk_full: true, ..Leader::default() };
+    leader.write_up_to(2);
+    assert_eq!([1, 2, 3].map(|second| leader.mark_at(second)), [None; 3]);
 }

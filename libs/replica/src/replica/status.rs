@@ -7,6 +7,7 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use super::{Replica, Role};
 use crate::machine::Machine;
 use crate::progress::{Phase, Progress};
+use crate::stall::Stall;
 use crate::time::Timestamp;
 
 /// The status of a replica.
@@ -37,6 +38,8 @@ pub struct Status {
     pub restoring: bool,
     /// Whether its state is damaged, and is not used until it is repaired.
     pub damaged: bool,
+    /// Whether its disk keeps it from following a quorum that commits.
+    pub stall: Option<Stall>,
     /// The connected voters, including this node if it is one.
     pub reachable: usize,
     /// This node's membership.
@@ -139,6 +142,7 @@ impl<M: Machine> Replica<M> {
             fresh: if leads { Some(self.core.now) } else { self.follower.fresh },
             restoring: self.puller.is_active(),
             damaged: self.core.integrity.is_damaged(),
+            stall: self.stalls.stall(&self.core.settings),
             reachable: self
                 .core
                 .configuration()
@@ -161,13 +165,24 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether writes that grow the data should be rejected: the disk of this node or, on the leader, of any
-    /// voter is nearly full.
-    pub fn is_disk_full(&self) -> bool {
+    /// Whether writes that grow the data should be rejected, because no quorum has space. A node that does not
+    /// lead knows only its own disk.
+    pub fn refuses_growth(&self) -> bool {
         match &self.role {
-            Role::Leader(leader) => leader.is_disk_full(&self.core),
+            Role::Leader(leader) => leader.refuses_growth(&self.core),
             Role::Follower | Role::Candidate(_) => self.core.disk_full,
         }
+    }
+
+    /// Whether the disk of this node is nearly full, as last reported.
+    pub const fn is_disk_full(&self) -> bool {
+        self.core.disk_full
+    }
+
+    /// Whether this node leads, and the peer answers but stores nothing of what is committed.
+    pub fn is_peer_stalled(&self, peer: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&peer).is_some_and(|progress| progress.stall.has_expired(&self.core.settings))
     }
 
     /// The active configuration: the newest in the log, committed or not.

@@ -41,12 +41,18 @@ pub(crate) fn routes(view: watch::Receiver<Arc<View>>, directory: Directory, nam
 
 impl Monitored for Admin {
     async fn readiness(&self) -> Readiness {
-        if self.view.borrow().is_ready {
-            return Readiness::Ready;
-        }
-        Readiness::NotReady(
-            "this broker has no leader, is receiving a checkpoint, or is a pod without a vote".to_owned(),
-        )
+        let view = self.view.borrow();
+        Readiness::NotReady(match view.stall {
+            Some(stall) => stall.to_string(),
+            None if view.pulse.has_stopped() => {
+                "this broker is blocked, probably by a stalled disk".to_owned()
+            }
+            None if !view.is_ready => {
+                "this broker has no leader, is receiving a checkpoint, or is a pod without a vote".to_owned()
+            }
+            None if view.is_disk_full => return Readiness::Degraded("a disk is nearly full".to_owned()),
+            None => return Readiness::Ready,
+        })
     }
 
     async fn metrics(&self) -> Option<impl Borrow<Registry>> {
@@ -96,10 +102,10 @@ fn gauges(view: &View) -> [(&'static str, &'static str, i64); 10] {
     let committed = view.groups.iter().filter(|group| !group.lag.is_empty()).count();
     [
         ("leader", "1 if this broker leads", (view.leader == Some(view.me)).into()),
-        ("ready", "1 while /health/ready answers 200", view.is_ready.into()),
+        ("ready", "1 while /health/ready answers 200", (view.is_ready && !view.pulse.has_stopped()).into()),
         (
             "disk_full",
-            "1 while this broker's disk is nearly full or, if it leads, that of any voter",
+            "1 while this broker's disk is nearly full or, if it leads, no majority has space",
             view.is_disk_full.into(),
         ),
         ("brokers", "Brokers of the cluster", count(view.brokers.len())),

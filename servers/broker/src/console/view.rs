@@ -1,6 +1,10 @@
 //! A summary of the cluster as this broker sees it, for the console and the metrics.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quorumkv_replica::Stall;
 
 use crate::core::log::PartitionId;
 use crate::core::{Broker, Core};
@@ -20,8 +24,12 @@ pub struct View {
     pub leader: Option<i32>,
     /// Whether this broker leads or has recently heard from the leader, and is not receiving a checkpoint.
     pub is_ready: bool,
-    /// Whether its disk is nearly full or, if it leads, that of any voter.
+    /// Whether its disk is nearly full or, if it leads, no quorum has space.
     pub is_disk_full: bool,
+    /// Whether its disk keeps it from following the leader.
+    pub stall: Option<Stall>,
+    /// Whether this view is still kept up to date.
+    pub pulse: Pulse,
     /// All topics, by name.
     pub topics: Vec<Topic>,
     /// All groups, by name.
@@ -71,6 +79,32 @@ impl Group {
         self.lag.iter().map(|(_, records)| records).sum()
     }
 }
+
+/// When the owner task last refreshed the view. That task writes the records, so a stalled disk blocks it. Clones
+/// share their state, and are equal.
+#[derive(Clone, Default, Debug)]
+pub struct Pulse(Arc<Mutex<Option<Instant>>>);
+
+impl Pulse {
+    /// By then its keepalives have ended, and the other brokers consider this one down.
+    const TIMEOUT: Duration = Duration::from_secs(10);
+
+    pub(crate) fn beat(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() >= Self::TIMEOUT)
+    }
+}
+
+impl PartialEq for Pulse {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Pulse {}
 
 impl View {
     /// The topic with this name.
@@ -124,6 +158,8 @@ impl View {
             leader: core.leader().map(|leader| leader.id),
             is_ready,
             is_disk_full: core.is_disk_full(),
+            stall: None,
+            pulse: Pulse::default(),
             topics: topics.collect(),
             groups,
             rebalancing,

@@ -199,7 +199,7 @@ impl Core {
         self.epoch.is_some()
     }
 
-    /// Whether this broker's disk is nearly full or, if it leads, that of any voter.
+    /// Whether this broker, as the leader, would refuse records for lack of space.
     #[must_use]
     pub const fn is_disk_full(&self) -> bool {
         self.disk_full

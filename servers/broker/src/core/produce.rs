@@ -159,7 +159,10 @@ impl Core {
             return Err(refused(ErrorCode::MessageTooLarge, &message));
         }
         if disk_full {
-            return Err(refused(ErrorCode::KafkaStorageError, "the disk of a broker is nearly full"));
+            return Err(refused(
+                ErrorCode::KafkaStorageError,
+                "no majority of the brokers has free disk space",
+            ));
         }
         let batch = Batch::check(&records).map_err(|bad| {
             let code = match bad {

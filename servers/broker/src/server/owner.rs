@@ -30,7 +30,7 @@ use super::discovery::Discovery;
 use super::peers::PeerListener;
 use super::tasks::TaskResult;
 use crate::console::inspector::Query;
-use crate::console::view::View;
+use crate::console::view::{Pulse, View};
 use crate::core::log::Change;
 use crate::core::state::State;
 use crate::core::{Answer, Broker, ClientRequest, Core, Input, Now, RequestId, Settings};
@@ -47,10 +47,10 @@ const TICK: Duration = Duration::from_millis(10);
 /// Interval of the replica's ticks.
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// Interval of retention and free-space checks.
+/// Interval of retention checks.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the leader reconciles the members with the registry.
+/// How often the leader reconciles the members with the registry, and free space is measured.
 const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the view for the console and the metrics is refreshed.
@@ -104,6 +104,7 @@ pub(super) struct Owner {
     is_voter: bool,
     /// For the console and the metrics.
     view: watch::Sender<Arc<View>>,
+    pulse: Pulse,
     access: Access,
 }
 
@@ -202,6 +203,7 @@ impl Owner {
             has_caught_up: false,
             is_voter: false,
             view,
+            pulse: Pulse::default(),
             access,
         };
         Ok((owner, store))
@@ -247,11 +249,13 @@ impl Owner {
                     self.host.handle(replica::Input::Tick);
                     self.report_progress();
                     self.report_to_pod();
+                    self.report_space();
                 }
                 _ = maintenance.tick() => self.run_maintenance(),
                 _ = membership.tick() => {
                     self.reconcile_members();
                     self.confirm_catalog();
+                    self.measure_space();
                 }
                 _ = refresh.tick(), if self.view.receiver_count() > 0 => self.publish_view(),
                 () = closing.cancelled() => break Ok(()),
@@ -287,11 +291,12 @@ impl Owner {
     }
 
     async fn close(self, ended: Result<(), String>) -> Result<(), String> {
+        let awaits_space = self.host.driver.awaits_space();
         let Self { core, log, checkpoints, failure, data_dir, .. } = self;
         if let Err(reason) = &ended {
             failure.send_replace(Some(reason.clone()));
         }
-        let is_healthy = ended.is_ok();
+        let is_healthy = ended.is_ok() && !awaits_space;
         let closed = tokio::task::spawn_blocking(move || {
             log.close();
             // After a failure the segments cannot be trusted. The next start replays the log.
@@ -339,10 +344,12 @@ impl Owner {
         quorumkv_driver::run(self)?;
         self.report_brokers();
         self.publish_catalog(false);
-        if self.space.is_due() {
+        let awaits_space = self.host.driver.awaits_space();
+        if self.space.is_due() || (awaits_space && !self.host.replica().is_disk_full()) {
             self.measure_space();
         }
-        if let Some(covered) = self.checkpoints.advance(self.core.state())? {
+        // The segments may hold a part of the entry that waits, which a checkpoint must not list.
+        if !awaits_space && let Some(covered) = self.checkpoints.advance(self.core.state())? {
             let base = self.log.trim(covered, None, None);
             self.host.handle(replica::Input::Trimmed(base));
         }
@@ -359,9 +366,17 @@ impl Owner {
         let status = self.host.replica().status();
         let hears_leader =
             status.leader.is_some() && self.host.now().since(status.leader_heard) <= LEADER_SILENCE;
-        let is_ready =
-            hears_leader && !status.restoring && self.pod.as_ref().and_then(Pod::unreadiness).is_none();
-        let view = View::of(&self.core, pages.unwrap_or_default(), is_ready);
+        let is_ready = hears_leader
+            && !status.restoring
+            && status.stall.is_none()
+            && self.pod.as_ref().and_then(Pod::unreadiness).is_none();
+        self.pulse.beat();
+        let view = View {
+            is_disk_full: self.core.is_disk_full() || self.host.replica().is_disk_full(),
+            stall: status.stall,
+            pulse: self.pulse.clone(),
+            ..View::of(&self.core, pages.unwrap_or_default(), is_ready)
+        };
         self.view.send_if_modified(|known| {
             let is_new = **known != view;
             if is_new {
@@ -371,9 +386,8 @@ impl Owner {
         });
     }
 
-    /// Checks free space, enables compaction once possible, and applies retention.
+    /// Enables compaction once possible, and applies retention.
     fn run_maintenance(&mut self) {
-        self.measure_space();
         self.allow_rewrites();
         let now = now(self.origin);
         let expired = self.store.expired(self.core.state(), now.wall_ms);
@@ -384,14 +398,27 @@ impl Owner {
         let free = wal::FreeSpace::of(self.data_dir.path()).map(wal::FreeSpace::usable_bytes);
         let is_full =
             self.space.is_full(free.unwrap_or(u64::MAX), self.host.replica().load().log_bytes as u64);
-        // The leader refuses records when the disk of any voter is nearly full.
-        self.host.handle(replica::Input::DiskFull(is_full));
-        let refuses = self.host.replica().is_disk_full();
-        match (self.core.is_disk_full(), refuses) {
-            (false, true) if is_full => tracing::warn!("the disk is nearly full: records are refused"),
-            (false, true) => tracing::warn!("the disk of another broker is nearly full: records are refused"),
-            (true, false) => tracing::info!("disk space recovered: records are accepted"),
+        // A quota shows only in a failed write.
+        let is_full = is_full || self.host.driver.awaits_space() || self.log.is_blocked();
+        match (self.host.replica().is_disk_full(), is_full) {
+            (false, true) => tracing::warn!(
+                "the disk is nearly full: records are refused unless a quorum of other brokers has space"
+            ),
+            (true, false) => tracing::info!("the disk has free space again"),
             _ => {}
+        }
+        self.host.handle(replica::Input::DiskFull(is_full));
+        self.report_space();
+    }
+
+    /// Tells the core whether to refuse records.
+    fn report_space(&mut self) {
+        let refuses = self.host.replica().refuses_growth();
+        match (self.core.is_disk_full(), refuses) {
+            (false, false) | (true, true) => return,
+            _ if !self.core.leads() => {}
+            (false, true) => tracing::warn!("no quorum of brokers has disk space: records are refused"),
+            (true, false) => tracing::info!("a quorum of brokers has disk space: records are accepted"),
         }
         self.core.handle(now(self.origin), Input::DiskFull(refuses));
     }

@@ -175,11 +175,19 @@ impl Checkpoints {
         (self.logged, self.begun) = (0, Instant::now());
         let (files, unsynced, obsolete) = self.store.files();
         let checkpoint = Checkpoint { state: state.clone(), files };
-        let directory = self.directory.clone();
+        let (directory, store, last) = (self.directory.clone(), Arc::clone(&self.store), self.last);
         let work = move || {
             let begun = Instant::now();
             unsynced.sync()?;
-            checkpoint.write(&directory)?;
+            match checkpoint.write(&directory) {
+                // The previous checkpoint and the log still hold everything.
+                Err(error) if quorumkv_wal::is_out_of_space(&error) => {
+                    tracing::warn!("postponing a checkpoint: {error}");
+                    store.mark_obsolete(obsolete);
+                    return Ok(last);
+                }
+                written => written?,
+            }
             for path in obsolete {
                 let removed =
                     if path.is_dir() { remove_partition_dir(&path) } else { fs::remove_file(&path) };

@@ -204,7 +204,7 @@ impl Store {
     /// Applies a committed change to the segments. `state` is the state before the change.
     ///
     /// # Errors
-    /// A write failed.
+    /// A write failed. If it lacked space, the call may be repeated, and continues where it stopped.
     pub fn apply(&self, change: &Change, state: &State) -> io::Result<()> {
         if !matches!(change, Change::Append(_)) {
             self.topics.write().unwrap_or_else(PoisonError::into_inner).apply(change);

@@ -91,8 +91,11 @@ impl Partition {
         self.segments().iter().map(|segment| segment.meta().newest_ms).max()
     }
 
-    /// Appends a batch, rolling a new segment if the active one is full.
+    /// Appends a batch, rolling a new segment if the active one is full. A batch that is already there is skipped.
     pub(super) fn append(&self, bytes: &Bytes, batch: &Batch, roll: Roll) -> io::Result<()> {
+        if batch.base < self.end.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let append = |segment: &Segment| {
             segment.append(bytes, batch).map(|()| self.end.store(batch.end(), Ordering::Relaxed))
         };

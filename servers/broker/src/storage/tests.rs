@@ -362,3 +362,13 @@ fn damage_is_not_sent_to_a_broker_that_catches_up_and_its_repair_is_retried() {
         data.flip(at);
     }
 }
+
+#[test]
+fn a_change_that_was_stored_in_part_can_be_repeated() {
+    let mut data = TestStore::new();
+    let batches = [0, 1].map(|offset| with_base_offset(&single(b"", b"v", 0), offset, 1));
+    let parts = batches.clone().map(|batch| PartitionBatch { partition: ID, batch });
+    data.store.apply(&Change::Append(parts[..1].to_vec()), &data.state).expect("it is written");
+    data.apply(&Change::Append(parts.to_vec()));
+    assert_eq!(data.store.read(ID, 0, 1 << 20).expect("it is read"), batches.concat());
+}

@@ -13,6 +13,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
+use quorumkv_replica::Stall;
 use quorumkv_scaling::Pod;
 use quorumkv_server::admin::{Monitored, Readiness};
 use tokio::sync::{mpsc, oneshot};
@@ -28,6 +29,8 @@ pub(super) struct MetricsSnapshot {
     pub(super) metrics: Metrics,
     /// Whether clients can create sessions and write.
     pub(super) is_ready: bool,
+    pub(super) stall: Option<Stall>,
+    pub(super) is_disk_full: bool,
 }
 
 /// The source of health and metrics.
@@ -50,8 +53,13 @@ impl Admin {
 impl Monitored for Admin {
     async fn readiness(&self) -> Readiness {
         let reason = match self.snapshot().await {
-            Some(MetricsSnapshot { is_ready: true, .. }) => {
-                return self.pod.as_ref().and_then(Pod::unreadiness).unwrap_or(Readiness::Ready);
+            Some(MetricsSnapshot { stall: Some(stall), .. }) => {
+                return Readiness::NotReady(stall.to_string());
+            }
+            Some(MetricsSnapshot { is_ready: true, is_disk_full, .. }) => {
+                let degraded =
+                    is_disk_full.then(|| Readiness::Degraded("the disk is nearly full".to_owned()));
+                return self.pod.as_ref().and_then(Pod::unreadiness).or(degraded).unwrap_or(Readiness::Ready);
             }
             Some(_) => "the server has no leader",
             None if self.owner.get().is_none() => "the server is starting",

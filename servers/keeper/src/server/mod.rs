@@ -13,7 +13,6 @@ mod clock;
 mod connection;
 mod dates;
 mod discovery;
-mod disks;
 mod forwarding;
 mod four_letter;
 mod frames;

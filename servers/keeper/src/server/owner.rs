@@ -25,7 +25,6 @@ use super::admin::MetricsSnapshot;
 use super::clock::Clock;
 use super::connection::{ConnectionHandle, Peer};
 use super::discovery::Discovery;
-use super::disks::Disks;
 use super::forwarding::{ForwardingLink, LinkEvent};
 use super::four_letter::{self, Status};
 use super::frames::Charge;
@@ -81,7 +80,6 @@ pub(super) struct Owner {
     pod: Option<Pod>,
     discovery: Discovery,
     locator: Locator,
-    disks: Disks,
     foreign: LogLimit,
     /// Since when there has been no leader, and whether that was logged.
     leaderless: Option<(Instant, bool)>,
@@ -146,7 +144,6 @@ impl Owner {
             pod: config.pod.clone(),
             discovery: Discovery::default(),
             locator: Locator::default(),
-            disks: Disks::default(),
             foreign: LogLimit::default(),
             leaderless: None,
             events,
@@ -194,7 +191,6 @@ impl Owner {
                 _ = tick.tick() => {
                     intake.mark(self.host.now(), sources.events.len());
                     let is_full = self.storage.is_nearly_full();
-                    self.disks.report(self.host.peers.me, is_full);
                     self.host.handle(replica::Input::DiskFull(is_full));
                 }
                 // The tasks that send the events may need this thread.
@@ -207,7 +203,7 @@ impl Owner {
             // that follows this server's vote finds the entry durable here.
             self.on_durable(&mut sources.durable);
             for message in messages.drain(..) {
-                self.on_peer(message);
+                self.host.on_peer(message);
             }
             for done in done.drain(..) {
                 self.on_task_result(done);
@@ -243,6 +239,9 @@ impl Owner {
         self.host.driver.fail_barriers(self.clock.now(), &mut self.keeper);
         let silence = self.tick * self.host.driver.count_silence();
         let silence_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
+        // A server that applies nothing is of as little use to its clients as one that is cut off.
+        let is_stalled = self.host.replica().status().stall == Some(replica::Stall::State);
+        let silence_ms = if is_stalled { u64::MAX } else { silence_ms };
         self.keeper.handle(self.clock.now(), Input::LeaderSilence(silence_ms));
         self.keeper.handle(self.clock.now(), Input::Tick);
         if let Some(pod) = &self.pod {
@@ -251,12 +250,12 @@ impl Owner {
         self.locate_members();
         self.reconcile_members();
         self.warn_of_no_leader();
-        self.keeper.handle(self.clock.now(), Input::DiskFull(self.refuses_growth()));
+        self.keeper.handle(self.clock.now(), Input::DiskFull(self.host.replica().refuses_growth()));
     }
 
     /// Logs once if this server has had no leader for some time.
     fn warn_of_no_leader(&mut self) {
-        if self.keeper.has_leader() {
+        if self.keeper.has_leader() || self.host.replica().status().stall.is_some() {
             self.leaderless = None;
             return;
         }
@@ -367,8 +366,10 @@ impl Owner {
                 let (values, metrics) =
                     (four_letter::values(&self.keeper, &self.status), self.keeper.metrics().clone());
                 let is_ready = self.keeper.has_leader() || self.status.is_standalone;
+                let (stall, is_disk_full) =
+                    (self.host.replica().status().stall, self.storage.is_nearly_full());
                 // The caller may be gone.
-                let _ = reply.send(MetricsSnapshot { values, metrics, is_ready });
+                let _ = reply.send(MetricsSnapshot { values, metrics, is_ready, stall, is_disk_full });
             }
             Event::Word { word, from, reply } => {
                 self.refresh_status();

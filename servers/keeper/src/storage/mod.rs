@@ -293,7 +293,7 @@ impl Storage {
     }
 
     /// Whether the disk is nearly full. The server should then refuse requests that add data: deletes need
-    /// log space too, and a server that cannot write its log has to exit.
+    /// log space too, and a server that cannot write its log counts as down.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
         self.space.shortage().is_some()

@@ -108,6 +108,6 @@ fn log_change(is_short: bool, free: u64) {
             "the disk is nearly full: requests that add data are refused unless a quorum of other servers has free space"
         );
     } else {
-        tracing::info!(free, "the disk has free space again: all writes are accepted");
+        tracing::info!(free, "the disk has free space again");
     }
 }

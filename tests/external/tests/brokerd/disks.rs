@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_disks::faulty::Disk;
+use quorumkv_disks::volume::Volume;
 use quorumkv_tests::brokerd::Cluster;
 use quorumkv_tests::brokerd::goals::{all_list, match_of, play};
 use quorumkv_tests::command::run;
@@ -97,4 +98,26 @@ fn a_nearly_full_disk_refuses_records_and_loses_nothing() -> Result<()> {
         Ok(play(&[&cluster.address(0)], 1, &["--first", &(sent + 1).to_string()]).is_ok())
     })?;
     all_list(&cluster, &[0, 1, 2], sent + 1)
+}
+
+#[test]
+fn a_broker_without_a_free_byte_stops_nobody_and_recovers() -> Result<()> {
+    let (directory, volume) = (tempfile::tempdir()?, Volume::tmpfs("size=200m")?);
+    fs::create_dir(volume.path().join("data"))?;
+    std::os::unix::fs::symlink(volume.path().join("data"), directory.path().join("2"))?;
+    let cluster = Cluster::start_on(3, Some(directory.path().to_owned()))?;
+    cluster.wait_until("the small broker follows", |cluster| {
+        let readiness = cluster.page(2, "/health/ready").unwrap_or_default();
+        Ok(readiness.contains("nearly full") && matches!(cluster.leader(), Some(0 | 1)))
+    })?;
+    volume.take_all_bytes()?;
+    match_of(&cluster, 0, 10)?;
+    cluster.wait_until("it counts as down", |cluster| {
+        Ok(cluster.page(2, "/health/ready")?.contains("counts as down"))
+    })?;
+    for at in [0, 1] {
+        ensure!(cluster.page(at, "/metrics")?.contains("brokerd_disk_full 0"), "broker {at} raises an alarm");
+    }
+    fs::remove_file(volume.path().join("other"))?;
+    all_list(&cluster, &[0, 1, 2], 10)
 }

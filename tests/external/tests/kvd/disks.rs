@@ -56,7 +56,7 @@ async fn write(client: &Client, count: usize, value_bytes: Option<usize>) -> Res
     writers.join_all().await.into_iter().collect()
 }
 
-/// Waits until puts are refused, and the node reports the reason on every interface.
+/// Waits until the node reports the reason on every interface. Puts are refused only if it is the only node.
 async fn is_full(cluster: &Cluster, node: usize, reason: &str) -> Result<()> {
     let client = cluster.client();
     wait_until(DEADLINE, "the full disk is reported", async || {
@@ -67,7 +67,8 @@ async fn is_full(cluster: &Cluster, node: usize, reason: &str) -> Result<()> {
         ensure!(cluster.metric(node, "kvd_disk_full").await? > 0.0, "the metric is 0");
         ensure!(cluster.log(node)?.contains("writes are refused"), "the log does not tell");
         match client.put("probe", "value").await {
-            Err(error) if error.code() == Some(ErrorCode::DiskFull) => Ok(()),
+            Ok(_) if cluster.size() > 1 => Ok(()),
+            Err(error) if cluster.size() == 1 && error.code() == Some(ErrorCode::DiskFull) => Ok(()),
             other => bail!("a put is answered with {other:?}"),
         }
     })
@@ -143,9 +144,9 @@ async fn a_follower_without_inodes_serves_restarts_and_recovers() -> Result<()> 
     fs::create_dir(&others)?;
     ensure!((0..200).any(|number| File::create(others.join(number.to_string())).is_err()), "no limit");
     is_full(&cluster, 2, "inodes").await?;
-    wait_until(DEADLINE, "another node leads and reports the full disk", async || {
+    wait_until(DEADLINE, "another node leads and is healthy", async || {
         let leader = cluster.leader().await?;
-        ensure!(cluster.status(leader).await?.remarks.contains("the disk of another node"), "node {leader}");
+        ensure!(cluster.status(leader).await?.remarks.is_empty(), "node {leader}");
         Ok(())
     })
     .await?;

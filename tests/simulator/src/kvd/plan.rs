@@ -108,6 +108,8 @@ impl Plan {
         self.settings.lease_checkpoint = Duration::from_millis(rng.u64(200..400));
         self.settings.lease_keys_per_entry = *rng.choice(&[1, 2, 100]).expect("there are choices");
         self.settings.compaction_check = Duration::from_millis(rng.u64(20..300));
+        self.settings.negligible_history_bytes = 200;
+        self.settings.follower_stall = Duration::from_millis(300);
         self
     }
 

@@ -130,19 +130,28 @@ async fn greedy_clients_do_not_exhaust_memory() -> Result<()> {
     Ok(cluster.end().await?)
 }
 
-/// One full disk blocks writes that add data, on every node and under any leader. Other requests still
-/// succeed.
+/// A full disk blocks writes that add data only while the other nodes are no quorum. Other requests still
+/// succeed then.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_on_any_node_blocks_only_puts() -> Result<()> {
+async fn a_full_disk_blocks_only_puts_and_only_if_a_quorum_needs_it() -> Result<()> {
     let cluster = Cluster::builder().arg_of(2, "--min-free-mib=1000000000").start_with_zookeeper().await?;
     let is_refused = async |client: &Client, key: &'static str| match client.put(key, "data").await {
         Err(error) if error.code() == Some(ErrorCode::DiskFull) => Ok(()),
         other => bail!("answered {other:?}"),
     };
-    // Free space is checked once a second; puts succeed until then.
     let client = cluster.client();
-    wait_until(WAIT_TIMEOUT, "the full disk is noticed", async || is_refused(&client, "first").await).await?;
-    for node in 0..cluster.size() {
+    let leader = wait_until(WAIT_TIMEOUT, "only the full node complains, and puts succeed", async || {
+        ensure!(cluster.status(2).await?.remarks.contains("disk"), "it is not noticed");
+        let leader = cluster.leader().await?;
+        let remarks = cluster.status(leader).await?.remarks;
+        ensure!(remarks.is_empty(), "the leader says {remarks:?}");
+        client.put("first", "data").await?;
+        Ok(leader)
+    })
+    .await?;
+    cluster.kill(1 - leader)?;
+    wait_until(WAIT_TIMEOUT, "no quorum has space", async || is_refused(&client, "first").await).await?;
+    for node in [leader, 2] {
         let client = cluster.client_of(&[node]);
         is_refused(&client, "more").await.with_context(|| format!("node {node}"))?;
         client.delete("whatever").await?;
@@ -150,9 +159,8 @@ async fn a_full_disk_on_any_node_blocks_only_puts() -> Result<()> {
     }
     let remarks = cluster.status(2).await?.remarks;
     ensure!(remarks.contains("disk"), "the node itself says {remarks:?}");
-    cluster.kill(2)?;
-    // The full disk of a stopped node no longer blocks writes.
-    wait_until(WAIT_TIMEOUT, "puts succeed without it", async || client.put("more", "data").await).await?;
+    cluster.start_node(1 - leader)?;
+    wait_until(WAIT_TIMEOUT, "puts succeed again", async || client.put("more", "data").await).await?;
     Ok(cluster.end().await?)
 }
 

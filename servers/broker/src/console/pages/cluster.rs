@@ -25,7 +25,12 @@ pub(in crate::console) fn overview(visit: &Visit) -> Rendered {
             }
         }
         @if view.is_disk_full {
-            p #full .notice.bad role="status" { "A broker's disk is nearly full: records are refused." }
+            p #full .notice.bad role="status" {
+                "A broker's disk is nearly full. Records are refused while no majority of the brokers has space."
+            }
+        }
+        @if view.stall.is_some() || view.pulse.has_stopped() {
+            p #stalled .notice.bad role="status" { "This broker cannot write to its disk, so this page may be outdated." }
         }
         dl #totals .stats {
             (stat("Brokers online", &format!("{online} of {}", view.brokers.len())))

@@ -66,8 +66,8 @@ impl Owner {
         }
     }
 
-    /// A follower lags from its start, and from the beginning of a restore, until it has applied what its
-    /// leader had committed.
+    /// A follower lags from its start, and from the beginning of a restore or a stall, until it has applied
+    /// what its leader had committed.
     fn report_own_lag(&mut self) {
         if self.core.leads() {
             return;
@@ -75,7 +75,8 @@ impl Owner {
         let status = self.host.replica().status();
         let is_current =
             status.leader.is_some() && (status.lag == 0 || status.fresh >= Some(status.leader_heard));
-        self.has_caught_up = !status.restoring && (self.has_caught_up || is_current);
+        self.has_caught_up =
+            !status.restoring && status.stall.is_none() && (self.has_caught_up || is_current);
         if self.has_caught_up != self.core.lagging().is_empty() {
             let lagging = if self.has_caught_up { Vec::new() } else { vec![self.core.me().id] };
             self.core.handle(now(self.origin), Input::Lagging(lagging));

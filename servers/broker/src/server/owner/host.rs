@@ -76,6 +76,10 @@ impl Host<Core> for Owner {
         })
     }
 
+    fn lacks_space(&self, error: &io::Error) -> bool {
+        quorumkv_wal::is_out_of_space(error)
+    }
+
     fn on_change_reply(&mut self, reply: &Reply) {
         tracing::debug!(?reply, "membership change answered");
     }

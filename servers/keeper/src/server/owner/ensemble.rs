@@ -5,12 +5,10 @@ use std::time::Instant;
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Member;
-use quorumkv_protocol::peer::PeerMessage;
 
 use super::Owner;
 use crate::core::ensemble::{Address, Roster, Servers, is_wildcard};
 use crate::core::{Input, LeaderReply};
-use crate::server::PeerEvent;
 use crate::server::bootstrap;
 use crate::server::discovery::JoiningServer;
 use crate::server::forwarding::ForwardingLink;
@@ -117,30 +115,6 @@ impl Owner {
         self.status.is_standalone =
             self.keeper.is_standalone() && self.host.replica().configuration().members().all(is_own);
         self.status.is_voter = self.host.driver.is_voter(&self.keeper.state().members);
-    }
-
-    /// Passes a peer event to the replica.
-    pub(super) fn on_peer(&mut self, event: PeerEvent) {
-        if let PeerEvent::Message { from, envelope } = &event {
-            if let PeerMessage::HeartbeatReply(reply) = &envelope.body
-                && self.disks.report(*from, reply.disk_full)
-                && reply.disk_full
-            {
-                tracing::warn!(server = self.number_of(*from), "a peer's disk is nearly full");
-            }
-            let calls_for_leader = matches!(envelope.body, PeerMessage::Leaderless { .. });
-            if calls_for_leader && self.disks.abstains(self.host.peers.me, Instant::now()) {
-                return;
-            }
-        }
-        self.host.on_peer(event);
-    }
-
-    /// Whether this server, as the leader, refuses requests that add data.
-    pub(super) fn refuses_growth(&self) -> bool {
-        let (me, peers) = (self.host.peers.me, self.host.replica().progress());
-        let is_live = |node| node == me || peers.iter().any(|peer| peer.node == node && peer.live);
-        self.disks.refuse_growth(self.host.replica().configuration(), is_live)
     }
 
     /// A list of one server bootstraps a new ensemble whenever the data directory is empty.

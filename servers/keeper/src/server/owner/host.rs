@@ -82,13 +82,6 @@ impl Host<Keeper> for Owner {
 
     fn on_step_down(&mut self, cause: Degraded) {
         log_step_down(cause);
-        if cause == Degraded::DiskFull {
-            self.disks.stepped_down();
-        }
-    }
-
-    fn has_successor_with_space(&self) -> bool {
-        !self.refuses_growth()
     }
 }
 

@@ -60,13 +60,20 @@ impl World {
         self.applications.disturbed_until = self.applications.disturbed_until.max(end);
     }
 
+    /// Fills the disk of one node, or those of about half of the nodes too.
     pub(crate) fn fill_a_disk(&mut self) {
         let running = self.running();
-        let Some(id) = self.pick(&running) else { return };
-        let length = self.rng.u64(50_000..800_000);
-        self.invariants.retention.disk_filled();
-        self.input(id, Input::DiskFull(true));
-        self.schedule(length, Event::Report(id, self.nodes[&id].incarnation(), Input::DiskFull(false)));
+        let Some(first) = self.pick(&running) else { return };
+        let (length, spreads) = (self.rng.u64(50_000..800_000), self.rng.bool());
+        for id in running {
+            if id == first || (spreads && self.rng.bool()) {
+                self.input(id, Input::DiskFull(true));
+                self.schedule(
+                    length,
+                    Event::Report(id, self.nodes[&id].incarnation(), Input::DiskFull(false)),
+                );
+            }
+        }
         self.applications.disturbed_until = self.applications.disturbed_until.max(self.now + length);
     }
 }

@@ -5,6 +5,7 @@ mod ages;
 mod attachments;
 mod bounds;
 mod commits;
+mod disks;
 mod durability;
 mod entries;
 pub(crate) mod history;
@@ -32,7 +33,7 @@ use quorumkv_protocol::membership::{ChangeRequest, Configuration};
 use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
-use quorumkv_replica::{LogRecord, Outgoing, Settings};
+use quorumkv_replica::{Input, LogRecord, Outgoing, Settings, Timestamp};
 
 use crate::kvd::node::{Node, Process};
 use crate::kvd::summary::Summary;
@@ -41,6 +42,7 @@ use crate::model::store::Store;
 use accepts::Accepts;
 use ages::Ages;
 use commits::Commits;
+use disks::Disks;
 use entries::Entries;
 use history::History;
 use leases::Leases;
@@ -60,6 +62,7 @@ pub(crate) struct Invariants {
     entries: Entries,
     progress: Progress,
     accepts: Accepts,
+    disks: BTreeMap<NodeId, Disks>,
     repairs: Repairs,
     leases: Leases,
     upgrades: Upgrades,
@@ -78,6 +81,7 @@ impl Invariants {
             entries: Entries::default(),
             progress: Progress::default(),
             accepts: Accepts::default(),
+            disks: BTreeMap::new(),
             repairs: Repairs::default(),
             leases: Leases::default(),
             upgrades: Upgrades::default(),
@@ -139,6 +143,19 @@ impl Invariants {
             if let LogRecord::Entry(entry) = record {
                 self.lifetimes.logged(entry, now, process);
             }
+        }
+    }
+
+    /// A node of a run with applications has handled these inputs, at this time of its clock.
+    pub(crate) fn observe_disks(
+        &mut self,
+        node: (NodeId, &Node),
+        now: Timestamp,
+        inputs: &[Input],
+        settings: &Settings,
+    ) {
+        if self.disks.entry(node.0).or_default().observe(node, now, inputs, settings) {
+            self.retention.ran_out_of_space(settings.negligible_history_bytes);
         }
     }
 
@@ -232,6 +249,7 @@ impl Invariants {
         self.promises.started(id, promise);
         self.progress.started(id, &nodes[&id]);
         self.accepts.started(id);
+        self.disks.remove(&id);
         self.repairs.over(id);
     }
 

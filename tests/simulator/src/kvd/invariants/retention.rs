@@ -1,5 +1,5 @@
-//! A leader compacts only history that is too old or too large, unless a disk is full. In the end, the history is
-//! within its retention (docs/design/history.md).
+//! A leader compacts only history that is too old or too large, unless no quorum has space and the history is
+//! of a significant size. In the end, the history is within its retention (docs/design/history.md).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,12 +18,13 @@ pub(crate) struct Retention {
     /// The version of each event that is not compacted.
     events: VecDeque<Version>,
     compacted: Version,
-    was_disk_full: bool,
+    /// The size above which the history may be dropped, once a leader has found no quorum with space.
+    negligible_bytes: Option<u64>,
 }
 
 impl Retention {
-    pub(crate) const fn disk_filled(&mut self) {
-        self.was_disk_full = true;
+    pub(super) const fn ran_out_of_space(&mut self, negligible_bytes: u64) {
+        self.negligible_bytes = Some(negligible_bytes);
     }
 
     /// Checks the next entry, given the settings around it. Returns whether the leader compacts on its own.
@@ -44,7 +45,8 @@ impl Retention {
             let written = self.committed[usize::try_from(mark.get() - 1).expect("runs are short")];
             let age = now.saturating_sub(written);
             let is_due = age >= Duration::from_millis(keep_ms) || self.bytes() > max_bytes;
-            assert!(is_due || self.was_disk_full, "{at} compacts to {mark}, which is only {age:?} old");
+            let frees_space = self.negligible_bytes.is_some_and(|bytes| self.bytes() > bytes);
+            assert!(is_due || frees_space, "{at} compacts to {mark}, which is only {age:?} old");
         }
         if after.history.is_some() {
             self.events.extend(entry.key_effects().iter().map(|_| at.version));
