@@ -14,11 +14,14 @@ use tokio::time::sleep;
 
 use crate::api::{ApiError, fetch_replicas};
 use crate::name::PodName;
-use crate::standing::Standing;
+use crate::standing::{Delay, Standing};
 use crate::volume;
 
 /// The pause between two requests to the API server.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a stopping leader checks for a successor. A handover takes milliseconds.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum age of a number of replicas on which a server acts.
 const MAX_AGE: Duration = Duration::from_secs(10);
@@ -42,6 +45,8 @@ struct Shared {
 #[derive(Debug)]
 struct Observations {
     standing: Standing,
+    /// The latest reason for which the stop was delayed.
+    delay: Option<Delay>,
     /// The newest configuration, and when it was first seen.
     configuration: (EntryId, Instant),
     /// The replicas, and when they were requested.
@@ -53,8 +58,12 @@ impl Pod {
     #[must_use]
     pub fn new(name: PodName, data_dir: PathBuf) -> Self {
         let configuration = (EntryId::ZERO, Instant::now());
-        let observations =
-            Mutex::new(Observations { standing: Standing::OUTSIDE, configuration, replicas: None });
+        let observations = Mutex::new(Observations {
+            standing: Standing::OUTSIDE,
+            delay: None,
+            configuration,
+            replicas: None,
+        });
         Self(Arc::new(Shared { name, data_dir, demand: Notify::new(), observations }))
     }
 
@@ -68,10 +77,22 @@ impl Pod {
     pub fn report(&self, status: &Status, configuration: &Configuration) {
         let Status { membership, reachable, .. } = *status;
         let mut observations = self.observations();
-        observations.standing = Standing { membership, voters: configuration.voters.len(), reachable };
+        observations.standing =
+            Standing { membership, voters: configuration.voters.len(), reachable, ..observations.standing };
         if observations.configuration.0 != configuration.id {
             observations.configuration = (configuration.id, Instant::now());
         }
+    }
+
+    /// Records [`Standing::needs_successor`].
+    pub fn set_needs_successor(&self, needs_successor: bool) {
+        self.observations().standing.needs_successor = needs_successor;
+    }
+
+    /// Whether the server should hand its leadership over, because nothing else delays its stop.
+    #[must_use]
+    pub fn awaits_successor(&self) -> bool {
+        self.observations().delay == Some(Delay::Successor)
     }
 
     /// The answer to a readiness probe while the server has no vote. Rolling updates and disruption budgets
@@ -134,10 +155,10 @@ impl Pod {
         }
     }
 
-    /// Waits, after a stop signal, until the stop costs the cluster no quorum, now or later. The server has to
-    /// keep serving meanwhile. The pod's grace period is the only limit.
+    /// Waits, after a stop signal, until the stop costs the cluster neither its quorum nor its leader. The server
+    /// has to keep serving meanwhile. The pod's grace period is the only limit.
     pub async fn before_stop(&self) {
-        let (signalled, mut replicas, mut logged) = (Instant::now(), None, None);
+        let (signalled, mut replicas) = (Instant::now(), None);
         while self.observations().standing.membership != Membership::Outsider {
             match fetch_replicas(self.name()).await {
                 Ok(fetched) => replicas = Some(fetched),
@@ -146,15 +167,27 @@ impl Pod {
                 }
                 Err(error) => tracing::warn!("cannot read the size of the StatefulSet: {error}"),
             }
-            if replicas.is_some() || signalled.elapsed() >= STOP_PATIENCE {
-                let delay = self.observations().standing.delay(self.name().ordinal(), replicas);
-                let Some(delay) = delay else { return };
-                if logged.replace(delay) != Some(delay) {
-                    tracing::info!("delaying the stop: {delay}");
+            let may_decide = replicas.is_some() || signalled.elapsed() >= STOP_PATIENCE;
+            if may_decide && !self.delays_stop(replicas) {
+                return;
+            }
+            let until = Instant::now() + POLL_INTERVAL;
+            while Instant::now() < until {
+                sleep(STOP_CHECK_INTERVAL).await;
+                if self.awaits_successor() && !self.delays_stop(replicas) {
+                    return;
                 }
             }
-            sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn delays_stop(&self, replicas: Option<u8>) -> bool {
+        let mut observations = self.observations();
+        let Some(delay) = observations.standing.delay(self.name().ordinal(), replicas) else { return false };
+        if observations.delay.replace(delay) != Some(delay) {
+            tracing::info!("delaying the stop: {delay}");
+        }
+        true
     }
 
     /// Records that the server's removal is committed.

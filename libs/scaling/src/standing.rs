@@ -13,6 +13,8 @@ pub struct Standing {
     pub voters: usize,
     /// The voters that it is connected to, including itself.
     pub reachable: usize,
+    /// Whether it leads, and the next leader depends on ZooKeeper, which may be unavailable.
+    pub needs_successor: bool,
 }
 
 /// Why a server keeps running after its stop signal.
@@ -23,11 +25,14 @@ pub enum Delay {
     /// The other voters that it reaches are no quorum. A StatefulSet that starts its pods in parallel continues
     /// a rolling update although a pod is down.
     Quorum,
+    /// It leads, and no other server has taken over yet.
+    Successor,
 }
 
 impl Standing {
     /// That of a server that has not joined a cluster.
-    pub const OUTSIDE: Self = Self { membership: Membership::Outsider, voters: 0, reachable: 0 };
+    pub const OUTSIDE: Self =
+        Self { membership: Membership::Outsider, voters: 0, reachable: 0, needs_successor: false };
 
     /// Why the pod with this ordinal must not stop yet. `replicas` is `None` if it is unknown.
     #[must_use]
@@ -43,7 +48,10 @@ impl Standing {
         // Waiting cannot help a cluster that needs all of its pods, or one that has no quorum anyway.
         let has_spare = replicas.map_or(self.voters, usize::from) > 2;
         let is_needed = self.membership == Membership::Voter && self.reachable == self.voters / 2 + 1;
-        (has_spare && is_needed).then_some(Delay::Quorum)
+        if has_spare && is_needed {
+            return Some(Delay::Quorum);
+        }
+        (self.needs_successor && self.reachable > self.voters / 2).then_some(Delay::Successor)
     }
 }
 
@@ -52,6 +60,7 @@ impl fmt::Display for Delay {
         f.write_str(match self {
             Self::Removal => "the StatefulSet has shrunk, and the leader has yet to remove this member",
             Self::Quorum => "the other voters that run are no quorum",
+            Self::Successor => "this server leads, and ZooKeeper has yet to nominate a successor",
         })
     }
 }

@@ -62,12 +62,27 @@ fn a_stop_waits_for_the_removal_and_for_a_quorum_of_others() {
         (Leaving, 4, 4, 3, Some(3), Some(Delay::Removal)),
         (Outsider, 0, 0, 3, Some(3), None),
     ] {
-        let standing = Standing { membership, voters, reachable };
+        let standing = Standing { membership, voters, reachable, needs_successor: false };
         assert_eq!(
             standing.delay(ordinal, replicas),
             expected,
             "{standing:?}, pod {ordinal} of {replicas:?}"
         );
+    }
+}
+
+#[test]
+fn a_leader_waits_for_a_successor_while_it_has_a_quorum() {
+    for (voters, reachable, replicas, expected) in [
+        (3, 3, 3, Some(Delay::Successor)),
+        (2, 2, 2, Some(Delay::Successor)),
+        (1, 1, 1, Some(Delay::Successor)),
+        (3, 2, 3, Some(Delay::Quorum)),
+        (3, 1, 3, None),
+        (3, 3, 0, None),
+    ] {
+        let standing = Standing { membership: Membership::Voter, voters, reachable, needs_successor: true };
+        assert_eq!(standing.delay(0, Some(replicas)), expected, "{standing:?} of {replicas}");
     }
 }
 
