@@ -80,12 +80,11 @@ impl Appender {
         }
     }
 
-    /// Adds a record to the next [`Appender::flush`]. The writer has checked that the record fits into a
-    /// segment.
+    /// Adds a record to the next [`Appender::flush`].
     pub(crate) fn append(&mut self, record: &Record) -> Result<(), IoError> {
         let size = record_size(record.payload().len()) as u64;
         if self.position + size > self.active.limit() {
-            self.roll()?;
+            self.roll(size)?;
         }
         let context = RecordContext { position: self.position, previous: self.previous, synced: self.synced };
         self.previous = encode_record(&mut self.buffer, self.shared.log, context, record);
@@ -159,15 +158,21 @@ impl Appender {
 
     /// Rolls to a new segment if that was requested.
     pub(crate) fn roll_if_requested(&mut self) -> Result<(), IoError> {
-        if self.shared.roll.swap(false, Ordering::Relaxed) { self.roll() } else { Ok(()) }
+        if self.shared.roll.swap(false, Ordering::Relaxed) { self.roll(0) } else { Ok(()) }
     }
 
     /// Rolls to a new segment. The old one is always synced first. So only the last segment can have a torn
     /// tail, and the header of the new one proves that everything before it was durable.
-    fn roll(&mut self) -> Result<(), IoError> {
+    /// It has room for a record of `record_bytes`.
+    fn roll(&mut self, record_bytes: u64) -> Result<(), IoError> {
         self.flush()?;
         mutant!(FullSegmentNotSynced => (), else self.disk.sync(&*self.active.file, &self.active.path)?);
-        let spare = self.housekeeper.take_spare()?;
+        let (mut spare, mut size) = (self.housekeeper.take_spare()?, self.segment_bytes);
+        let needed = SEGMENT_HEADER as u64 + record_bytes;
+        if needed > size {
+            size = needed.next_multiple_of(BLOCK as u64);
+            spare = spare.enlarge(&self.disk, self.segment_bytes, size)?;
+        }
         let (promise, last) = {
             let index = self.shared.read();
             (index.tail.promise, index.tail.last)
@@ -176,7 +181,7 @@ impl Appender {
             log: self.shared.log,
             sequence: self.active.sequence + 1,
             start: self.active.limit(),
-            size: self.segment_bytes,
+            size,
             previous: self.previous,
             promise,
             last,

@@ -1,23 +1,23 @@
 //! Validates records before they are written, so that the log is always consistent.
 
-use crate::format::{SEGMENT_HEADER, record_size};
+use crate::format::record_size;
 use crate::housekeeper::Housekeeper;
 use crate::index::Shared;
 use crate::record::Record;
 use crate::tail::{InvalidRecord, Tail};
 
+/// The size of the largest record. Recovery reads a whole segment into memory.
+const MAX_RECORD_BYTES: usize = 1 << 30;
+
 /// The state that the log will have when every admitted record is written.
 #[derive(Debug)]
 pub(crate) struct Gate {
     tail: Tail,
-    largest_record: usize,
 }
 
 impl Gate {
-    pub(crate) fn new(shared: &Shared, segment_bytes: u64) -> Gate {
-        let capacity = segment_bytes - SEGMENT_HEADER as u64;
-        let largest_record = usize::try_from(capacity.min(u64::from(u32::MAX))).expect("at most 4 GiB");
-        Gate { tail: shared.read().tail.clone(), largest_record }
+    pub(crate) fn new(shared: &Shared) -> Gate {
+        Gate { tail: shared.read().tail.clone() }
     }
 
     /// Admits all records, or none.
@@ -37,8 +37,8 @@ impl Gate {
         while at < records.len() {
             let record = &records[at];
             let bytes = record_size(record.payload().len());
-            if bytes > self.largest_record {
-                return Err(InvalidRecord::TooLarge { bytes, limit: self.largest_record });
+            if bytes > MAX_RECORD_BYTES {
+                return Err(InvalidRecord::TooLarge { bytes, limit: MAX_RECORD_BYTES });
             }
             match record {
                 Record::Entry { mark, .. } => {

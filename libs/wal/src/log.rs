@@ -82,7 +82,7 @@ impl Log {
         let settings = (options.segment_bytes, options.sync);
         let appender =
             Appender::new(Arc::clone(&shared), disk, directory, Arc::clone(&housekeeper), settings, end);
-        SteppedLog::new(Gate::new(&shared, options.segment_bytes), appender, shared, housekeeper)
+        SteppedLog::new(Gate::new(&shared), appender, shared, housekeeper)
     }
 
     /// Starts the thread that writes, and its helper thread.

@@ -9,8 +9,8 @@ use crate::files::Files;
 /// Settings of a log.
 #[derive(Clone)]
 pub struct Options {
-    /// The size of new segments in bytes. A record must fit into one. Default 32 MiB, at least 8 KiB.
-    /// Existing segments keep their size.
+    /// The size of new segments in bytes. Default 32 MiB, at least 8 KiB. A record that does not fit gets a
+    /// larger segment. Existing segments keep their size.
     pub segment_bytes: u64,
     /// Whether to sync writes. Default true. Without it, a power failure loses acknowledged records, so
     /// `false` is only for benchmarks.

@@ -56,6 +56,13 @@ pub(crate) struct Spare {
 }
 
 impl Spare {
+    /// Extends the file with zeros from one size to another, durably.
+    pub(crate) fn enlarge(self, disk: &Disk, from: u64, to: u64) -> Result<Spare, IoError> {
+        let mut partial = PartialSpare { spare: self, written: from };
+        partial.resume(disk, to, |_| true)?;
+        Ok(partial.finish())
+    }
+
     /// Removes the file. If that fails, the next start removes it.
     pub(crate) fn discard(self, disk: &Disk) {
         if let Err(error) = disk.remove(&self.path) {

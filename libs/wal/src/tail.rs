@@ -53,12 +53,12 @@ pub enum InvalidRecord {
         /// The entry or base.
         mark: Mark,
     },
-    /// The record does not fit into a segment.
+    /// The record is larger than any segment may be.
     #[error("a record of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
         /// The record's size on disk.
         bytes: usize,
-        /// The largest size that fits a segment.
+        /// The largest size of a record.
         limit: usize,
     },
 }

@@ -190,7 +190,7 @@ impl<T: Send + 'static> Writer<T> {
         on_failure: impl FnOnce(IoError) + Send + 'static,
     ) -> io::Result<Writer<T>> {
         let queue = Arc::new(Queue::new(options.queue_batches, options.queue_bytes));
-        let gate = Gate::new(&shared, options.segment_bytes);
+        let gate = Gate::new(&shared);
         let group_bytes = options.group_bytes;
         let work = Arc::clone(&queue);
         let thread = thread::Builder::new()

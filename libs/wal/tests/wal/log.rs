@@ -382,3 +382,18 @@ fn readers_see_one_moment_while_the_log_is_overwritten_and_trimmed() {
     done.store(true, Ordering::SeqCst);
     readers.into_iter().for_each(|reader| reader.join().unwrap());
 }
+
+#[test]
+fn a_record_that_is_larger_than_a_segment_gets_a_larger_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let segment = usize::try_from(small().segment_bytes).unwrap();
+    let lengths = [3 * segment, 10, segment, 2 * segment + 1, segment / 4];
+    let records: Vec<_> =
+        (1..).zip(lengths).map(|(version, length)| sized_entry(1, version, length)).collect();
+    let entries: Vec<_> = records.iter().map(as_entry).collect();
+    let (mut running, _) = open(directory.path(), small());
+    running.append(records);
+    assert_eq!(running.read_all(), entries);
+    running.writer.close();
+    assert_eq!(open(directory.path(), small()).0.read_all(), entries);
+}
