@@ -8,7 +8,7 @@ use ahash::RandomState;
 use bytes::BytesMut;
 use quorumkv_protocol::client::{Request, Response};
 use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};
-use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
+use quorumkv_protocol::frame::{self, FrameDecoder, LARGE_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Limits, SAYS_AT_WORK};
 use quorumkv_protocol::request::Needs;
 use quorumkv_secure::ReadHalf;
@@ -177,8 +177,8 @@ impl Traffic {
         sends_keepalives: bool,
     ) -> Self {
         Self {
-            // A node sends nothing longer than the peer frame limit or its own client frame limit.
-            decoder: FrameDecoder::new(limits.frame.max(PEER_FRAME_LIMIT)),
+            // A node sends nothing longer than the large frame limit or its own client frame limit.
+            decoder: FrameDecoder::new(limits.frame.max(LARGE_FRAME_LIMIT)),
             inbox,
             outbox: BytesMut::new(),
             pending: HashMap::default(),

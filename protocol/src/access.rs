@@ -162,7 +162,9 @@ impl Requires for Command {
     fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
         match self {
             Self::Write(write) => write.requirements(require),
-            Self::Transaction(transaction) => transaction.requirements(require),
+            Self::Transaction(transaction) | Self::LargeTransaction { transaction, .. } => {
+                transaction.requirements(require)
+            }
             Self::Grant { .. } => require(Requirement::Client),
             Self::Revoke { lease } => require(Requirement::LeaseKeys(Right::Write, *lease)),
             Self::SetHistory(_) | Self::Compact { .. } => require(Requirement::Operate),

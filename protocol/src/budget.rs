@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::thread::LocalKey;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
@@ -26,15 +27,22 @@ const FACTOR: usize = 4;
 /// The maximum number of elements to preallocate, whatever length the sequence claims.
 const RESERVE: usize = 64;
 
+/// The most effects in one entry of kvd, and in all entries of a frame. A delete takes many times its encoding in
+/// memory, so effects are counted instead of being charged to the budget.
+pub(crate) const MAX_FRAME_EFFECTS: usize = 1 << 20;
+
 thread_local! {
     /// The budget that is left for the frame that this thread is decoding. serde offers no way to pass a
     /// context to `deserialize_with`; decoding is synchronous, so a thread holds at most one frame's budget.
     static LEFT: Cell<usize> = const { Cell::new(0) };
+    /// The number of effects that the frame may still have.
+    static EFFECTS_LEFT: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Sets the budget for the frame that is about to be decoded on this thread.
 pub(crate) fn grant(frame_length: usize) {
     LEFT.set(BASE + FACTOR * frame_length);
+    EFFECTS_LEFT.set(MAX_FRAME_EFFECTS);
 }
 
 /// A collection into which a sequence is decoded.
@@ -87,7 +95,7 @@ where
     S: Sequence<Element: Deserialize<'de>>,
 {
     let cost = size_of::<S::Element>();
-    deserializer.deserialize_seq(Bounded::<S::Element, S, MAX> { cost, sequence: PhantomData })
+    deserializer.deserialize_seq(Bounded::<S::Element, S, MAX> { cost, left: &LEFT, sequence: PhantomData })
 }
 
 /// As [`bounded`], for elements that are shared: each costs its pointer, two counters and itself.
@@ -97,12 +105,26 @@ where
     T: Deserialize<'de>,
 {
     let cost = size_of::<Arc<T>>() + 2 * size_of::<usize>() + size_of::<T>();
-    deserializer.deserialize_seq(Bounded::<T, Vec<Arc<T>>, MAX> { cost, sequence: PhantomData })
+    deserializer.deserialize_seq(Bounded::<T, Vec<Arc<T>>, MAX> { cost, left: &LEFT, sequence: PhantomData })
 }
 
-/// Decodes each element as a `T` and keeps it as an element of `S`, which takes `cost` bytes.
+/// As [`bounded`], for the effects of an entry.
+pub(crate) fn bounded_effects<'de, D, S>(deserializer: D) -> Result<S, D::Error>
+where
+    D: Deserializer<'de>,
+    S: Sequence<Element: Deserialize<'de>>,
+{
+    deserializer.deserialize_seq(Bounded::<S::Element, S, MAX_FRAME_EFFECTS> {
+        cost: 1,
+        left: &EFFECTS_LEFT,
+        sequence: PhantomData,
+    })
+}
+
+/// Decodes each element as a `T` and keeps it as an element of `S`, which takes `cost` of what is `left`.
 struct Bounded<T, S, const MAX: usize> {
     cost: usize,
+    left: &'static LocalKey<Cell<usize>>,
     sequence: PhantomData<(T, S)>,
 }
 
@@ -125,8 +147,9 @@ where
         }
         let mut elements = S::with_capacity_for(claimed.min(RESERVE));
         while let Some(element) = seq.next_element::<T>()? {
-            let left = LEFT.get().checked_sub(self.cost).ok_or_else(|| A::Error::custom("over budget"))?;
-            LEFT.set(left);
+            let left =
+                self.left.get().checked_sub(self.cost).ok_or_else(|| A::Error::custom("over budget"))?;
+            self.left.set(left);
             if elements.count() == MAX {
                 return Err(A::Error::invalid_length(MAX + 1, &self));
             }

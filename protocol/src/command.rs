@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
 use crate::client::{Write, WriteRequest};
 use crate::entry::is_key;
+use crate::hello::{LARGE_ENTRIES, TRANSACTIONS};
 use crate::history::Retention;
 use crate::ids::{LeaseId, RequestId, Version};
 use crate::range::RangeResult;
@@ -54,6 +55,14 @@ pub enum Command {
     },
     /// Change users and roles.
     Access(AccessChange),
+    /// Execute a transaction without gets, within the [widened](Limit::widened) limits. Only nodes send it, on behalf
+    /// of etcd's clients.
+    LargeTransaction {
+        /// The transaction.
+        transaction: Transaction,
+        /// The most keys that it may change, below [`Limit::LargeKeys`]. Each takes memory on every node.
+        max_keys: u32,
+    },
     /// A write of protocol version 1. It is the form in which a leader handles a [`WriteRequest`], and never
     /// travels.
     #[serde(skip)]
@@ -89,6 +98,10 @@ impl Command {
         let exceeds = |limit| Err(Rejection::LimitExceeded(limit));
         match self {
             Self::Transaction(transaction) => transaction.validate(),
+            Self::LargeTransaction { transaction, .. } if transaction.has_gets() => {
+                Err(Rejection::MalformedTransaction)
+            }
+            Self::LargeTransaction { transaction, .. } => transaction.validate_within(Limit::widened),
             Self::Access(change) => change.validate(),
             Self::Grant { ttl_ms, .. } if *ttl_ms < Limit::MinTtl.value() => exceeds(Limit::MinTtl),
             Self::Grant { ttl_ms, .. } if *ttl_ms > Limit::MaxTtl.value() => exceeds(Limit::MaxTtl),
@@ -98,11 +111,35 @@ impl Command {
         }
     }
 
+    /// Its transaction, of either size.
+    #[must_use]
+    pub const fn transaction(&self) -> Option<&Transaction> {
+        match self {
+            Self::Transaction(transaction) | Self::LargeTransaction { transaction, .. } => Some(transaction),
+            _ => None,
+        }
+    }
+
+    /// The protocol version that a node needs to read it and its entry; zero for any.
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        match self {
+            Self::Write(write) => write.protocol(),
+            Self::LargeTransaction { .. } => LARGE_ENTRIES,
+            Self::Transaction(_)
+            | Self::Grant { .. }
+            | Self::Revoke { .. }
+            | Self::SetHistory(_)
+            | Self::Compact { .. }
+            | Self::Access(_) => TRANSACTIONS,
+        }
+    }
+
     /// The name of the operation in metrics.
     #[must_use]
     pub const fn operation(&self) -> &'static str {
         match self {
-            Self::Transaction(_) => "transaction",
+            Self::Transaction(_) | Self::LargeTransaction { .. } => "transaction",
             Self::Grant { .. } => "lease_grant",
             Self::Revoke { .. } => "lease_revoke",
             Self::SetHistory(_) => "history_set",
@@ -116,11 +153,21 @@ impl Command {
     #[must_use]
     pub fn lengths(&self) -> (usize, usize) {
         match self {
-            Self::Transaction(transaction) => transaction.lengths(),
+            Self::Transaction(transaction) | Self::LargeTransaction { transaction, .. } => {
+                transaction.lengths()
+            }
             Self::Access(change) => (0, change.size()),
             Self::Write(write) => (write.key().len(), write.value().map_or(0, Bytes::len)),
             Self::Grant { .. } | Self::Revoke { .. } | Self::SetHistory(_) | Self::Compact { .. } => (0, 0),
         }
+    }
+}
+
+impl Write {
+    /// As [`Command::protocol`].
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        if Limit::ValueBytes.check(self.value().map_or(0, Bytes::len)).is_ok() { 0 } else { LARGE_ENTRIES }
     }
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::encoded::Parts;
-use crate::entry::{self, Answered, MAX_ENTRY_BYTES, Payload, is_key};
+use crate::entry::{self, Answered, Payload, is_key};
 use crate::history::ClusterSettings;
 use crate::ids::{LeaseId, RequestId, Version};
 use crate::lease::Lease;
@@ -31,7 +31,8 @@ pub type Entry = entry::Entry<Mutation>;
 /// The body of an entry of kvd's log.
 pub type Body = entry::Body<Mutation>;
 
-/// The maximum number of effects, and of controls, in one mutation.
+/// The maximum number of effects, and of controls, in one mutation. Only that of a
+/// [large transaction](crate::command::Command::LargeTransaction) may have more effects.
 #[expect(clippy::cast_possible_truncation, reason = "the limit is a small constant")]
 pub const MAX_EFFECTS: usize = Limit::ChangedKeys.value() as usize;
 
@@ -153,7 +154,7 @@ impl Payload for Mutation {
         };
         self.effects.iter().all(is_storable)
             && self.controls.iter().filter_map(Control::access).all(RowChange::is_sound)
-            && self.effects.iter().map(size).sum::<usize>() <= MAX_ENTRY_BYTES
+            && Limit::LargeTransactionBytes.check(self.effects.iter().map(size).sum()).is_ok()
     }
 
     fn answered(&self) -> Option<Answered> {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::budget::MAX_FRAME_EFFECTS;
 use crate::hello::Limits;
 use crate::ids::{LeaseId, Version};
 
@@ -12,7 +13,7 @@ use crate::ids::{LeaseId, Version};
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
 
 /// Maximum number of bytes of keys and values in one entry: what a client's frame can carry, and what fits
-/// any log.
+/// any log. An entry of protocol version 5 may have [`Limit::LargeTransactionBytes`].
 pub const MAX_ENTRY_BYTES: usize = 10 << 20;
 
 /// Why a request was rejected. It changed nothing. Variants are stable: their order is the wire and disk format.
@@ -149,6 +150,16 @@ pub enum Limit {
     RolesPerUser,
     /// Grants of a role.
     GrantsPerRole,
+    /// Bytes of a value in a [large transaction](crate::command::Command::LargeTransaction), and so in any state.
+    LargeValueBytes,
+    /// Steps of a large transaction.
+    LargeSteps,
+    /// Tests of a large transaction.
+    LargeTests,
+    /// Bytes of the keys and values that a large transaction carries or changes.
+    LargeTransactionBytes,
+    /// Keys that a large transaction changes, and keys that its tests examine.
+    LargeKeys,
 }
 
 impl Limit {
@@ -168,7 +179,7 @@ impl Limit {
             Self::TransactionBytes => MAX_ENTRY_BYTES as u64 - (64 << 10),
             // The leader sends no heartbeat while it evaluates a transaction.
             Self::ChangedKeys | Self::TestedKeys | Self::LeasesPerRequest => 16_384,
-            Self::TestedBytes => 64 << 20,
+            Self::TestedBytes | Self::LargeValueBytes => 64 << 20,
             Self::MinTtl => 1000,
             // That of etcd: 9 billion seconds.
             Self::MaxTtl => 9_000_000_000_000,
@@ -178,6 +189,24 @@ impl Limit {
             Self::AccessRows => 16_000,
             Self::AccessBytes => 8 << 20,
             Self::RolesPerUser => 64,
+            // Together they fit the budget for decoding a frame, however short their keys are.
+            Self::LargeSteps => 65_000,
+            Self::LargeTests => 32_000,
+            Self::LargeTransactionBytes => 65 << 20,
+            Self::LargeKeys => MAX_FRAME_EFFECTS as u64,
+        }
+    }
+
+    /// The limit that takes the place of this one in a [large transaction](crate::command::Command::LargeTransaction).
+    #[must_use]
+    pub const fn widened(self) -> Self {
+        match self {
+            Self::ValueBytes => Self::LargeValueBytes,
+            Self::Steps => Self::LargeSteps,
+            Self::Tests => Self::LargeTests,
+            Self::TransactionBytes => Self::LargeTransactionBytes,
+            Self::ChangedKeys | Self::TestedKeys => Self::LargeKeys,
+            same => same,
         }
     }
 
@@ -195,15 +224,18 @@ impl fmt::Display for Limit {
         let (before, after) = match self {
             Self::KeyBytes => ("a key has 1 to", "bytes"),
             Self::TrackedKeyBytes => ("with a lease, or while history is on, a key has at most", "bytes"),
-            Self::ValueBytes => ("a value has at most", "bytes"),
-            Self::Steps => ("a transaction has at most", "steps"),
-            Self::Tests => ("a transaction has at most", "tests"),
+            Self::ValueBytes | Self::LargeValueBytes => ("a value has at most", "bytes"),
+            Self::Steps | Self::LargeSteps => ("a transaction has at most", "steps"),
+            Self::Tests | Self::LargeTests => ("a transaction has at most", "tests"),
             Self::Nesting => ("conditions are nested at most", "deep"),
             Self::Conditions => ("a path through a transaction has at most", "conditions"),
-            Self::TransactionBytes => ("a transaction has at most", "bytes of keys and values"),
+            Self::TransactionBytes | Self::LargeTransactionBytes => {
+                ("a transaction has at most", "bytes of keys and values")
+            }
             Self::ChangedKeys => ("a transaction changes at most", "keys"),
             Self::TestedKeys => ("the tests of a transaction examine at most", "keys"),
             Self::TestedBytes => ("the tests of a transaction examine at most", "bytes of values"),
+            Self::LargeKeys => ("a transaction changes or tests at most", "keys"),
             Self::MinTtl => ("a lease lasts at least", "ms"),
             Self::MaxTtl => ("a lease lasts at most", "ms"),
             Self::Leases => ("a cluster has at most", "leases"),

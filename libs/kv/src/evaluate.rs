@@ -12,22 +12,21 @@ use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::{Lease, LeasePhase};
-use quorumkv_protocol::mutation::{
-    Completion, Control, Effect, Effects, KeyMeta, MAX_EFFECTS, Mutation, Outcome,
-};
+use quorumkv_protocol::mutation::{Completion, Control, Effect, KeyMeta, Mutation, Outcome};
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::transaction::{LeaseUpdate, Path, Step, Transaction};
 use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
 use quorumkv_replica::{Proposal, Request, Unreadable};
 
+use crate::bounds::Bounds;
 use crate::newest::NewestState;
 use crate::state::StateView;
 use crate::transaction::{EvaluationError, choose_path};
 use crate::users;
 use crate::view::KeyView;
 
-/// Overlapping deletes walk a key more than once. This bounds the keys that one transaction walks for them.
-const MAX_WALKED_KEYS: usize = 4 * MAX_EFFECTS;
+/// Overlapping deletes walk a key more than once. A transaction may walk so many times the keys that it may change.
+const MAX_WALKS: usize = 4;
 
 type Evaluated<T> = Result<T, EvaluationError<Unreadable>>;
 
@@ -56,7 +55,8 @@ pub(crate) fn evaluate<S: StateView>(
     let before = state.settings();
     // The first entry that older releases cannot read says so in the state, for all later leaders.
     let upgraded = ClusterSettings { protocol: before.protocol.max(proposal.protocol()), ..before };
-    let mut evaluation = Evaluation { state, is_pristine, settings: upgraded, mutation: Mutation::default() };
+    let mut evaluation =
+        Evaluation { state, is_pristine, settings: upgraded, mutation: Mutation::default(), bytes: 0 };
     let CommandRequest { request, floor, command, .. } = proposal.request;
     let (mut mutation, settings, outcome) = match evaluation.command(command, leases) {
         Ok(outcome) => (evaluation.mutation, evaluation.settings, outcome),
@@ -93,6 +93,8 @@ struct Evaluation<'a, S> {
     is_pristine: bool,
     settings: ClusterSettings,
     mutation: Mutation,
+    /// The bytes of the keys and values of its effects.
+    bytes: usize,
 }
 
 impl<S: StateView> Evaluation<'_, S> {
@@ -100,7 +102,10 @@ impl<S: StateView> Evaluation<'_, S> {
         let mut path = Path::default();
         match command {
             Command::Write(write) => return self.write(write),
-            Command::Transaction(transaction) => path = self.transaction(&transaction)?,
+            Command::Transaction(transaction) => path = self.transaction(&transaction, Bounds::Usual)?,
+            Command::LargeTransaction { transaction, max_keys } => {
+                path = self.transaction(&transaction, Bounds::Large { max_keys })?;
+            }
             Command::Grant { lease, .. } if self.state.lease(lease).is_some() => {
                 return Err(Rejection::LeaseExists(lease).into());
             }
@@ -156,25 +161,29 @@ impl<S: StateView> Evaluation<'_, S> {
         Ok(Outcome::Applied)
     }
 
-    fn transaction(&mut self, transaction: &Transaction) -> Evaluated<Path> {
+    fn transaction(&mut self, transaction: &Transaction, bounds: Bounds) -> Evaluated<Path> {
         // The gets are replayed from the history. Any branch counts, so that the mistake shows at once.
         if transaction.has_gets() && !self.has_history() {
             return Err(Rejection::HistoryOff.into());
         }
-        let (path, steps) = choose_path(transaction, self.state, self.has_history())?;
+        let (path, steps) = choose_path(transaction, self.state, self.has_history(), bounds)?;
         let (mut deleted, mut walked) = (BTreeSet::new(), 0);
         for step in steps {
             match step {
                 Step::Put { key, value, lease } => self.put(key.clone(), value.clone(), *lease)?,
-                Step::Update { key, value, lease } => self.update(key, value.as_ref(), *lease)?,
+                Step::Update { key, value, lease } => {
+                    self.update(key, value.as_ref(), *lease)?;
+                    // The request does not bound the values that are kept.
+                    self.check_size(bounds)?;
+                }
                 Step::RequireVersion { version } => self.require_version(*version)?,
                 Step::Delete { span } => {
-                    for key in self.keys_in(span, &mut walked)? {
+                    for key in self.keys_in(span, &mut walked, bounds)? {
                         if deleted.insert(key.clone()) {
                             self.push(Effect::Delete { key })?;
                         }
                     }
-                    check_size(&self.mutation.effects)?;
+                    self.check_size(bounds)?;
                 }
                 _ => {}
             }
@@ -182,7 +191,7 @@ impl<S: StateView> Evaluation<'_, S> {
         if self.state.is_exhausted() {
             return Err(Rejection::LimitExceeded(Limit::TestedKeys).into());
         }
-        check_size(&self.mutation.effects)?;
+        self.check_size(bounds)?;
         Ok(path)
     }
 
@@ -221,9 +230,7 @@ impl<S: StateView> Evaluation<'_, S> {
         let projection = if value.is_some() { Projection::Keys } else { Projection::Values };
         let previous = self.state.item(key, projection)?.ok_or(Rejection::KeyNotFound)?;
         let lease = lease.apply(mutant!(UpdateDropsLease => None, else previous.lease));
-        self.put(key.clone(), value.cloned().unwrap_or(previous.value), lease)?;
-        // The request does not bound the values that are kept.
-        Ok(check_size(&self.mutation.effects)?)
+        self.put(key.clone(), value.cloned().unwrap_or(previous.value), lease)
     }
 
     /// While history is off, a put does not look at the key.
@@ -238,19 +245,21 @@ impl<S: StateView> Evaluation<'_, S> {
         if self.has_history() {
             Limit::TrackedKeyBytes.check(effect.key().len())?;
         }
+        self.bytes += effect.key().len() + effect.value().map_or(0, Bytes::len);
         self.mutation.effects.push(effect);
         Ok(())
     }
 
     /// The keys of a span that is to be deleted. The walk ends as soon as a limit is exceeded.
-    fn keys_in(&self, span: &Span, walked: &mut usize) -> Evaluated<Vec<Bytes>> {
+    fn keys_in(&self, span: &Span, walked: &mut usize, bounds: Bounds) -> Evaluated<Vec<Bytes>> {
         let (mut keys, mut bytes, mut within_limits) = (Vec::new(), 0, Ok(()));
         self.state.scan(span, Order::Ascending, Projection::Keys, &mut |item| {
             *walked += 1;
             bytes += item.key.len();
             keys.push(item.key);
-            let count = if *walked > MAX_WALKED_KEYS { *walked } else { keys.len() };
-            within_limits = Limit::ChangedKeys.check(count).and(Limit::TransactionBytes.check(bytes));
+            let count = keys.len().max(walked.div_ceil(MAX_WALKS));
+            within_limits =
+                bounds.check(Limit::ChangedKeys, count).and(bounds.check(Limit::TransactionBytes, bytes));
             if within_limits.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         within_limits?;
@@ -265,10 +274,9 @@ impl<S: StateView> Evaluation<'_, S> {
     const fn has_history(&self) -> bool {
         self.settings.history.is_some()
     }
-}
 
-fn check_size(effects: &Effects) -> Result<(), Rejection> {
-    Limit::ChangedKeys.check(effects.len())?;
-    let bytes = |effect: &Effect| effect.key().len() + effect.value().map_or(0, Bytes::len);
-    Limit::TransactionBytes.check(effects.iter().map(bytes).sum())
+    fn check_size(&self, bounds: Bounds) -> Result<(), Rejection> {
+        bounds.check(Limit::ChangedKeys, self.mutation.effects.len())?;
+        bounds.check(Limit::TransactionBytes, self.bytes)
+    }
 }

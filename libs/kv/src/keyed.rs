@@ -109,7 +109,11 @@ impl<S: StateView> Machine for Keyed<S> {
 
     fn tick(&mut self, now: Timestamp) {
         if let ClusterSettings { history: Some(retention), compacted, .. } = self.settings() {
-            self.compactor.sample(now, self.overlay.applied(), retention, compacted);
+            // After a restart, only the state knows which entry last changed a key. Age alone must not compact
+            // beyond it, because etcd's clients take it for the present.
+            let applied = self.overlay.applied();
+            let changed = self.state.last_change().map_or(applied, |changed| changed.min(applied));
+            self.compactor.sample(now, changed, retention, compacted);
         }
     }
 

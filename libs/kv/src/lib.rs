@@ -11,6 +11,7 @@
 //! | `retention` | when to compact the history |
 
 mod authorize;
+mod bounds;
 mod controls;
 mod evaluate;
 mod keyed;

@@ -41,8 +41,8 @@ pub(crate) struct AttachedKeys {
 
 impl<S: StateView> NewestState<'_, S> {
     /// Whether ranges have passed too many changes. They are then cut short, and their results are void.
-    pub(crate) const fn is_exhausted(&self) -> bool {
-        self.passed.get() > MAX_PASSED_CHANGES
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.passed.get() > MAX_PASSED_CHANGES + self.overlay.large_changes()
     }
 
     /// The version of the entry that is being evaluated.

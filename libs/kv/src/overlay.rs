@@ -6,7 +6,7 @@ use std::hash::Hash;
 
 use ahash::RandomState;
 use bytes::Bytes;
-use quorumkv_protocol::mutation::{Effect, Entry};
+use quorumkv_protocol::mutation::{Effect, Entry, MAX_EFFECTS};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::Log;
@@ -35,6 +35,8 @@ pub(crate) struct Overlay {
     applied: Version,
     /// The number of keys or requests that triggers the next sweep.
     sweep_at: usize,
+    /// The last unapplied entry with more than [`MAX_EFFECTS`], and the effects of all such entries.
+    large: Option<(Version, usize)>,
 }
 
 /// In ascending order, each with the position of the effect in its entry. Few keys have more than one.
@@ -50,6 +52,7 @@ impl Overlay {
             controls: UnappliedControls::default(),
             applied,
             sweep_at: MIN_SWEEP_SIZE,
+            large: None,
         }
     }
 
@@ -60,6 +63,11 @@ impl Overlay {
 
     pub(crate) const fn controls(&self) -> &UnappliedControls {
         &self.controls
+    }
+
+    /// The number of changes in unapplied large transactions.
+    pub(crate) fn large_changes(&self) -> usize {
+        self.large.map_or(0, |(_, changes)| changes)
     }
 
     /// The keys in a span that is not empty which unapplied entries may have [touched](Self::touched), in order.
@@ -107,6 +115,9 @@ impl Overlay {
         if let Some(ordered) = self.ordered.get_mut() {
             ordered.extend(entry.key_effects().iter().map(owned_key));
         }
+        if entry.key_effects().len() > MAX_EFFECTS {
+            self.large = Some((version, self.large_changes() + entry.key_effects().len()));
+        }
         self.controls.add(entry);
         if let Some(answered) = entry.completion() {
             self.requests.insert(answered.request, version);
@@ -133,6 +144,10 @@ impl Overlay {
     pub(crate) fn mark_applied(&mut self, upto: Version) {
         self.applied = upto;
         self.controls.applied(upto);
+        // Otherwise its keys would stay until as many others are written.
+        if self.large.take_if(|(version, _)| *version <= upto).is_some() {
+            self.sweep();
+        }
     }
 
     /// The entry was dropped from the log, and all after it before.

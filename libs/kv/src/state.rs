@@ -69,6 +69,11 @@ pub trait StateView: KeyView<Error = Unreadable> {
         true
     }
 
+    /// The version of the last change of a key, or the compaction mark if that is later; `None` if it is not known.
+    fn last_change(&self) -> Option<Version> {
+        None
+    }
+
     /// The lowest compaction mark with which the history would take at most about this many bytes. Any version
     /// up to the present mark means that it already does.
     fn history_start_within(&self, bytes: u64) -> Version;

@@ -14,6 +14,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeResult, Span};
 use quorumkv_protocol::transaction::{Operand, Path, Step, Test, Transaction, TransactionResult};
 use quorumkv_protocol::{Limit, Rejection, Version};
 
+use crate::bounds::Bounds;
 use crate::view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};
 
 /// Why a transaction has no result.
@@ -44,7 +45,7 @@ pub fn query<V: KeyView>(
     if !transaction.is_read_only() {
         return Err(Rejection::MalformedTransaction.into());
     }
-    let (path, steps) = choose_path(transaction, view, has_history)?;
+    let (path, steps) = choose_path(transaction, view, has_history, Bounds::Usual)?;
     let reads = execute_gets(&steps, view, at).map_err(EvaluationError::Unreadable)?;
     Ok(TransactionResult { at, path, reads })
 }
@@ -68,6 +69,7 @@ pub(crate) fn choose_path<'t, V: KeyView>(
     transaction: &'t Transaction,
     view: &V,
     has_history: bool,
+    bounds: Bounds,
 ) -> Result<(Path, Vec<&'t Step>), EvaluationError<V::Error>> {
     // Without history, these fields only tell whether a key exists.
     let needs_history = |test: &Test| match test.operand {
@@ -78,7 +80,7 @@ pub(crate) fn choose_path<'t, V: KeyView>(
     if !has_history && transaction.tests().any(needs_history) {
         return Err(Rejection::HistoryOff.into());
     }
-    let mut examined = Examined::default();
+    let mut examined = Examined { keys: 0, bytes: 0, bounds };
     transaction.resolve(|tests| {
         for test in tests {
             if !holds(test, view, &mut examined)? {
@@ -91,15 +93,15 @@ pub(crate) fn choose_path<'t, V: KeyView>(
 }
 
 /// What the tests of one transaction have read.
-#[derive(Default)]
 struct Examined {
+    bounds: Bounds,
     keys: usize,
     bytes: usize,
 }
 
 impl Examined {
     fn check(&self) -> Result<(), Rejection> {
-        Limit::TestedKeys.check(self.keys).and(Limit::TestedBytes.check(self.bytes))
+        self.bounds.check(Limit::TestedKeys, self.keys).and(self.bounds.check(Limit::TestedBytes, self.bytes))
     }
 }
 

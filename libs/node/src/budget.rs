@@ -13,6 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub struct Budget {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
+    /// The size of each pool. A larger message takes all of it.
+    bytes: usize,
 }
 
 /// Reserved memory, released on drop.
@@ -28,18 +30,18 @@ impl Budget {
     /// A budget of this many bytes for small messages, and as many again for large ones.
     pub fn new(bytes: usize) -> Self {
         let part = || Arc::new(Semaphore::new(bytes / UNIT_BYTES));
-        Self { small: part(), large: part() }
+        Self { small: part(), large: part(), bytes: bytes - bytes % UNIT_BYTES }
     }
 
     /// Reserves memory, waiting until enough is available.
     pub async fn charge(&self, bytes: usize) -> Charge {
-        let permit = self.part(bytes).acquire_many_owned(units(bytes)).await;
+        let permit = self.part(bytes).acquire_many_owned(units(bytes.min(self.bytes))).await;
         permit.expect("the semaphore is never closed")
     }
 
     /// Reserves memory if enough is available now.
     pub fn try_charge(&self, bytes: usize) -> Option<Charge> {
-        self.part(bytes).try_acquire_many_owned(units(bytes)).ok()
+        self.part(bytes).try_acquire_many_owned(units(bytes.min(self.bytes))).ok()
     }
 
     fn part(&self, bytes: usize) -> Arc<Semaphore> {

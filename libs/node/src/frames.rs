@@ -5,7 +5,10 @@ use std::{fmt, io};
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorumkv_protocol::entry::Payload;
-use quorumkv_protocol::frame::{self, FrameDecoder, FrameError, HEADER_LENGTH, HELLO_FRAME_LIMIT};
+use quorumkv_protocol::frame::{
+    self, FrameDecoder, FrameError, HEADER_LENGTH, HELLO_FRAME_LIMIT, LARGE_FRAME_LIMIT, PEER_FRAME_LIMIT,
+};
+use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_secure::{ReadHalf, Stream};
 use quorumkv_server::listener::set_silence_timeout;
 use serde::Serialize;
@@ -207,9 +210,11 @@ impl Reader {
             };
             self.buffer.reserve(missing.max(READ_BYTES));
             let read = self.half.read_buf(&mut self.buffer);
-            let count = if announced.is_some() {
+            let count = if let Some(length) = announced {
+                // A large entry must not need a faster network than others.
+                let allowed = PROGRESS_TIMEOUT * length.div_ceil(PEER_FRAME_LIMIT);
                 let begun = *self.begun.get_or_insert_with(Instant::now);
-                timeout_at(begun + PROGRESS_TIMEOUT, read).await.map_err(|_| ConnectionError::Stalled)??
+                timeout_at(begun + allowed, read).await.map_err(|_| ConnectionError::Stalled)??
             } else {
                 read.await?
             };
@@ -221,6 +226,11 @@ impl Reader {
             }
         }
     }
+}
+
+/// The largest body that a member sends in this protocol version.
+pub(crate) const fn peer_frame_limit(protocol: u16) -> u32 {
+    if protocol >= LARGE_ENTRIES { LARGE_FRAME_LIMIT } else { PEER_FRAME_LIMIT }
 }
 
 /// Splits a new connection. At first, it only accepts a Hello.

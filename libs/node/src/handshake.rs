@@ -244,9 +244,14 @@ enum Identified<C> {
 
 impl Handshake {
     /// Welcomes the other side, and returns the connection.
-    pub async fn accept(mut self) -> Result<(Reader, Writer), ConnectionError> {
+    pub async fn accept(self) -> Result<(Reader, Writer), ConnectionError> {
+        self.accept_with(Limits::DEFAULT).await
+    }
+
+    /// Like [`accept`](Self::accept), and announces other limits.
+    pub async fn accept_with(mut self, limits: Limits) -> Result<(Reader, Writer), ConnectionError> {
         let LocalIdentity { node, cluster, committed } = self.local;
-        let welcome = Welcome { version: self.version, cluster, node, committed, limits: Limits::DEFAULT };
+        let welcome = Welcome { version: self.version, cluster, node, committed, limits };
         frames::send(&mut self.writer, &HelloReply::Welcome(welcome)).await?;
         Ok((self.reader, self.writer))
     }
@@ -282,7 +287,9 @@ impl Handshake {
                 .refuse(ErrorCode::Overloaded, "too many connections from other nodes")
                 .await);
         };
-        let (reader, writer) = handshake.accept().await?;
+        let limit = frames::peer_frame_limit(handshake.version);
+        let (mut reader, writer) = handshake.accept().await?;
+        reader.set_limit(limit, None);
         stopping
             .run_until_cancelled(links::serve(peers, node, route, reader, writer))
             .await

@@ -39,21 +39,22 @@ const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether a member gets the keepalives of a node in this role. A follower's go only to the node that it has
 /// promised: others may still take the sender for their leader, and would not elect another.
-pub(crate) fn is_recipient(role: NodeRole, promise: Epoch, member: NodeId) -> bool {
+pub fn is_recipient(role: NodeRole, promise: Epoch, member: NodeId) -> bool {
     role != NodeRole::Follower || member == promise.node()
 }
 
 /// The owner's handle. Dropping it ends the thread.
 #[derive(Debug)]
-pub(crate) struct Keepalive {
+pub struct Keepalive {
     ticked: Arc<AtomicBool>,
+    progressed: Arc<AtomicBool>,
     members: watch::Sender<Vec<NodeId>>,
     _end: DropGuard,
 }
 
 impl Keepalive {
     /// Starts the thread. If that fails, the server runs without keepalives.
-    pub(crate) fn start<E, P>(peers: &Peers<E, P>, cluster: ClusterId, end: CancellationToken) -> Self {
+    pub fn start<E, P>(peers: &Peers<E, P>, cluster: ClusterId, end: CancellationToken) -> Self {
         let (ticked, progressed) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
         // A tick is progress only if other tasks run as well, since they send what the owner has queued.
         peers.tasks.spawn_until(end.clone(), relay(Arc::clone(&ticked), Arc::clone(&progressed)));
@@ -65,7 +66,7 @@ impl Keepalive {
             address_book: Arc::clone(&peers.address_book),
             members: receiver,
         };
-        let run = end.clone().run_until_cancelled_owned(watchdog.run(progressed));
+        let run = end.clone().run_until_cancelled_owned(watchdog.run(Arc::clone(&progressed)));
         let spawned = std::thread::Builder::new().name("keepalive".to_owned()).spawn(move || {
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => _ = runtime.block_on(run),
@@ -75,16 +76,21 @@ impl Keepalive {
         if let Err(error) = spawned {
             tracing::warn!("cannot start the thread for keepalives: {error}");
         }
-        Self { ticked, members, _end: end.drop_guard() }
+        Self { ticked, progressed, members, _end: end.drop_guard() }
     }
 
     /// The owner has handled a tick of the replica.
-    pub(crate) fn tick(&self) {
+    pub fn tick(&self) {
         self.ticked.store(true, Ordering::Relaxed);
     }
 
+    /// The owner begins a long step, perhaps before its first tick.
+    pub fn begin_step(&self) {
+        self.progressed.store(true, Ordering::Relaxed);
+    }
+
     /// Sets the members that get keepalives.
-    pub(crate) fn set_recipients(&self, members: impl Iterator<Item = NodeId> + Clone) {
+    pub fn set_recipients(&self, members: impl Iterator<Item = NodeId> + Clone) {
         if !self.members.borrow().iter().copied().eq(members.clone()) {
             self.members.send_replace(members.collect());
         }

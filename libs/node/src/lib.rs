@@ -9,7 +9,7 @@ pub mod frames;
 pub mod greeting;
 pub mod handshake;
 pub mod host;
-mod keepalive;
+pub mod keepalive;
 pub mod links;
 pub mod log;
 pub mod routes;

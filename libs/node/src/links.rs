@@ -137,6 +137,7 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
     loop {
         match peers.address_book.reach(&member, |member| open(&peers.dialer, &hello, member)).await {
             Ok(((mut reader, writer, protocol), member)) => {
+                reader.set_limit(frames::peer_frame_limit(protocol), None);
                 reader.notify(report_liveness(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
                 (pause, reported) = (MIN_BACKOFF, None);
@@ -260,7 +261,6 @@ pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     mut reader: Reader,
     writer: Writer,
 ) -> ConnectionError {
-    reader.set_limit(PEER_FRAME_LIMIT, None);
     reader.notify(report_liveness(from, peers.events.clone()));
     tokio::select! {
         ended = read_requests(reader, from, &inbound, &peers.events) => ended,

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use quorumkv_protocol::client::WriteRequest;
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::{RequestId, Version};
 
 use crate::machine::Request;
@@ -19,13 +18,13 @@ impl Request for Proposal {
     }
 
     fn protocol(&self) -> u16 {
-        if matches!(self.request.command, Command::Write(_)) { 0 } else { TRANSACTIONS }
+        self.request.command.protocol()
     }
 
     fn value_bytes(&self) -> Option<usize> {
         match &self.request.command {
             Command::Write(write) => write.value().map(Bytes::len),
-            Command::Transaction(transaction) => {
+            Command::Transaction(transaction) | Command::LargeTransaction { transaction, .. } => {
                 let has_puts = transaction.steps.iter().any(|step| step.put_key().is_some());
                 has_puts.then(|| transaction.bytes())
             }

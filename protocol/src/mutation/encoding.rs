@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Completion, Control, Effect, Effects, KeyMeta, MAX_EFFECTS, Mutation, Outcome};
-use crate::budget::bounded;
+use crate::budget::{bounded, bounded_effects};
 use crate::ids::{ClientId, RequestId, Version};
 use crate::slices;
 
@@ -37,7 +37,7 @@ fn controls<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [C
 struct DecodedMutation<'a> {
     request: RequestId,
     floor: u64,
-    #[serde(deserialize_with = "bounded::<_, _, MAX_EFFECTS>")]
+    #[serde(deserialize_with = "bounded_effects")]
     effects: Effects,
     trailer: Trailer<'a>,
 }

@@ -14,12 +14,17 @@ impl Transaction {
     /// # Errors
     /// The reason for which every node would reject it.
     pub fn validate(&self) -> Result<(), Rejection> {
-        Limit::Steps.check(self.steps.len())?;
-        Limit::Tests.check(self.tests().count())?;
+        self.validate_within(|limit| limit)
+    }
+
+    /// As [`validate`](Self::validate), with the limits that `applied` gives for the usual ones.
+    pub(crate) fn validate_within(&self, applied: fn(Limit) -> Limit) -> Result<(), Rejection> {
+        applied(Limit::Steps).check(self.steps.len())?;
+        applied(Limit::Tests).check(self.tests().count())?;
         self.tests().try_for_each(|test| test.span.validate())?;
         self.steps.iter().try_for_each(validate_keys)?;
-        Limit::ValueBytes.check(self.lengths().1)?;
-        Limit::TransactionBytes.check(self.bytes())?;
+        applied(Limit::ValueBytes).check(self.lengths().1)?;
+        applied(Limit::TransactionBytes).check(self.bytes())?;
         Limit::Conditions.check(longest_path(&self.steps, 0)?)?;
         self.check_duplicates()
     }
@@ -33,7 +38,10 @@ impl Transaction {
         // Sorted, so that long keys are compared n log n times, and only indexes n² times.
         let mut puts: Vec<(Bytes, usize)> = self.steps.iter().enumerate().filter_map(key_of).collect();
         puts.sort_unstable();
+        // The two branches of each condition around a step, innermost last.
+        let mut enclosing: Vec<[Range<usize>; 2]> = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {
+            while enclosing.pop_if(|[_, second]| second.end <= index).is_some() {}
             let (first, end) = match step {
                 Step::Put { key, .. } | Step::Update { key, .. } => {
                     (puts.partition_point(|put| put.0 < key), puts.partition_point(|put| put.0 <= key))
@@ -42,29 +50,24 @@ impl Transaction {
                     let first = puts.partition_point(|put| put.0 < span.start());
                     (first, first + puts[first..].partition_point(|put| span.contains(&put.0)))
                 }
-                Step::If { .. } | Step::Get { .. } | Step::RequireVersion { .. } => continue,
+                Step::If { then, otherwise, .. } => {
+                    let second = index + 1 + *then as usize;
+                    enclosing.push([index + 1..second, second..second + *otherwise as usize]);
+                    continue;
+                }
+                Step::Get { .. } | Step::RequireVersion { .. } => continue,
             };
-            let mut others = puts[first..end].iter().map(|put| put.1).filter(|&put| put != index).peekable();
-            if others.peek().is_none() {
-                continue;
-            }
-            let excluded = self.opposite_branches(index);
-            if let Some(put) = others.find(|put| !excluded.iter().any(|branch| branch.contains(put))) {
+            let is_opposite = |put: &usize| {
+                enclosing
+                    .iter()
+                    .any(|[first, second]| if first.contains(&index) { second } else { first }.contains(put))
+            };
+            let mut others = puts[first..end].iter().map(|put| put.1).filter(|&put| put != index);
+            if let Some(put) = others.find(|put| !is_opposite(put)) {
                 return Err(Rejection::DuplicateKey { step: u16::try_from(put).expect("steps are limited") });
             }
         }
         Ok(())
-    }
-
-    /// The steps that are never on one path with the step at `index`.
-    fn opposite_branches(&self, index: usize) -> Vec<Range<usize>> {
-        let opposite = |(at, step): (usize, &Step)| {
-            let Step::If { then, otherwise, .. } = *step else { return None };
-            let first = at + 1..at + 1 + then as usize;
-            let second = first.end..first.end + otherwise as usize;
-            if first.contains(&index) { Some(second) } else { second.contains(&index).then_some(first) }
-        };
-        self.steps[..index].iter().enumerate().filter_map(opposite).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod golden;
 mod hostile;
+mod large;
 mod mutation;
 mod rights;
 mod roundtrip;

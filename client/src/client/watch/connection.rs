@@ -5,7 +5,7 @@ use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::{
     AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse,
 };
-use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
+use quorumkv_protocol::frame::{self, FrameDecoder, LARGE_FRAME_LIMIT};
 use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchRequest, WatchResponse};
@@ -22,7 +22,7 @@ use crate::handshake::{self, OpenConnection};
 use crate::transport::{self, Sender, broken};
 
 /// One event may carry two values of the maximum size.
-const DECODER: FrameDecoder = FrameDecoder::new(2 * CLIENT_FRAME_LIMIT);
+const DECODER: FrameDecoder = FrameDecoder::new(2 * LARGE_FRAME_LIMIT);
 
 /// The minimum buffer space for one read.
 const READ_BYTES: usize = 64 << 10;

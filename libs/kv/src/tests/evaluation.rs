@@ -310,3 +310,15 @@ fn ranges_pass_a_limited_number_of_unapplied_deletes() {
     assert_eq!(leader.transact(vec![is_empty.clone(); 16]).0, executed(0xffff, 0));
     assert_eq!(leader.transact(vec![is_empty; 17]), rejected(Rejection::LimitExceeded(Limit::TestedKeys)));
 }
+
+#[test]
+fn a_large_transaction_changes_as_many_keys_as_it_asks_for_and_needs_the_next_protocol() {
+    let mut leader = Leader::new(numbered(20_000, &Bytes::new()));
+    let all = Transaction { steps: vec![Step::Delete { span: Span::prefix("") }] };
+    let large = |max_keys| Command::LargeTransaction { transaction: all.clone(), max_keys };
+    assert_eq!(leader.transact(all.steps.clone()), rejected(Rejection::LimitExceeded(Limit::ChangedKeys)));
+    assert_eq!(leader.machine.protocol(), 4);
+    assert_eq!(leader.execute(large(19_999)), rejected(Rejection::LimitExceeded(Limit::LargeKeys)));
+    assert_eq!(leader.machine.protocol(), 5, "older releases cannot read that rejection either");
+    assert_eq!(leader.execute(large(20_000)).1.len(), 20_000);
+}
