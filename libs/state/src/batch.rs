@@ -31,6 +31,8 @@ pub(crate) struct Batch {
     /// The entry before the first one, and the settings then.
     pub(crate) before: EntryId,
     pub(crate) settings_before: ClusterSettings,
+    /// The last change of the history up to that entry, unless it is unknown. Any compacted version stands for none.
+    pub(crate) changed_before: Option<Version>,
     /// The last of the entries, and the settings after it.
     pub(crate) applied: EntryId,
     pub(crate) settings: ClusterSettings,
@@ -102,6 +104,7 @@ impl Batch {
         Self {
             before: applied,
             settings_before: settings,
+            changed_before: None,
             applied,
             settings,
             bytes: 0,
@@ -125,6 +128,7 @@ impl Batch {
     /// The empty batch that follows this one. If it `is_ordered`, it keeps its keys sorted from the start.
     pub(crate) fn successor(&self, is_ordered: bool) -> Self {
         let mut next = Self::after(self.applied, self.settings);
+        next.changed_before = self.last_change(self.applied.version);
         // Keys that were written recently are likely to be written again.
         next.data.reserve(self.data.len());
         if is_ordered {
@@ -314,6 +318,12 @@ impl Batch {
     pub(crate) fn next_attached(&self, lease: LeaseId, after: Bytes) -> Option<Bytes> {
         let (next, key) = self.attached.range((Bound::Excluded((lease, after)), Bound::Unbounded)).next()?;
         (*next == lease).then(|| key.clone())
+    }
+
+    /// The last change of the history up to a version that no later batch has, if this batch can tell.
+    pub(crate) fn last_change(&self, upto: Version) -> Option<Version> {
+        let own = self.history[..self.history.partition_point(|(id, _)| id.version <= upto)].last();
+        own.map(|(id, _)| id.version).or(self.changed_before.filter(|&changed| changed <= upto))
     }
 
     /// The first change of the history from this one on.

@@ -34,6 +34,7 @@ mod fjall_journal;
 mod foreign_files;
 mod format;
 mod garbage;
+mod last_change;
 mod leases;
 mod ledger;
 mod live;

@@ -81,6 +81,12 @@ impl Recent {
         }
     }
 
+    /// The same buffer, which follows this [last change](Batch::changed_before).
+    pub(crate) const fn with_last_change(mut self, changed: Option<Version>) -> Self {
+        self.open.changed_before = changed;
+        self
+    }
+
     /// The last applied entry.
     pub(crate) const fn applied(&self) -> EntryId {
         self.open.applied

@@ -1,4 +1,4 @@
-//! The format of the rows in the database, in version 4; `CURRENT` names the version.
+//! The format of the rows in the database, in version 5; `CURRENT` names the version.
 //!
 //! All numbers are big-endian, so that the order of the bytes is that of the numbers. They have 64 bits unless
 //! the table says otherwise.
@@ -31,6 +31,7 @@
 //! Outcomes: 0 applied, 1 not found, 2 mismatch. Later outcomes are encoded as in an entry (postcard), in the
 //! place of the last two fields.
 //!
+//! Version 4 has the same rows, but its releases cannot replicate values above 8 MiB or read large log entries.
 //! Version 3 has no history, leases, users or settings, and version 2 no value files either.
 
 mod access;
@@ -64,7 +65,7 @@ pub(crate) use row::{
 };
 
 /// The version of the format.
-pub(crate) const VERSION: u32 = 4;
+pub(crate) const VERSION: u32 = 5;
 
 /// The oldest version whose databases are valid in this one.
 pub(crate) const OLDEST_VERSION: u32 = 2;

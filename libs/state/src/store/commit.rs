@@ -193,8 +193,10 @@ impl Store {
 
     /// The database has the state after this entry, and nothing is buffered.
     pub(super) fn continue_after(&self, applied: EntryId) {
+        // Damage is left to the reader that looks again.
+        let changed = self.stored_change(self.settings().compacted, applied.version).ok();
         let mut recent = self.write_recent();
-        *recent = Recent::after(applied, recent.settings());
+        *recent = Recent::after(applied, recent.settings()).with_last_change(changed);
         *lock(&self.committed) = applied;
     }
 }

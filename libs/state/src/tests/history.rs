@@ -260,3 +260,37 @@ fn gaps_hide_no_keys_in_either_order_or_at_old_versions() {
         }
     }
 }
+
+#[test]
+fn the_last_change_is_the_same_in_memory_on_disk_after_a_restart_and_in_a_snapshot() {
+    let dir = tempdir().expect("a directory");
+    let [state, restored] = ["state", "restored"].map(|name| open(&dir.path().join(name)));
+    start_history(&state, true);
+    for effects in [vec![], vec![put("a", "1")], vec![], vec![delete("a")], vec![], vec![]] {
+        next_entry(&state, effects, Vec::new());
+    }
+    let check = |state: &State| {
+        let upto = |version| state.last_change_upto(Version::new(version)).expect("readable").get();
+        assert_eq!([1, 2, 3, 4, 5, 6, 7].map(upto), [1, 1, 3, 3, 5, 5, 5]);
+        assert_eq!(state.last_change(), Some(Version::new(5)));
+    };
+    check(&state);
+    state.persist().expect("persist");
+    check(&state);
+    drop(state);
+    let state = open(&dir.path().join("state"));
+    check(&state);
+    restore(&state, &restored);
+    check(&restored);
+
+    for compacted in [5, 7].map(Version::new) {
+        next_entry(
+            &state,
+            Vec::new(),
+            vec![Control::Settings(ClusterSettings { compacted, ..state.settings() })],
+        );
+        restore(&state, &restored);
+        prune(&state);
+        assert_eq!([state.last_change(), restored.last_change()], [Some(compacted); 2]);
+    }
+}

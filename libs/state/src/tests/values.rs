@@ -153,7 +153,7 @@ fn a_state_of_the_format_before_is_taken_over() {
     let current = dir.path().join("CURRENT");
     fs::write(&current, "quorumkv state format 2\n1\n").expect("write");
     let state = open(dir.path());
-    assert_eq!(fs::read_to_string(&current).expect("read"), "quorumkv state format 4\n1\n");
+    assert_eq!(fs::read_to_string(&current).expect("read"), "quorumkv state format 5\n1\n");
     check(&state, 20);
     put_until(&state, 30, 20);
     check(&state, 20);
