@@ -1,6 +1,6 @@
 //! Orders everything that happened by version.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::anomaly::{Anomaly, Evidence, Guarantee};
 use super::record::{Call, History, Item, Reply, Request, Step};
@@ -35,16 +35,31 @@ type Entries<'a> = BTreeMap<u64, (&'a Request, bool)>;
 /// All writes, expiries and reads by version. A read follows the write at its version.
 pub(super) fn by_version(history: &History) -> Result<Vec<Position<'_>>, Box<Anomaly>> {
     let (mut entries, mut reads) = (Entries::new(), Vec::new());
+    let mut of_leases = Vec::new();
     for request in &history.requests {
         match (&request.call, &request.reply) {
             (Call::Read { .. }, &Reply::Done { version, held, .. }) => {
                 reads.push(Position { version, occurrence: Occurrence::Read { request, held } });
+            }
+            (Call::Grant { .. } | Call::Revoke { .. }, &Reply::Done { version, .. })
+                if history.has_revisions =>
+            {
+                of_leases.push((version, request));
             }
             (_, &Reply::Done { version, held, .. }) => occupy(&mut entries, version, request, held)?,
             _ => {}
         }
     }
     place_by_values(history, &mut entries)?;
+    let with_keys = leases_with_keys(&entries);
+    for (version, request) in of_leases {
+        match request.call {
+            Call::Revoke { lease } if with_keys.contains(&lease) => {
+                occupy(&mut entries, version, request, true)?
+            }
+            _ => reads.push(Position { version, occurrence: Occurrence::Read { request, held: true } }),
+        }
+    }
     let mut order = expiries(history, &entries);
     order.extend(entries.into_iter().map(|(version, (request, held))| Position {
         version,
@@ -54,6 +69,14 @@ pub(super) fn by_version(history: &History) -> Result<Vec<Position<'_>>, Box<Ano
     // The sort is stable, so reads stay last.
     order.sort_by_key(|position| position.version);
     Ok(order)
+}
+
+fn leases_with_keys(entries: &Entries<'_>) -> HashSet<u64> {
+    let steps = entries.values().flat_map(|&(request, held)| match &request.call {
+        Call::Transaction(transaction) => transaction.branch(held),
+        _ => &[],
+    });
+    steps.filter_map(|step| if let Step::Put { lease, .. } = step { *lease } else { None }).collect()
 }
 
 fn occupy<'a>(

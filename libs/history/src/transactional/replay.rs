@@ -55,6 +55,8 @@ pub(super) fn replay<'a>(history: &History, order: &[Position<'a>]) -> Result<Re
                 Call::Read { transaction, .. } => {
                     replay.execute(&Execution { request, transaction, held, before: version, version })?;
                 }
+                // It has deleted no key, and its version is that of an earlier change.
+                Call::Revoke { .. } if matches!(occurrence, Occurrence::Read { .. }) => {}
                 Call::Revoke { lease } => {
                     replay.use_lease(*lease, request, version.saturating_sub(1))?;
                     replay.end_lease(
