@@ -123,7 +123,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full, so {{ $labels.job }} refuses puts."
+          summary: "The disk of {{ $labels.instance }} is full. {{ $labels.job }} refuses puts if no majority has space."
           runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#kvddiskfull
 
       - alert: KvdDiskFillingUp
@@ -141,6 +141,20 @@ groups:
         annotations:
           summary: "Log syncs of {{ $labels.instance }} of {{ $labels.job }} take {{ $value | humanizeDuration }}."
           runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#kvdslowdisk
+
+      - alert: KvdRequestsFailing
+        expr: |
+          # These codes are caused by the request, or send its client to another node.
+          sum without (code) (rate(kvd_failures_total{
+            code!~"malformed|unsupported_version|wrong_cluster|not_permitted|too_large|not_leader|shutting_down",
+            code!~"unknown|invalid_argument|not_found|already_exists|failed_precondition|out_of_range",
+            code!~"permission_denied|unauthenticated|unimplemented"
+          }[5m])) / sum without (operation) (rate(kvd_requests_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} fails {{ $value | humanizePercentage }} of its requests."
+          runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#kvdrequestsfailing
 
       - alert: KvdDamageFound
         expr: |
@@ -246,7 +260,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} reports a full disk, so {{ $labels.job }} refuses records."
+          summary: "{{ $labels.instance }} reports a full disk. {{ $labels.job }} refuses records if no majority has space."
           runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#brokerddiskfull
 
       - alert: BrokerdConsumerLagGrowing

@@ -235,6 +235,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvdSlowDisk", job="kvd", instance="a"}', value: 1}
 
+  - name: KvdRequestsFailing
+    interval: 1m
+    input_series:
+      - {series: 'kvd_requests_total{job="kvd", instance="a", operation="range"}', values: 0+100x20}
+      - {series: 'kvd_failures_total{job="kvd", instance="a", code="unavailable"}', values: 0+3x20}
+      - {series: 'kvd_failures_total{job="kvd", instance="a", code="no_quorum"}', values: 0+3x20}
+      - {series: 'kvd_requests_total{job="kvd", instance="b", operation="range"}', values: 0+100x20}
+      - {series: 'kvd_failures_total{job="kvd", instance="b", code="unavailable"}', values: 0+4x20}
+      - {series: 'kvd_failures_total{job="kvd", instance="b", code="out_of_range"}', values: 0+50x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="KvdRequestsFailing", job="kvd", instance="a"}', value: 1}
+
   - name: KvdDamageFound
     interval: 1m
     input_series:
