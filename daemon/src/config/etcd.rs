@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use quorumkv_etcd::service::RequestLimits;
 use quorumkv_secure::Mode;
 use quorumkv_server::settings::{self, Common, SettingError};
 use thiserror::Error;
@@ -21,6 +22,8 @@ pub struct EtcdConfig {
     pub advertise: String,
     /// The version of etcd that the node reports.
     pub version: String,
+    /// The limits on requests as they were given, perhaps above the highest.
+    pub limits: RequestLimits,
 }
 
 /// Why the settings of the port for etcd's clients are refused.
@@ -57,6 +60,9 @@ pub enum EtcdConfigError {
     /// `--etcd-version` is not a version.
     #[error("--etcd-version: {0:?} is not a version such as {VERSION}")]
     Version(String),
+    /// The limit is zero.
+    #[error("--{0} must be at least 1")]
+    Zero(&'static str),
 }
 
 impl EtcdConfig {
@@ -68,11 +74,14 @@ impl EtcdConfig {
         node: &HostPort,
     ) -> Result<Option<Self>, EtcdConfigError> {
         let Some(listen) = &flags.etcd_listen else {
-            return match (&flags.etcd_advertise, &flags.etcd_version) {
-                (Some(_), _) => Err(EtcdConfigError::NotListening("etcd-advertise")),
-                (_, Some(_)) => Err(EtcdConfigError::NotListening("etcd-version")),
-                (None, None) => Ok(None),
-            };
+            let given = [
+                ("etcd-advertise", flags.etcd_advertise.is_some()),
+                ("etcd-version", flags.etcd_version.is_some()),
+                ("max-request-bytes", flags.max_request_bytes.is_some()),
+                ("max-txn-ops", flags.max_txn_ops.is_some()),
+            ];
+            let useless = given.into_iter().find(|(_, is_given)| *is_given);
+            return useless.map_or(Ok(None), |(flag, _)| Err(EtcdConfigError::NotListening(flag)));
         };
         let (scheme, listen) = listen_address(listen, common)?;
         for (flag, port) in [("port", Some(common.port)), ("admin-port", admin_port)] {
@@ -96,7 +105,15 @@ impl EtcdConfig {
         if !matches!(numbers[..], [Ok(_), Ok(_), Ok(_)]) {
             return Err(EtcdConfigError::Version(version));
         }
-        Ok(Some(Self { listen, advertise, version }))
+        let limit = |flag, given: Option<usize>, default| match given {
+            Some(0) => Err(EtcdConfigError::Zero(flag)),
+            given => Ok(given.unwrap_or(default)),
+        };
+        let limits = RequestLimits {
+            bytes: limit("max-request-bytes", flags.max_request_bytes, RequestLimits::DEFAULT.bytes)?,
+            operations: limit("max-txn-ops", flags.max_txn_ops, RequestLimits::DEFAULT.operations)?,
+        };
+        Ok(Some(Self { listen, advertise, version, limits }))
     }
 }
 

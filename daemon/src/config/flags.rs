@@ -90,7 +90,7 @@ pub struct Flags {
     /// Size of a log segment, in KiB [default: 32768]
     #[arg(long, value_name = "KIB")]
     pub log_segment_kib: Option<u64>,
-    /// Writes are refused when the disk has less free space than this, in MiB [default: 256]
+    /// The disk counts as full with less free space than this, in MiB [default: 256]
     #[arg(long, value_name = "MIB")]
     pub min_free_mib: Option<u64>,
     /// Serve etcd's v3 API (gRPC and JSON) at this address, such as 2379, and turn history on; the host
@@ -103,6 +103,13 @@ pub struct Flags {
     /// Version that the node reports to etcd's clients [default: 3.6.0]
     #[arg(long, value_name = "X.Y.Z")]
     pub etcd_version: Option<String>,
+    /// Size of the largest request of etcd's clients; values above 67108864 count as that [default: 1572864]
+    #[arg(long, value_name = "BYTES")]
+    pub max_request_bytes: Option<usize>,
+    /// Most operations or comparisons in a transaction of etcd's clients; values above 32000 count as that
+    /// [default: 128]
+    #[arg(long, value_name = "N")]
+    pub max_txn_ops: Option<usize>,
     /// TCP port of the web console, on --admin-host if both are given; 0 for none [default: 2500 above --port, if
     /// that is free]
     #[arg(long, value_name = "PORT")]

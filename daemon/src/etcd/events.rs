@@ -1,6 +1,7 @@
 //! The watch hub as etcd's API sees it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -9,20 +10,63 @@ use quorumkv_etcd::store::{self, Events, Pending};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
 use quorumkv_watch::Output;
+use tokio::sync::watch;
+use tokio::time::sleep;
 
+use super::view::revision_at;
+use crate::shared::Node;
 use crate::watch::{Feed, Hub, Outage};
 
+/// How often a stream that stays through an outage looks at the node.
+const OUTAGE_CHECK: Duration = Duration::from_millis(500);
+
+/// A node that has a leader, and is still not up to date after so many checks, is at fault itself.
+const MAX_STALE_CHECKS: u32 = 30;
+
 /// The events of this node.
-pub(crate) struct HubEvents(pub(crate) Arc<Hub>);
+pub(super) struct HubEvents {
+    pub(super) node: Arc<Node>,
+    pub(super) hub: Arc<Hub>,
+    pub(super) horizon: watch::Receiver<Version>,
+}
+
+struct HubFeed {
+    node: Arc<Node>,
+    feed: Feed,
+}
+
+impl HubEvents {
+    /// As in etcd, only a client that requires a leader is sent away for the lack of one. Many others never resume.
+    async fn ending_outage(&self, requires_leader: bool) -> Outage {
+        let mut stale_checks = 0;
+        loop {
+            if self.hub.refusal().is_none() || self.hub.is_isolated() {
+                stale_checks = 0;
+            }
+            let outage = self.hub.outage(requires_leader).await;
+            let may_pass =
+                matches!(outage, Outage::CutOff | Outage::Stale) && stale_checks < MAX_STALE_CHECKS;
+            if requires_leader || !may_pass {
+                return outage;
+            }
+            stale_checks += 1;
+            sleep(OUTAGE_CHECK).await;
+        }
+    }
+}
 
 impl Events for HubEvents {
     fn open(&self) -> Box<dyn store::Feed> {
-        Box::new(Feed::open(&self.0))
+        Box::new(HubFeed { node: Arc::clone(&self.node), feed: Feed::open(&self.hub) })
+    }
+
+    fn horizon(&self) -> watch::Receiver<Version> {
+        self.horizon.clone()
     }
 
     /// All codes are `Unavailable`: clientv3 gives its watches up after most others.
     fn outage(&self, requires_leader: bool) -> BoxFuture<'_, Status> {
-        Box::pin(self.0.outage(requires_leader).map(|outage| match outage {
+        Box::pin(self.ending_outage(requires_leader).map(|outage| match outage {
             Outage::Stopping | Outage::Drained => Status::STOPPED,
             Outage::Leaderless => Status::NO_LEADER,
             Outage::NotMember | Outage::Damaged | Outage::CutOff | Outage::Stale => Status::UNHEALTHY,
@@ -30,7 +74,11 @@ impl Events for HubEvents {
     }
 }
 
-impl store::Feed for Feed {
+impl store::Feed for HubFeed {
+    fn revision_at(&self, version: Version) -> Version {
+        revision_at(&self.node, version)
+    }
+
     fn create(
         &mut self,
         watch: WatchId,
@@ -38,8 +86,8 @@ impl store::Feed for Feed {
         after: Option<Version>,
     ) -> Result<Version, Rejection> {
         let mut out = Output::default();
-        Self::create(self, watch, filter, after, &mut out).expect("the caller has checked the id");
-        self.count(&out);
+        self.feed.create(watch, filter, after, &mut out).expect("the caller has checked the id");
+        self.feed.count(&out);
         match out.into_responses()[..] {
             [WatchResponse::Created { after, .. }] => Ok(after),
             [WatchResponse::Ended { reason, .. }] => Err(reason),
@@ -48,24 +96,24 @@ impl store::Feed for Feed {
     }
 
     fn cancel(&mut self, watch: WatchId) {
-        Self::cancel(self, watch);
+        self.feed.cancel(watch);
     }
 
     fn ready(&mut self, awaited: Option<Version>) -> BoxFuture<'_, ()> {
-        self.wake_at(awaited);
-        Box::pin(Self::ready(self))
+        self.feed.wake_at(awaited);
+        Box::pin(self.feed.ready())
     }
 
     fn read(&mut self) -> Pending<'_, Vec<WatchResponse>> {
         Box::pin(async {
             let mut out = Output::default();
-            Self::read(self, &mut out).await.map_err(|_| Status::UNHEALTHY)?;
-            self.count(&out);
+            self.feed.read(&mut out).await.map_err(|_| Status::UNHEALTHY)?;
+            self.feed.count(&out);
             Ok(out.into_responses())
         })
     }
 
     fn cursor(&mut self, watch: Option<WatchId>) -> Option<Version> {
-        self.synced().cursor(watch)
+        self.feed.synced().cursor(watch)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_client::sequences::Sequences;
-use quorumkv_etcd::status::Status;
+use quorumkv_etcd::status::{Code, Status};
 use quorumkv_protocol::access::Identity;
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
@@ -27,11 +27,17 @@ const MIN_BACKOFF: Duration = Duration::from_millis(1);
 /// The longest pause before a retry.
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
+/// Why a large transaction is refused before the cluster has logged its first.
+const LARGE_NOT_UPGRADED: &str =
+    "kvd: the first request of this size needs all members: upgrade and start them";
+
 /// One client of the leader, which all connections of the port share.
 pub(super) struct LeaderClient {
     node: Arc<Node>,
     forwarder: Forwarder,
     sequences: Arc<Sequences>,
+    /// The most keys that a transaction may change.
+    max_keys: u32,
 }
 
 /// Exponential backoff within a deadline.
@@ -72,31 +78,58 @@ pub(super) const fn is_transient(code: ErrorCode) -> bool {
 }
 
 impl LeaderClient {
-    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder) -> Self {
-        Self { node, forwarder, sequences: Sequences::new(ClientId::new(rand::random())) }
+    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder, max_keys: u32) -> Self {
+        Self { node, forwarder, sequences: Sequences::new(ClientId::new(rand::random())), max_keys }
     }
 
     /// Commits a command exactly once. The leader checks the rights of `user`, if there is one.
+    ///
+    /// A transaction becomes a large one only when it has exceeded a limit, because older releases cannot read those.
     pub(super) async fn commit(
         &self,
         command: Command,
         user: Option<Identity>,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
-        command.validate()?;
+        match (self.decide(&command, user.as_ref(), deadline).await?, command) {
+            (Err(Rejection::LimitExceeded(limit)), Command::Transaction(transaction))
+                if limit.widened() != limit =>
+            {
+                let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
+                self.decide(&large, user.as_ref(), deadline).await?.map_err(|reason| match reason {
+                    Rejection::NotUpgraded => Status::new(Code::FailedPrecondition, LARGE_NOT_UPGRADED),
+                    reason => reason.into(),
+                })
+            }
+            (decided, _) => Ok(decided?),
+        }
+    }
+
+    /// Sends a command until it is executed, or rejected without any effect.
+    async fn decide(
+        &self,
+        command: &Command,
+        user: Option<&Identity>,
+        deadline: Instant,
+    ) -> Result<Result<CommandResult, Rejection>, Status> {
+        if let Err(reason) = command.validate() {
+            return Ok(Err(reason));
+        }
         let (ticket, mut backoff) = (self.sequences.begin(), Backoff::until(deadline));
         let (mut since, mut certainty) = (self.node.committed(), Certainty::NotApplied);
         loop {
             let (request, floor) = (ticket.id(), self.sequences.floor());
             let request = CommandRequest { request, floor, since, command: command.clone() };
-            let request = LeaderOperation::Command(request).for_user(user.clone());
+            let request = LeaderOperation::Command(request).for_user(user.cloned());
             let (status, is_retriable) = match self.send(request, deadline).await {
-                Ok(ExtensionResponse::Executed(result)) => return Ok(result),
-                Ok(ExtensionResponse::Rejected { reason: reason @ Rejection::NotUpgraded, .. }) => {
-                    (reason.into(), false)
+                Ok(ExtensionResponse::Executed(result)) => return Ok(Ok(result)),
+                Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
+                    if certainty == Certainty::Unknown =>
+                {
+                    return Err(Status::OUTCOME_UNKNOWN);
                 }
-                // It is in the log, so it is the result of all attempts.
-                Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
+                // Any other is in the log, so it is the result of all attempts.
+                Ok(ExtensionResponse::Rejected { reason, .. }) => return Ok(Err(reason)),
                 Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
                 // This node lags. No attempt was logged, so the request is still new.
                 Err(Failure { code: ErrorCode::RequestExpired, .. })

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `store`, `view` | keys and leases |
 //! | `leader` | request ids and retries |
-//! | `events` | watches |
+//! | `events`, `horizon` | watches; when idle ones are told of progress |
 //! | `cluster` | members and status |
 //! | `admission`, `accounts` | TLS; users and rights |
 
@@ -13,6 +13,7 @@ mod accounts;
 mod admission;
 mod cluster;
 mod events;
+mod horizon;
 mod leader;
 mod store;
 mod view;
@@ -35,6 +36,7 @@ use crate::serve::Forwarder;
 use crate::shared::Node;
 use crate::watch::Hub;
 use accounts::NodeAccounts;
+use horizon::Horizon;
 use store::NodeStore;
 
 /// The pause between attempts to catch up, or to turn history on.
@@ -65,14 +67,24 @@ impl Port {
         native: SocketAddr,
         closing: CancellationToken,
     ) -> Self {
-        let store = Arc::new(NodeStore::new(Arc::clone(node), Arc::clone(hub), forwarder));
+        let (given, limits) = (config.limits, config.limits.capped());
+        for (flag, given, most) in [
+            ("max-request-bytes", given.bytes, limits.bytes),
+            ("max-txn-ops", given.operations, limits.operations),
+        ] {
+            if given > most {
+                tracing::warn!("--{flag} {given} counts as {most}, the most that kvd supports");
+            }
+        }
+        let store = Arc::new(NodeStore::new(Arc::clone(node), Arc::clone(hub), forwarder, limits));
         let cluster = Arc::new(cluster::NodeCluster::new(Arc::clone(node), config));
         let accounts = Arc::new(NodeAccounts::new(Arc::clone(node), native));
-        let events = Arc::new(events::HubEvents(Arc::clone(hub)));
-        let service = Service::new(store.clone(), events, cluster, accounts.clone());
+        let horizon = Horizon::spawn(node);
+        let events = Arc::new(events::HubEvents { node: Arc::clone(node), hub: Arc::clone(hub), horizon });
+        let service = Service::new(store.clone(), events, cluster, accounts.clone(), limits);
         let metrics = Arc::clone(&node.metrics);
         let server =
-            Server::new(Arc::new(service), move |path, code, took| metrics.etcd.called(path, code, took));
+            Server::new(Arc::new(service), move |path, code, took| metrics.etcd_called(path, code, took));
         Self { node: Arc::clone(node), store, accounts, server, closing }
     }
 

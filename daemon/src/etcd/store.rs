@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorumkv_etcd::service::RequestLimits;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{Pending, Position, Store, View};
 use quorumkv_protocol::access::Identity;
@@ -11,13 +12,14 @@ use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Projection};
+use quorumkv_protocol::transaction::Path;
 use quorumkv_protocol::{ClusterId, Version};
 use quorumkv_server::memory;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout_at};
 
 use super::leader::{Backoff, LeaderClient, is_transient};
-use super::view::{NodeView, checked};
+use super::view::{NodeView, check_reached, checked, revision_at};
 use crate::serve::{Forwarder, blocking_slot};
 use crate::shared::{Lane, Node};
 use crate::watch::Hub;
@@ -29,6 +31,13 @@ const ISOLATION_CHECK: Duration = Duration::from_secs(1);
 /// allocator may still hold as much of the one before.
 const MEMORY_PER_RESPONSE: u64 = 8;
 
+/// A transaction may change one key for so many bytes of the usable memory. A change takes about a quarter of that.
+const MEMORY_PER_CHANGED_KEY: u64 = 4 << 10;
+
+/// After this time, a call stops waiting for a cluster that its node has lost touch with, whatever its deadline. It is
+/// etcd's timeout of requests.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(7);
+
 pub(super) struct NodeStore {
     node: Arc<Node>,
     hub: Arc<Hub>,
@@ -39,11 +48,14 @@ pub(super) struct NodeStore {
 }
 
 impl NodeStore {
-    pub(super) fn new(node: Arc<Node>, hub: Arc<Hub>, forwarder: Forwarder) -> Self {
-        let leader = LeaderClient::new(Arc::clone(&node), forwarder);
+    pub(super) fn new(node: Arc<Node>, hub: Arc<Hub>, forwarder: Forwarder, limits: RequestLimits) -> Self {
+        let max_keys =
+            memory::usable_bytes().and_then(|bytes| (bytes / MEMORY_PER_CHANGED_KEY).try_into().ok());
+        let leader =
+            LeaderClient::new(Arc::clone(&node), forwarder, max_keys.unwrap_or(u32::MAX).max(1 << 16));
         let affordable =
             memory::usable_bytes().and_then(|bytes| (bytes / MEMORY_PER_RESPONSE).try_into().ok());
-        let max_response_bytes = affordable.unwrap_or(usize::MAX).max(32 << 20);
+        let max_response_bytes = affordable.unwrap_or(usize::MAX).max(32 << 20).max(2 * limits.bytes);
         Self { node, hub, leader, enabling_history: Mutex::default(), max_response_bytes }
     }
 
@@ -95,6 +107,53 @@ impl NodeStore {
         }
     }
 
+    /// Runs a call that needs the other nodes. It fails with `status` if this node is out of touch with them for
+    /// long, so that its client can try another.
+    async fn unless_cut_off<T>(
+        &self,
+        status: Status,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let give_up = async {
+            sleep(OUTAGE_TIMEOUT).await;
+            // A node that was only busy looks the same for a moment.
+            loop {
+                self.hub.outage(true).await;
+                sleep(ISOLATION_CHECK).await;
+                if self.hub.is_isolated() || self.hub.refusal().is_some() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = call => outcome,
+            () = give_up => Err(status),
+        }
+    }
+
+    /// Compacts up to a revision. The automatic compaction reaches the present one of an idle cluster, which must not
+    /// fail the first client that asks for the same.
+    async fn compact(
+        &self,
+        version: Version,
+        user: Option<Identity>,
+        deadline: Instant,
+    ) -> Result<CommandResult, Status> {
+        let state = self.node.state();
+        self.catch_up(deadline).await?;
+        check_reached(&self.node, version, state.applied().version)?;
+        match self.commit(Command::Compact { version }, user, deadline).await {
+            Err(status) if status == Status::COMPACTED => self.catch_up(deadline).await?,
+            outcome => return outcome,
+        }
+        if version != state.settings().compacted || !self.hub.request_mark(version) {
+            return Err(Status::COMPACTED);
+        }
+        let (version, path) = (state.applied().version, Path::default());
+        Ok(CommandResult { version, path, deleted: 0, reads: Vec::new(), reads_lost: false, leader: None })
+    }
+
     /// Commits a command, and waits until this node has applied it.
     async fn commit(
         &self,
@@ -122,17 +181,24 @@ impl Store for NodeStore {
         }
     }
 
+    fn revision_at(&self, version: Version) -> Version {
+        revision_at(&self.node, version)
+    }
+
     fn execute(
         &self,
         command: Command,
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, CommandResult> {
-        Box::pin(async move {
+        Box::pin(self.unless_cut_off(Status::OUTCOME_UNKNOWN, async move {
             self.node.load.add_request();
             self.require_history(deadline).await?;
-            self.commit(command, user, deadline).await
-        })
+            match command {
+                Command::Compact { version } => Box::pin(self.compact(version, user, deadline)).await,
+                command => self.commit(command, user, deadline).await,
+            }
+        }))
     }
 
     fn leases(
@@ -141,14 +207,14 @@ impl Store for NodeStore {
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, LeaseAnswer> {
-        Box::pin(self.leader.leases(query, user, deadline))
+        Box::pin(self.unless_cut_off(Status::TIMED_OUT, self.leader.leases(query, user, deadline)))
     }
 
     fn barrier(&self, deadline: Instant) -> Pending<'_, ()> {
-        Box::pin(async move {
+        Box::pin(self.unless_cut_off(Status::TIMED_OUT, async move {
             self.catch_up(deadline).await?;
             self.require_history(deadline).await
-        })
+        }))
     }
 
     fn item(&self, key: &Bytes, projection: Projection) -> Result<(Option<KeyValue>, Version), Status> {

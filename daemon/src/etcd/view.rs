@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::View;
 use quorumkv_kv::KeyView;
+use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
 use quorumkv_state::ReadError;
@@ -36,6 +37,20 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
     }
 }
 
+/// The revision of the keys at an applied version. As in etcd, it is 1 before the first change.
+pub(super) fn revision_at(node: &Node, version: Version) -> Version {
+    let database = node.state().database();
+    // The version itself names the same keys, so a damaged history fails no call that has written.
+    checked(node, database, node.state().last_change_upto(version)).unwrap_or(version).max(Version::new(1))
+}
+
+/// Refuses a revision after that of the keys at the applied version.
+pub(super) fn check_reached(node: &Node, revision: Version, applied: Version) -> Result<(), Status> {
+    // The headers of older releases name any entry, and their clients come here too.
+    let is_future = revision > revision_at(node, applied) && !node.has_member_below(LARGE_ENTRIES);
+    if is_future { Err(Status::FUTURE_REVISION) } else { Ok(()) }
+}
+
 impl NodeView {
     pub(super) fn new(node: Arc<Node>, deadline: Instant) -> Self {
         Self { view: node.state().reader(), node, deadline }
@@ -60,6 +75,7 @@ impl View for NodeView {
     }
 
     fn at(&self, version: Version) -> Result<Box<dyn View>, Status> {
+        check_reached(&self.node, version, self.view.applied().version)?;
         Ok(self.with(self.view.at(version)?))
     }
 

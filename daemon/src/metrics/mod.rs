@@ -47,7 +47,7 @@ pub(crate) struct Metrics {
     features: Features,
     capacity: Capacity,
     pub(crate) watches: WatchMetrics,
-    pub(crate) etcd: EtcdMetrics,
+    etcd: EtcdMetrics,
     connections: Family<Role, Gauge>,
     read_conflicts: Counter,
     elections: Counter,
@@ -161,7 +161,7 @@ impl Metrics {
             log_sync,
             connections: add(r, "connections", "Connections to this node, by the role of the peer"),
             disk_free: add_bytes(r, "disk_free", "Free space on the disk with the data directory"),
-            disk_full: add(r, "disk_full", "1 while writes are refused because of this node's disk"),
+            disk_full: add(r, "disk_full", "1 while this node's disk is nearly full"),
             data: add_bytes(r, "data", "Size of the data on the disk"),
             members: add(r, "members", "Members of the cluster, as this node knows them"),
             failures: add(r, "failures", "Failed requests, by error code"),
@@ -217,7 +217,11 @@ impl Metrics {
 
     /// A request was received.
     pub(crate) fn request(&self, request: &AnyRequest) {
-        match Kind::of(request) {
+        self.count_request(Kind::of(request), request.operation());
+    }
+
+    fn count_request(&self, kind: Kind, operation: &'static str) {
+        match kind {
             Kind::Write => self.usual.write.inc(),
             Kind::Get => self.usual.get.inc(),
             Kind::GetLocal => self.usual.get_local.inc(),
@@ -225,7 +229,7 @@ impl Metrics {
             Kind::Query => self.usual.query.inc(),
             Kind::Range => self.usual.range.inc(),
             Kind::Scan | Kind::Lease | Kind::Other => {
-                self.requests.get_or_create(&Operation { operation: request.operation() }).inc()
+                self.requests.get_or_create(&Operation { operation }).inc()
             }
         };
     }
@@ -257,7 +261,7 @@ impl Metrics {
         }
     }
 
-    /// Whether writes are refused because of this node's disk.
+    /// Whether this node's disk is nearly full.
     pub(crate) fn disk_full(&self, is_full: bool) {
         self.disk_full.set(is_full.into());
     }
@@ -281,8 +285,10 @@ impl Metrics {
     /// The latencies of all reads and of all writes of keys so far, on both ports.
     pub(crate) fn reads_and_writes(&self) -> [LatencyCounts; 2] {
         let reads = [Kind::Get, Kind::GetLocal, Kind::Scan, Kind::Query, Kind::Range];
-        let sources = [&*self.responses, &self.etcd.responses];
-        [LatencyCounts::of(&sources, &reads), LatencyCounts::of(&sources, &[Kind::Write, Kind::Transaction])]
+        [
+            LatencyCounts::of(&self.responses, &reads),
+            LatencyCounts::of(&self.responses, &[Kind::Write, Kind::Transaction]),
+        ]
     }
 
     /// The size of the state and of the log.

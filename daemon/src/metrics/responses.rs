@@ -64,7 +64,7 @@ impl Kind {
         match request {
             ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. } => Self::Scan,
             ExtensionRequest::Command(request) => match request.command {
-                Command::Transaction(_) => Self::Transaction,
+                Command::Transaction(_) | Command::LargeTransaction { .. } => Self::Transaction,
                 Command::Grant { .. } | Command::Revoke { .. } => Self::Lease,
                 _ => Self::Other,
             },
@@ -126,8 +126,8 @@ impl Responses {
 pub(crate) struct LatencyCounts([u64; BUCKETS + 1]);
 
 impl LatencyCounts {
-    pub(super) fn of(sources: &[&Responses], kinds: &[Kind]) -> Self {
-        let all = || sources.iter().flat_map(|source| kinds.iter().map(|&kind| &source.0[kind as usize]));
+    pub(super) fn of(responses: &Responses, kinds: &[Kind]) -> Self {
+        let all = || kinds.iter().map(|&kind| &responses.0[kind as usize]);
         Self(std::array::from_fn(|at| all().map(|kind| kind.buckets[at].load(Ordering::Relaxed)).sum()))
     }
 

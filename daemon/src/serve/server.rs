@@ -83,7 +83,7 @@ impl PeerHandler for Port {
             Some((expected, actual)) if expected != actual => Poll::Ready(()),
             Some(_) | None => Poll::Pending,
         });
-        let (reader, writer) = handshake.accept().await?;
+        let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded, version)).await?;
         tokio::select! {
             biased;
             () = is_foreign => Err(ConnectionError::Refused("the client expects another cluster".to_owned())),

@@ -31,7 +31,7 @@ pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreada
 pub(crate) use status::{NO_MEMBER_LEFT, quorum_lost};
 pub(crate) use timeline::{Milestone, MilestoneKind};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -157,8 +157,8 @@ struct Published {
     /// As long as this node leads: the replicas whose states were found to differ, and when that was last
     /// found.
     undecided: Option<(String, Instant)>,
-    /// The nodes whose last link showed a release without transactions.
-    older_peers: BTreeSet<NodeId>,
+    /// The nodes whose last link showed an older release, with their protocol versions.
+    older_peers: BTreeMap<NodeId, u16>,
 }
 
 /// The parts that a node is made from; see [`Node`].
@@ -188,7 +188,7 @@ impl Node {
             gave_up: None,
             damage: None,
             undecided: None,
-            older_peers: BTreeSet::new(),
+            older_peers: BTreeMap::new(),
         };
         Self {
             id: parts.id,

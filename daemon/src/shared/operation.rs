@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::access::{Identity, UserRequest};
-use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::command::CommandRequest;
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::request::LeaderRequest;
+use quorumkv_protocol::transaction::Transaction;
 
 /// A valid request that only the leader serves.
 #[derive(Clone, Debug)]
@@ -66,13 +67,10 @@ impl LeaderOperation {
             | Self::As { request: UserRequest::Write(request), .. } => {
                 request.write.key().len() + request.write.value().map_or(0, Bytes::len)
             }
-            Self::Command(CommandRequest { command: Command::Transaction(transaction), .. })
-            | Self::As {
-                request:
-                    UserRequest::Command(CommandRequest { command: Command::Transaction(transaction), .. }),
-                ..
-            } => transaction.bytes(),
-            Self::Base(_) | Self::Command(_) | Self::Lease(_) | Self::As { .. } => 0,
+            Self::Command(request) | Self::As { request: UserRequest::Command(request), .. } => {
+                request.command.transaction().map_or(0, Transaction::bytes)
+            }
+            Self::Base(_) | Self::Lease(_) | Self::As { .. } => 0,
         }
     }
 }

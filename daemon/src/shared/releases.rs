@@ -1,7 +1,7 @@
 //! What a node reports about members that run an older release (docs/design/upgrades.md).
 
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::hello::{TRANSACTIONS, VERSIONS};
 
 use super::Node;
 
@@ -9,22 +9,32 @@ impl Node {
     /// The link to a member has negotiated this protocol version.
     pub(crate) fn set_peer_protocol(&self, node: NodeId, protocol: u16) {
         self.change(|published| {
-            if protocol >= TRANSACTIONS {
+            if protocol >= VERSIONS.highest {
                 published.older_peers.remove(&node);
-            } else if published.older_peers.insert(node) {
+            } else if published.older_peers.insert(node, protocol).is_none() {
+                let lacks = if protocol < TRANSACTIONS {
+                    "transactions, leases or history"
+                } else {
+                    "large transactions or values"
+                };
                 let member = self.address_of(node).unwrap_or_else(|| node.to_string());
-                tracing::info!(
-                    member,
-                    protocol,
-                    "member is not upgraded: it supports no transactions, leases or history"
-                );
+                tracing::info!(member, protocol, "member is not upgraded: it supports no {lacks}");
             }
         });
     }
 
     /// Whether a node runs a release that cannot read this node's state.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        self.state().settings().protocol >= TRANSACTIONS && self.published().older_peers.contains(&node)
+        self.published()
+            .older_peers
+            .get(&node)
+            .is_some_and(|&spoken| spoken < self.state().settings().protocol)
+    }
+
+    /// Whether the last link to some member had a protocol version below this one.
+    pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
+        let (older, configurations) = (self.published().older_peers, self.configurations());
+        older.iter().any(|(&node, &spoken)| spoken < protocol && configurations.latest.member(node).is_some())
     }
 
     /// On the leader: the members that cannot read the log.
@@ -34,8 +44,8 @@ impl Node {
         if !self.load.leads() || self.state().settings().protocol < TRANSACTIONS {
             return None;
         }
-        let (older, configurations) = (self.published().older_peers, self.configurations());
-        let members = configurations.latest.members().filter(|member| older.contains(&member.node));
+        let configurations = self.configurations();
+        let members = configurations.latest.members().filter(|member| self.is_outdated(member.node));
         let addresses: Vec<&str> = members.map(|member| member.address.as_str()).collect();
         (!addresses.is_empty()).then(|| {
             format!(

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::Session;
-use crate::metrics::Received;
+use crate::metrics::{Kind, Received};
 
 /// The memory budget for small requests and response values across all connections, in bytes. Large ones have
 /// a second budget of this size. When it is exhausted, backpressure stops the reading of requests.
@@ -187,6 +187,13 @@ impl ReplyTo {
             Self::Connection(reply) => reply,
             Self::Task(task) => return drop(task.send(body)),
         };
+        // The client of a plain write knows no rejections.
+        if let AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) =
+            &body
+            && received.kind == Kind::Write
+        {
+            body = failure(ErrorCode::UnsupportedVersion, message.clone()).into();
+        }
         audit_response(&slot.connection.session, audit.as_deref(), received, &body);
         if let Err(message) = slot.charge(value_bytes(&body)) {
             match &mut body {

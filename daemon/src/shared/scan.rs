@@ -9,7 +9,7 @@ use quorumkv_protocol::client::{Failure, Item, MAX_SCAN_ITEMS, Response, Scanned
 use quorumkv_protocol::extension::{
     AnyResponse, CountCursor, CountStep, ExtensionResponse, KeyItem, KeyPage,
 };
-use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
+use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::{ErrorCode, frame};
 use quorumkv_state::{Page, ReadError, Record, Values, View};
 
@@ -81,7 +81,7 @@ impl Scan {
                 reply.fail(ErrorCode::Overloaded, TOO_MANY_SNAPSHOTS);
             }
             Ok(page) => {
-                debug_assert!(frame::encoded_length(&page) < CLIENT_FRAME_LIMIT as usize);
+                debug_assert!(frame::encoded_length(&page) < LARGE_FRAME_LIMIT as usize);
                 reply.send(page);
             }
         });

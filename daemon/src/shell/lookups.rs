@@ -71,7 +71,7 @@ fn visit_command<'a>(command: &'a Command, has_history: bool, visit: Visitor<'a,
     let transaction = match command {
         Command::Write(write) => return visit_write(write, has_history, visit),
         Command::Revoke { lease } => return visit(Lookup::Scan(Scan::Revoke(*lease))),
-        Command::Transaction(transaction) => transaction,
+        Command::Transaction(transaction) | Command::LargeTransaction { transaction, .. } => transaction,
         _ => return,
     };
     for test in transaction.tests() {

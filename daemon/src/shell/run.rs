@@ -28,7 +28,7 @@ use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
 use super::outdated::{self, DirectoryCheck, StartCounter};
-use super::owner::{Owner, Sources, Stopped};
+use super::owner::{LongSteps, Owner, Sources, Stopped};
 use super::pending::Pending;
 use super::prefetcher::Prefetcher;
 use super::rejoin;
@@ -379,6 +379,7 @@ impl Start {
             takeover: Stopwatch::default(),
             cluster,
             known_members: Vec::new(),
+            long_steps: LongSteps::new(self.config.etcd.as_ref()),
             links: Links::new(node.peers(), self.closing.clone()),
             mirror,
             done: self.done.clone(),

@@ -106,6 +106,10 @@ impl StateView for StateHandle {
         self.1.take(lease) || self.0.fits_cache()
     }
 
+    fn last_change(&self) -> Option<Version> {
+        self.0.last_change()
+    }
+
     fn history_start_within(&self, bytes: u64) -> Version {
         self.0.history_start_within(bytes)
     }

@@ -6,12 +6,12 @@ mod feed;
 mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorumkv_node::budget::Budget;
-use quorumkv_protocol::mutation::Entry;
+use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_watch::{BATCH_BYTES, Excerpt, Page, Ring, Router, Stream, StreamId};
 use tokio::sync::{Notify, Semaphore};
@@ -58,6 +58,8 @@ pub(crate) struct Hub {
     leaderless_since: Mutex<Option<Instant>>,
     /// Notified again and again during an outage.
     outages: Notify,
+    /// The highest compaction mark that this process has seen in the entry of a client's request.
+    requested_mark: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -81,12 +83,18 @@ impl Hub {
             history_memory: Budget::new(HISTORY_MEMORY),
             leaderless_since: Mutex::default(),
             outages: Notify::new(),
+            requested_mark: AtomicU64::new(0),
         }
     }
 
     /// Does the hub's own work, and never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(self.dispatch(), self.monitor(), self.trim_ring());
+    }
+
+    /// Notes that a client has asked for a compaction mark. Returns whether it is the first that is known to.
+    pub(crate) fn request_mark(&self, mark: Version) -> bool {
+        self.requested_mark.fetch_max(mark.get(), Ordering::Relaxed) < mark.get()
     }
 
     /// About this many of the newest events.
@@ -184,6 +192,13 @@ impl Hub {
 
 impl ApplyObserver for Hub {
     fn applied(&self, entries: &[Arc<Entry>]) {
+        for entry in entries {
+            if let [Control::Settings(settings)] = entry.controls()
+                && entry.completion().is_some()
+            {
+                self.request_mark(settings.compacted);
+            }
+        }
         let page = Page::of(entries);
         self.change_ring(|ring, capacity| ring.append(page, capacity));
     }

@@ -121,6 +121,30 @@ impl Code {
         Self::Unauthenticated,
     ];
 
+    /// Its name in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Canceled => "canceled",
+            Self::Unknown => "unknown",
+            Self::InvalidArgument => "invalid_argument",
+            Self::DeadlineExceeded => "deadline_exceeded",
+            Self::NotFound => "not_found",
+            Self::AlreadyExists => "already_exists",
+            Self::PermissionDenied => "permission_denied",
+            Self::ResourceExhausted => "resource_exhausted",
+            Self::FailedPrecondition => "failed_precondition",
+            Self::Aborted => "aborted",
+            Self::OutOfRange => "out_of_range",
+            Self::Unimplemented => "unimplemented",
+            Self::Internal => "internal",
+            Self::Unavailable => "unavailable",
+            Self::DataLoss => "data_loss",
+            Self::Unauthenticated => "unauthenticated",
+        }
+    }
+
     /// The code with this number, or [`Unknown`](Self::Unknown).
     #[must_use]
     pub fn from_number(number: usize) -> Self {
@@ -144,9 +168,14 @@ impl From<Rejection> for Status {
             Rejection::LimitExceeded(Limit::AccessBytes | Limit::AccessRows) => {
                 Self::new(Code::ResourceExhausted, format!("kvd: {reason}"))
             }
-            Rejection::LimitExceeded(Limit::Steps | Limit::Tests | Limit::Nesting | Limit::Conditions) => {
-                Self::TOO_MANY_OPERATIONS
-            }
+            Rejection::LimitExceeded(
+                Limit::Steps
+                | Limit::Tests
+                | Limit::LargeSteps
+                | Limit::LargeTests
+                | Limit::Nesting
+                | Limit::Conditions,
+            ) => Self::TOO_MANY_OPERATIONS,
             Rejection::LimitExceeded(Limit::MaxTtl) => Self::LEASE_TTL_TOO_LARGE,
             Rejection::LimitExceeded(Limit::Leases | Limit::Watches | Limit::WatchBytes) => {
                 Self::TOO_MANY_REQUESTS

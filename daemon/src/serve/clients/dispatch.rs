@@ -88,7 +88,7 @@ impl ClientConnection {
         mut reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
-        if let Err(refusal) = check(&request) {
+        if let Err(refusal) = check(&request, self.clients.limits(self.forwarded, self.version)) {
             return reply.send(refusal);
         }
         if let LeaderRequest::Change { request, dry_run: false } = &request
@@ -171,10 +171,10 @@ impl ClientConnection {
 }
 
 /// Rejects early what no leader would accept.
-fn check(request: &LeaderRequest) -> Result<(), Response> {
+fn check(request: &LeaderRequest, limits: Limits) -> Result<(), Response> {
     match request {
         LeaderRequest::Write(write) => {
-            check_size(write).map_err(|message| failure(ErrorCode::TooLarge, message))
+            check_size(write, limits).map_err(|message| failure(ErrorCode::TooLarge, message))
         }
         LeaderRequest::Change { request, .. } => match request.change.new_member() {
             Some(new) if new.address.parse::<HostPort>().is_err() => Err(Response::Refused(Refusal::Unsound)),
@@ -185,8 +185,7 @@ fn check(request: &LeaderRequest) -> Result<(), Response> {
 }
 
 /// Checks that a write is within the limits.
-fn check_size(request: &WriteRequest) -> Result<(), String> {
-    let limits = Limits::DEFAULT;
+fn check_size(request: &WriteRequest, limits: Limits) -> Result<(), String> {
     let key = request.write.key();
     if !is_key(key) {
         return Err(format!("a key has 1 to {} bytes, and this one has {}", limits.key, key.len()));

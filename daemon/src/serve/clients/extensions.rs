@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::Identity;
-use quorumkv_protocol::command::Command;
+use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 
 use super::ClientConnection;
@@ -24,6 +24,11 @@ impl ClientConnection {
     ) {
         let (deadline, read_deadline) = (now + timeout, now + timeout.min(self.clients.node.read_timeout));
         let read = match request {
+            ExtensionRequest::Command(CommandRequest {
+                command: Command::LargeTransaction { .. }, ..
+            }) if !self.forwarded => {
+                return reply.fail(ErrorCode::Malformed, "only a node can send a large transaction");
+            }
             ExtensionRequest::Command(request) => {
                 let reply = match (request.command.validate(), &request.command) {
                     (Err(reason), _) => return reply.send(ExtensionResponse::from(reason)),

@@ -13,10 +13,11 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorumkv_node::budget::{Budget, Charge};
 use quorumkv_node::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader, Writer};
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, ExtensionRequest, ExtensionResponse};
-use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
+use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
+use quorumkv_protocol::hello::{LARGE_ENTRIES, Limits};
+use quorumkv_protocol::{ErrorCode, Limit};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
@@ -39,11 +40,12 @@ pub(crate) struct Clients {
     forwarder: Forwarder,
     hub: Arc<Hub>,
     memory: Budget,
+    /// The longest value of a put.
+    max_value: u32,
 }
 
 /// The message of a node that reaches too few others.
-pub(crate) const CUT_OFF: &str =
-    "this node cannot reach a majority of the members; the request was not applied: try another node";
+pub(crate) const CUT_OFF: &str = "this node cannot reach a majority of the members, or its disk is stalled or full; the request was not applied: try another node";
 
 /// One connection of a client.
 struct ClientConnection {
@@ -60,8 +62,26 @@ struct ClientConnection {
 struct WatchStreamOpened;
 
 impl Clients {
-    pub(crate) fn new(node: Arc<Node>, forwarder: Forwarder, hub: Arc<Hub>) -> Self {
-        Self { node, forwarder, hub, memory: Budget::new(CLIENT_MEMORY) }
+    /// A put may be as large as a request of etcd's clients, so that kvctl can write back whatever they have written.
+    pub(crate) fn new(
+        node: Arc<Node>,
+        forwarder: Forwarder,
+        hub: Arc<Hub>,
+        etcd_request_bytes: usize,
+    ) -> Self {
+        let max_value = u32::try_from(etcd_request_bytes).expect("it is capped").max(Limits::DEFAULT.value);
+        Self { node, forwarder, hub, memory: Budget::new(CLIENT_MEMORY), max_value }
+    }
+
+    /// The limits of a connection. A node that forwards has applied its own.
+    pub(super) fn limits(&self, forwarded: bool, version: u16) -> Limits {
+        let usual = Limits::DEFAULT;
+        if forwarded && version >= LARGE_ENTRIES {
+            let value = u32::try_from(Limit::LargeValueBytes.value()).expect("it fits a frame");
+            Limits { value, frame: LARGE_FRAME_LIMIT, ..usual }
+        } else {
+            Limits { value: self.max_value, frame: usual.frame - usual.value + self.max_value, ..usual }
+        }
     }
 
     /// Serves one connection until it closes, its user is removed or the node stops. Queued responses are still
@@ -74,7 +94,7 @@ impl Clients {
         (forwarded, version): (bool, u16),
         stop: &CancellationToken,
     ) -> Result<(), ConnectionError> {
-        reader.set_limit(CLIENT_FRAME_LIMIT, Some(self.memory.clone()));
+        reader.set_limit(self.limits(forwarded, version).frame, Some(self.memory.clone()));
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
         let mut session = Session::new(&self.node, principal, origin.peer);

@@ -30,6 +30,9 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// that wait.
 pub(crate) const MIN_REDIRECT_TIME: Duration = Duration::from_millis(600);
 
+/// How long a leader may take to evaluate and apply a large entry.
+const LARGE_ENTRY_TIME: Duration = Duration::from_secs(10);
+
 /// A request on its way to the leader.
 #[derive(Debug)]
 pub(crate) struct Forward {
@@ -63,8 +66,14 @@ impl Forward {
     }
 
     /// Whether a leader with this protocol version can decode the request.
-    pub(super) const fn is_supported_by(&self, protocol: u16) -> bool {
-        matches!(self.request, LeaderOperation::Base(_)) && self.user.is_none() || protocol >= TRANSACTIONS
+    pub(super) fn is_supported_by(&self, protocol: u16) -> bool {
+        let needed = match &self.request {
+            LeaderOperation::Base(LeaderRequest::Write(request)) => request.write.protocol(),
+            LeaderOperation::Base(_) => 0,
+            LeaderOperation::Command(request) => request.command.protocol(),
+            LeaderOperation::Lease(_) | LeaderOperation::As { .. } => TRANSACTIONS,
+        };
+        protocol >= needed && (self.user.is_none() || protocol >= TRANSACTIONS)
     }
 
     /// The message for one more attempt, which begins `now`.
@@ -151,7 +160,9 @@ impl Forward {
 
     /// Extra time for transmission on a slow link: one microsecond per byte.
     pub(super) fn allowance(&self) -> Duration {
-        Duration::from_micros(self.request.bytes() as u64)
+        // The leader may be too busy with a large entry to answer a probe, and would get it again and again.
+        let work = if self.is_supported_by(TRANSACTIONS) { Duration::ZERO } else { LARGE_ENTRY_TIME };
+        work + Duration::from_micros(self.request.bytes() as u64)
     }
 
     /// Responds with a timeout.

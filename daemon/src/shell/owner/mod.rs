@@ -3,6 +3,7 @@
 mod damage;
 mod dispatch;
 mod effects;
+mod long_steps;
 mod report;
 mod scaling;
 
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_kv::Keyed;
 use quorumkv_node::Links;
+use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
@@ -20,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::long_steps::LongSteps;
 use super::election::{Election, ElectionAction};
 use super::inbox::{BATCH, Inbox};
 use super::maintenance::Maintenance;
@@ -61,6 +64,7 @@ pub(super) struct Owner {
     pub(super) takeover: Stopwatch,
     pub(super) cluster: ClusterId,
     pub(super) links: Links<Event>,
+    pub(super) long_steps: LongSteps,
     /// Members that this node knows of while its own log names none. It must reach them to be restored.
     pub(super) known_members: Vec<Member>,
     pub(super) mirror: Mirror,
@@ -240,6 +244,10 @@ impl Owner {
     }
 
     pub(super) fn step_replica(&mut self, input: Input) {
+        if matches!(&input, Input::Write { request, .. } if request.request.command.protocol() >= LARGE_ENTRIES)
+        {
+            self.expect_long_step();
+        }
         self.last_input = self.now();
         self.replica.handle(self.last_input, input);
     }
@@ -249,6 +257,7 @@ impl Owner {
         // event.
         self.log.push();
         self.step_replica(Input::Tick);
+        self.tick_keepalives();
         self.election.tick(&self.replica.status(), self.now());
         self.pending.redirect_reads_if_cut_off();
         self.report_settings();

@@ -48,7 +48,8 @@ impl Start {
                 etcd::Port::new(node, forwarder.clone(), &self.hub, config, native, self.closing.clone());
             self.until_closing(port.serve(listener));
         }
-        let clients = Clients::new(Arc::clone(node), forwarder, Arc::clone(&self.hub));
+        let request_bytes = self.config.etcd.as_ref().map_or(0, |etcd| etcd.limits.capped().bytes);
+        let clients = Clients::new(Arc::clone(node), forwarder, Arc::clone(&self.hub), request_bytes);
         if let Some(listener) = listeners.console {
             let console =
                 Console::new(clients.clone(), Arc::clone(&self.hub), &self.config, listener.address());

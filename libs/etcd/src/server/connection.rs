@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Server;
-use super::limits::{DEFAULT_TIMEOUT, LARGE_REQUESTS, PROGRESS_BYTES};
+use super::limits::{DEFAULT_TIMEOUT, PROGRESS_BYTES};
 use crate::budget::Account;
 use crate::login::Peer;
 
@@ -48,7 +48,7 @@ impl Connection {
             peer,
             requests: Account::new(server.limits.connection_request_bytes, &server.requests),
             responses: Account::new(server.limits.connection_response_bytes, &server.responses),
-            large_requests: Arc::new(Semaphore::new(LARGE_REQUESTS)),
+            large_requests: Arc::new(Semaphore::new(server.limits.large_requests)),
             closing: CancellationToken::new(),
             running: AtomicUsize::new(0),
             queued: AtomicUsize::new(0),

@@ -5,17 +5,15 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 use super::chunk::Encoding;
 use super::gateway::{Shape, Splitter};
-use super::limits::{MESSAGE_BYTES, REQUEST_BYTES};
 use crate::grpc::{self, Deframer};
 use crate::messages::{JsonError, RequestOp, Rpc, TxnRequest, WatchRequest};
+use crate::service::RequestLimits;
 use crate::status::{Code, Status};
 
-/// The conditions and operations of a transaction at all levels. The service has lower limits.
-const MAX_ELEMENTS: usize = 1 << 14;
+/// The levels of a transaction. The service has a lower limit.
 const MAX_NESTING: usize = 32;
 
-/// The same for JSON, which takes several values for an element and three levels for a transaction.
-const MAX_VALUES: usize = 4 * MAX_ELEMENTS;
+/// The same for JSON, which takes three levels for a transaction.
 const MAX_DEPTH: usize = 3 * MAX_NESTING;
 
 /// The memory of an element, in a vector that may be half empty.
@@ -23,7 +21,13 @@ const ELEMENT_BYTES: usize = 2 * size_of::<RequestOp>();
 
 /// Splits a body into requests, and decodes them.
 #[derive(Debug)]
-pub(super) enum Decoder {
+pub(super) struct Decoder {
+    framing: Framing,
+    limits: RequestLimits,
+}
+
+#[derive(Debug)]
+enum Framing {
     Grpc(Deframer),
     Json(Splitter),
 }
@@ -32,85 +36,92 @@ pub(super) enum Decoder {
 pub(super) type Decoded<T> = (T, usize);
 
 impl Decoder {
-    pub(super) fn new(encoding: Encoding) -> Self {
-        match encoding {
-            Encoding::Grpc => Self::Grpc(Deframer::new(MESSAGE_BYTES)),
-            Encoding::Json => Self::Json(Splitter::default()),
-        }
+    pub(super) fn new(encoding: Encoding, limits: RequestLimits) -> Self {
+        let framing = match encoding {
+            Encoding::Grpc => Framing::Grpc(Deframer::new(limits.message_bytes())),
+            Encoding::Json => Framing::Json(Splitter::default()),
+        };
+        Self { framing, limits }
     }
 
     pub(super) fn push(&mut self, chunk: &[u8]) {
-        match self {
-            Self::Grpc(deframer) => deframer.push(chunk),
-            Self::Json(splitter) => splitter.push(chunk),
+        match &mut self.framing {
+            Framing::Grpc(deframer) => deframer.push(chunk),
+            Framing::Json(splitter) => splitter.push(chunk),
         }
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self::new(if matches!(self, Self::Grpc(_)) { Encoding::Grpc } else { Encoding::Json });
+        let encoding = if matches!(self.framing, Framing::Grpc(_)) { Encoding::Grpc } else { Encoding::Json };
+        *self = Self::new(encoding, self.limits);
     }
 
     pub(super) fn buffered(&self) -> usize {
-        match self {
-            Self::Grpc(deframer) => deframer.buffered(),
-            Self::Json(splitter) => splitter.buffered(),
+        match &self.framing {
+            Framing::Grpc(deframer) => deframer.buffered(),
+            Framing::Json(splitter) => splitter.buffered(),
         }
     }
 
     /// The next request, if all of it has arrived. `end` says that no more will.
     pub(super) fn pop<T: Rpc>(&mut self, end: bool) -> Result<Option<Decoded<T>>, Status> {
-        match self {
-            Self::Grpc(deframer) => match deframer.pop()? {
+        let limits = self.limits;
+        match &mut self.framing {
+            Framing::Grpc(deframer) => match deframer.pop()? {
                 None if end && deframer.buffered() > 0 => Err(Status::new(Code::Unknown, "unexpected EOF")),
-                message => message.map(from_protobuf).transpose(),
+                message => message.map(|message| from_protobuf(message, limits)).transpose(),
             },
-            Self::Json(splitter) => {
-                splitter.pop(end)?.map(|(text, shape)| from_json(&text, shape)).transpose()
+            Framing::Json(splitter) => {
+                splitter.pop(end, limits)?.map(|(text, shape)| from_json(&text, shape, limits)).transpose()
             }
         }
     }
 
     /// The request of a unary call with an empty body.
     pub(super) fn absent<T: Rpc>(&self) -> Result<T, Status> {
-        match self {
-            Self::Grpc(_) => Err(Status::new(Code::Unknown, "EOF")),
-            Self::Json(_) => Ok(T::default()),
+        match self.framing {
+            Framing::Grpc(_) => Err(Status::new(Code::Unknown, "EOF")),
+            Framing::Json(_) => Ok(T::default()),
         }
     }
 }
 
-fn from_protobuf<T: Rpc>(message: Bytes) -> Result<Decoded<T>, Status> {
-    let length = check_length(message.len())?;
+fn from_protobuf<T: Rpc>(message: Bytes, limits: RequestLimits) -> Result<Decoded<T>, Status> {
+    let length = check_length(message.len(), limits)?;
     // No other request has a list of messages.
-    let elements = if T::PATH == TxnRequest::PATH { count_elements(&message, MAX_NESTING)? } else { 0 };
+    let elements = if T::PATH == TxnRequest::PATH {
+        count_elements(&message, MAX_NESTING, limits.elements())?
+    } else {
+        0
+    };
     // A watch keeps its key, and must not keep the rest of the message with it.
     let kept = T::PATH == WatchRequest::PATH;
     let request = if kept { grpc::decode(&message[..]) } else { grpc::decode(message) }?;
     Ok((request, length + elements * ELEMENT_BYTES))
 }
 
-fn from_json<T: Rpc>(text: &[u8], shape: Shape) -> Result<Decoded<T>, Status> {
-    if shape.values > MAX_VALUES || shape.depth > MAX_DEPTH {
+fn from_json<T: Rpc>(text: &[u8], shape: Shape, limits: RequestLimits) -> Result<Decoded<T>, Status> {
+    if shape.values > limits.json_values() || shape.depth > MAX_DEPTH {
         return Err(Status::TOO_MANY_OPERATIONS);
     }
     let request = T::from_json(text).map_err(|error| match error {
         JsonError::Syntax(error) if error.is_eof() => Status::new(Code::InvalidArgument, "unexpected EOF"),
         error => Status::new(Code::InvalidArgument, error.to_string()),
     })?;
-    let length = check_length(request.encoded_len())?;
-    Ok((request, length + shape.values * ELEMENT_BYTES))
+    let length = check_length(request.encoded_len(), limits)?;
+    Ok((request, length + shape.values.min(limits.elements()) * ELEMENT_BYTES))
 }
 
-fn check_length(length: usize) -> Result<usize, Status> {
+fn check_length(length: usize, limits: RequestLimits) -> Result<usize, Status> {
     match length {
-        ..=REQUEST_BYTES => Ok(length),
-        _ if length <= MESSAGE_BYTES => Err(Status::REQUEST_TOO_LARGE),
-        _ => Err(grpc::too_long(length, MESSAGE_BYTES)),
+        _ if length <= limits.bytes => Ok(length),
+        _ if length <= limits.message_bytes() => Err(Status::REQUEST_TOO_LARGE),
+        _ => Err(grpc::too_long(length, limits.message_bytes())),
     }
 }
 
 /// Counts the conditions and operations of an encoded transaction, each of which may be two bytes long.
-fn count_elements(txn: &[u8], nesting: usize) -> Result<usize, Status> {
+fn count_elements(txn: &[u8], nesting: usize, most: usize) -> Result<usize, Status> {
     const COMPARE: u32 = 1;
     const REQUEST_TXN: u32 = 4;
     let nesting = nesting.checked_sub(1).ok_or(Status::TOO_MANY_OPERATIONS)?;
@@ -118,9 +129,9 @@ fn count_elements(txn: &[u8], nesting: usize) -> Result<usize, Status> {
     for (tag, element) in embedded(txn).filter(|(tag, _)| *tag <= 3) {
         count += 1;
         for (_, nested) in embedded(element).filter(|(inner, _)| tag != COMPARE && *inner == REQUEST_TXN) {
-            count += count_elements(nested, nesting)?;
+            count += count_elements(nested, nesting, most)?;
         }
-        if count > MAX_ELEMENTS {
+        if count > most {
             return Err(Status::TOO_MANY_OPERATIONS);
         }
     }

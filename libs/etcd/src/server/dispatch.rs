@@ -38,6 +38,10 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
         let encoding = if is_grpc { Encoding::Grpc } else { Encoding::Json };
         return Box::pin(ready(Reply::error(encoding, status.clone(), slot)));
     }
+    // As in etcd, on any path. HAProxy checks with this method.
+    if head.method == Method::OPTIONS {
+        return Box::pin(ready(plain(StatusCode::OK, slot)));
+    }
     let (encoding, route) = if is_grpc {
         (Encoding::Grpc, routes::of_grpc(path).ok_or_else(|| unknown_method(path)))
     } else {

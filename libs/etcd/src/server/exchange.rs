@@ -104,7 +104,13 @@ impl Exchange {
 
     /// The request of a unary call.
     pub(super) async fn request<T: Rpc + Guarded>(&mut self) -> Result<T, Status> {
-        self.context.request(&mut self.inbox, self.slot.is_excess).await
+        let context = &mut self.context;
+        let request = context.receive(&mut self.inbox, self.slot.is_excess).await?;
+        if context.metadata.timeout.is_none() {
+            // The default is the node's own time for the call, however long the upload has taken.
+            context.call.deadline += context.started.elapsed();
+        }
+        context.check(request).await
     }
 
     /// The reply of a unary call.
@@ -162,12 +168,13 @@ impl Context {
         &self.connection.server.service
     }
 
-    /// The request of a call that has just one, if its caller may make it. An `excess` call is refused.
-    pub(super) async fn request<T: Rpc + Guarded>(
-        &self,
-        inbox: &mut Inbox,
-        excess: bool,
-    ) -> Result<T, Status> {
+    /// The request of a call that has just one, if its caller may make it.
+    pub(super) async fn request<T: Rpc + Guarded>(&self, inbox: &mut Inbox) -> Result<T, Status> {
+        self.check(self.receive(inbox, false).await?).await
+    }
+
+    /// Awaits the request of a caller that is admitted. An `excess` call is refused.
+    async fn receive<T: Rpc + Guarded>(&self, inbox: &mut Inbox, excess: bool) -> Result<T, Status> {
         if excess {
             return Err(Status::TOO_MANY_REQUESTS);
         }
@@ -180,7 +187,10 @@ impl Context {
         if T::AUDIENCE == Audience::Anyone && self.service().has_logins() {
             inbox.limit_to_login();
         }
-        let request: T = inbox.only(self.started.into()).await?;
+        inbox.only(self.started.into()).await
+    }
+
+    async fn check<T: Rpc + Guarded>(&self, request: T) -> Result<T, Status> {
         self.service().check_leader(&self.call)?;
         self.service().authorize(&self.call, &request).await?;
         if self.is_overdue() { Err(DEADLINE_EXCEEDED) } else { Ok(request) }

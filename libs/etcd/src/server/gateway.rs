@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use http::StatusCode;
 use serde_json::json;
 
-use super::limits::{JSON_BYTES, MESSAGE_BYTES};
 use crate::grpc;
+use crate::service::RequestLimits;
 use crate::status::{Code, Status};
 
 pub(super) const CONTENT_TYPE: &str = "application/json";
@@ -43,14 +43,14 @@ impl Splitter {
     }
 
     /// The next object, if all of it has arrived. At the `end` of the body, whatever is left is returned.
-    pub(super) fn pop(&mut self, end: bool) -> Result<Option<(Bytes, Shape)>, Status> {
+    pub(super) fn pop(&mut self, end: bool, limits: RequestLimits) -> Result<Option<(Bytes, Shape)>, Status> {
         if self.scanned == 0 {
             let blank = self.buffer.len() - self.buffer.trim_ascii_start().len();
             grpc::take(&mut self.buffer, blank);
         }
         let complete = self.scan();
-        if self.scanned > JSON_BYTES {
-            return Err(grpc::too_long(self.scanned, MESSAGE_BYTES));
+        if self.scanned > limits.json_bytes() {
+            return Err(grpc::too_long(self.scanned, limits.message_bytes()));
         }
         if self.scanned == 0 || !(complete || end) {
             return Ok(None);

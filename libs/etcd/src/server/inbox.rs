@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::mpsc;
@@ -21,7 +22,7 @@ use tokio_util::sync::PollSemaphore;
 use super::chunk::Encoding;
 use super::connection::Connection;
 use super::decode::Decoder;
-use super::limits::{FREE_BYTES, LOGIN_BYTES, SKIP_TIMEOUT, WINDOW_BYTES};
+use super::limits::{FREE_BYTES, LOGIN_BYTES, MIN_BYTES_PER_SECOND, SKIP_TIMEOUT, WINDOW_BYTES};
 use crate::budget::Share;
 use crate::call::Requests;
 use crate::messages::Rpc;
@@ -70,7 +71,7 @@ impl Inbox {
         Self {
             connection: Arc::clone(connection),
             body: Some(body),
-            decoder: Decoder::new(encoding),
+            decoder: Decoder::new(encoding, connection.server.service.limits),
             withheld: 0,
             decoded: 0,
             allowance: usize::MAX,
@@ -102,7 +103,12 @@ impl Inbox {
                 };
                 request = Some(message);
             }
+            let earned = (self.decoder.buffered() + self.decoded) / MIN_BYTES_PER_SECOND;
+            let deadline = deadline + Duration::from_secs(earned as u64);
             let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+            if timer.deadline() < deadline {
+                timer.as_mut().reset(deadline);
+            }
             timer.as_mut().poll(cx).map(|()| Err(Status::TIMED_OUT))
         })
         .await

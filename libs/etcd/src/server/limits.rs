@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
+use crate::service::RequestLimits;
+
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// etcd's `--max-request-bytes`. A longer request gets `request is too large`.
-pub(super) const REQUEST_BYTES: usize = 1536 * KIB;
-
-/// etcd's limit for a gRPC message. A longer one is refused by its prefix.
-pub(super) const MESSAGE_BYTES: usize = 2 * MIB;
-
-/// The text of a request in JSON: room for the longest message in base64, and for white space.
-pub(super) const JSON_BYTES: usize = 4 * MIB;
+/// The slowest upload that is awaited to its end.
+pub(super) const MIN_BYTES_PER_SECOND: usize = 4 * KIB;
 
 /// The body of a request that needs no login, where logins count: a name and a password, escaped in JSON.
 pub(super) const LOGIN_BYTES: usize = 8 * KIB;
@@ -26,7 +22,7 @@ pub(super) const HEADER_BYTES: usize = 16 * KIB;
 /// The flow-control window of a request. A longer message waits for one of [`LARGE_REQUESTS`] turns.
 pub(super) const WINDOW_BYTES: usize = 128 * KIB;
 
-/// The requests longer than their window that a connection receives and executes at once.
+/// The requests longer than their window that a connection receives and executes at once, at most.
 pub(super) const LARGE_REQUESTS: usize = 16;
 
 /// What each call may hold outside the budgets, in each direction. Small calls therefore never wait for memory.
@@ -60,12 +56,14 @@ pub(super) struct Limits {
     /// Requests that are being received or executed. Further ones get `too many requests`.
     pub(super) connection_request_bytes: usize,
     pub(super) node_request_bytes: usize,
+    /// See [`LARGE_REQUESTS`].
+    pub(super) large_requests: usize,
     /// Responses that are being built or written. Further ones wait.
     pub(super) connection_response_bytes: usize,
     pub(super) node_response_bytes: usize,
     /// The time for the first bytes of a connection.
     pub(super) preface: Duration,
-    /// The time for the body of a unary call.
+    /// The time for the body of a unary call, besides what its bytes earn at [`MIN_BYTES_PER_SECOND`].
     pub(super) body: Duration,
     /// How long a client may hold memory without progress while the node is short of it.
     pub(super) stall: Duration,
@@ -77,10 +75,46 @@ impl Limits {
         node_calls: 100_000,
         connection_request_bytes: 64 * MIB,
         node_request_bytes: 256 * MIB,
+        large_requests: LARGE_REQUESTS,
         connection_response_bytes: 32 * MIB,
         node_response_bytes: 128 * MIB,
         preface: Duration::from_secs(20),
         body: Duration::from_secs(30),
         stall: Duration::from_secs(2),
     };
+
+    /// The default limits, with memory for a few of the largest requests.
+    pub(super) fn for_requests(requests: RequestLimits) -> Self {
+        let (usual, largest) = (Self::DEFAULT, requests.message_bytes());
+        let connection_request_bytes = usual.connection_request_bytes.max(4 * largest);
+        Self {
+            connection_request_bytes,
+            node_request_bytes: usual.node_request_bytes.max(8 * largest),
+            large_requests: LARGE_REQUESTS.min(connection_request_bytes / largest),
+            ..usual
+        }
+    }
+}
+
+impl RequestLimits {
+    /// etcd's limit for a gRPC message. A longer one is refused by its prefix.
+    pub(super) const fn message_bytes(self) -> usize {
+        self.bytes + 512 * KIB
+    }
+
+    /// The text of a request in JSON: room for the longest message in base64, for white space, and for the names of
+    /// the fields of further operations.
+    pub(super) const fn json_bytes(self) -> usize {
+        2 * self.message_bytes() + self.operations.saturating_sub(Self::DEFAULT.operations) * KIB / 2
+    }
+
+    /// The comparisons and operations of a transaction at all levels. The service has lower limits.
+    pub(super) fn elements(self) -> usize {
+        (4 * self.operations).max(1 << 14)
+    }
+
+    /// The same for JSON, which takes several values for an element.
+    pub(super) fn json_values(self) -> usize {
+        (32 * self.operations).max(1 << 16)
+    }
 }

@@ -58,7 +58,8 @@ impl Server {
         service: Arc<Service>,
         observer: impl Fn(&'static str, Code, Duration) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Self::with_limits(service, Box::new(observer), Limits::DEFAULT)
+        let limits = Limits::for_requests(service.limits);
+        Self::with_limits(service, Box::new(observer), limits)
     }
 
     fn with_limits(service: Arc<Service>, observer: Observer, limits: Limits) -> Arc<Self> {

@@ -57,7 +57,7 @@ macro_rules! routes {
     (@server_stream $exchange:ident $method:ident $request:ty) => {
         $exchange.stream(|mut context, mut inbox, mut responses| async move {
             let handler = async {
-                let request = context.request::<$request>(&mut inbox, false).await?;
+                let request = context.request::<$request>(&mut inbox).await?;
                 let (service, call) = (context.service(), &context.call);
                 service.supervise(call, service.$method(call, request, &mut responses)).await
             };

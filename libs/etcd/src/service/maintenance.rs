@@ -29,7 +29,7 @@ impl Service {
     pub(crate) async fn status(&self, _: &Call, _: StatusRequest) -> Result<StatusResponse, Status> {
         let size = self.cluster.state_bytes().await.cast_signed();
         let (node, header) = (self.cluster.status(), self.present_header());
-        let applied = header.revision.cast_unsigned();
+        let applied = self.store.position().version.get();
         let no_leader = node.leader.is_none().then(|| Status::NO_LEADER.to_string());
         // etcd prints an alarm in protobuf's text format, which ends with a space.
         let alarm = |&fault| format!("memberID:{} alarm:{} ", header.member_id, alarm_name(fault));
@@ -99,7 +99,7 @@ impl Service {
             Some(wanted) => newest.at(wanted)?,
             None => newest,
         };
-        let hash_revision = view.version().get().cast_signed();
+        let hash_revision = if wanted.is_some() { request.revision } else { header.revision };
         let (done, hashed) = oneshot::channel();
         let job = move || drop(done.send(hash(view.as_ref())));
         self.store.spawn_blocking(Box::new(job), call.deadline).await?;

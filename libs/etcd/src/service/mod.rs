@@ -5,6 +5,7 @@ mod cluster;
 pub(crate) mod health;
 mod kv;
 mod lease;
+mod limits;
 mod lock;
 mod maintenance;
 pub(crate) mod refusals;
@@ -18,6 +19,7 @@ use quorumkv_protocol::Version;
 
 pub(crate) use self::auth::Guarded;
 use self::kv::counts::Counts;
+pub use self::limits::RequestLimits;
 use self::watch::StalledMemory;
 use crate::call::Call;
 use crate::messages::ResponseHeader;
@@ -32,6 +34,7 @@ pub struct Service {
     cluster: Arc<dyn Cluster>,
     accounts: Arc<dyn Accounts>,
     stalled_watches: StalledMemory,
+    pub(crate) limits: RequestLimits,
 }
 
 impl Service {
@@ -41,6 +44,7 @@ impl Service {
         events: Arc<dyn Events>,
         cluster: Arc<dyn Cluster>,
         accounts: Arc<dyn Accounts>,
+        limits: RequestLimits,
     ) -> Self {
         Self {
             store,
@@ -49,6 +53,7 @@ impl Service {
             accounts,
             counts: Arc::default(),
             stalled_watches: StalledMemory::default(),
+            limits,
         }
     }
 
@@ -58,14 +63,19 @@ impl Service {
         outage.filter(|status| *status == Status::NO_LEADER).map_or(Ok(()), Err)
     }
 
-    /// The header of a response that shows the store at a version.
+    /// The header of a response that shows the store at a version. It has the revision of the last change up to it.
     #[must_use]
     pub fn header(&self, version: Version) -> ResponseHeader {
+        self.header_with(self.store.revision_at(version))
+    }
+
+    /// The header with exactly this revision.
+    fn header_with(&self, revision: Version) -> ResponseHeader {
         let position = self.store.position();
         ResponseHeader {
             cluster_id: position.cluster,
             member_id: position.member,
-            revision: version.get().cast_signed(),
+            revision: revision.get().cast_signed(),
             raft_term: position.term,
         }
     }

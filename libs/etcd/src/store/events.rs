@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
+use tokio::sync::watch;
 
 use super::Pending;
 use crate::status::Status;
@@ -12,13 +13,21 @@ pub trait Events: Send + Sync {
     /// Opens a feed without watches. Dropping it ends them.
     fn open(&self) -> Box<dyn Feed>;
 
-    /// Waits until clients have to watch at another node, and returns the status that ends their streams. It is
-    /// `no leader` only with `requires_leader`, and only after seconds without one. Waiting costs no wake-ups.
+    /// A revision such that earlier ones may soon be compacted, although no client has asked for that.
+    fn horizon(&self) -> watch::Receiver<Version>;
+
+    /// Waits until clients have to watch at another node, and returns the status that ends their streams. The lack
+    /// of a leader or a majority counts only with `requires_leader`, and is `no leader` only after seconds.
     fn outage(&self, requires_leader: bool) -> BoxFuture<'_, Status>;
 }
 
 /// The watches of one stream. They are cursors: nothing is queued for a feed that is not read.
 pub trait Feed: Send {
+    /// As [`Store::revision_at`](super::Store::revision_at).
+    fn revision_at(&self, version: Version) -> Version {
+        version
+    }
+
     /// Starts a watch whose id is not in use, and returns the version after which its events begin. Without
     /// `after`, that is this node's present.
     ///

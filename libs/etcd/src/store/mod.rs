@@ -28,7 +28,12 @@ pub trait Store: Send + Sync {
     /// The fields of a response header. They never go back.
     fn position(&self) -> Position;
 
-    /// Executes a command exactly once, retrying through changes of the leader until the deadline. It returns
+    /// The revision of the keys at an applied version: that of their last change, unless it is compacted.
+    fn revision_at(&self, version: Version) -> Version {
+        version
+    }
+
+    /// Validates a command and executes it exactly once, retrying through changes of the leader. It returns
     /// when this node has applied the command. The gets of a transaction are not executed: read them from
     /// [`View::before`]. The leader checks the rights of `user`, if there is one.
     fn execute(

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use quorumkv_etcd::client::Client;
-use quorumkv_etcd::messages::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
+use quorumkv_etcd::messages::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest, PutRequest, RangeRequest,
+};
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use tokio::task::JoinSet;
@@ -118,10 +120,22 @@ async fn without_a_quorum_only_serializable_reads_are_answered() -> Result<()> {
     let stale = last.call(RangeRequest { serializable: true, ..RangeRequest::key("key") }).await?;
     assert_eq!(stale.kvs[0].value, "old");
 
-    // A put that began without a quorum is only delayed.
+    // However long its client would wait, a call ends, so that it can be repeated at another node.
+    let patient = last.with_timeout(Duration::from_hours(1));
+    let calls = async {
+        tokio::join!(patient.call(PutRequest::new("other", "")), patient.call(LeaseLeasesRequest {}))
+    };
+    assert_eq!(
+        tokio::time::timeout(WAIT_TIMEOUT, calls).await?,
+        (Err(Status::OUTCOME_UNKNOWN), Err(Status::TIMED_OUT))
+    );
+
+    // A put that began without a quorum is only delayed, for as long as in etcd.
+    let began = Instant::now();
     let delayed = tokio::spawn(async move { last.call(PutRequest::new("key", "new")).await });
     cluster.start_node(1)?;
-    delayed.await??;
+    let put = delayed.await?;
+    ensure!(put.is_ok() || began.elapsed() >= Duration::from_secs(7), "{put:?}");
     Ok(cluster.end().await?)
 }
 

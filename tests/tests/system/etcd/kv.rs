@@ -7,7 +7,7 @@ use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::range_request::{SortOrder, SortTarget};
 use quorumkv_etcd::messages::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RANGE_STREAM_PATH, RangeRequest, RangeResponse,
-    RangeStreamResponse, TxnRequest,
+    RangeStreamResponse,
 };
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::cluster::WAIT_TIMEOUT;
@@ -151,12 +151,13 @@ async fn many_keys_are_listed_at_one_revision_and_deleted_by_one_request() -> Re
     }
 
     let delete = DeleteRangeRequest { prev_kv: true, ..DeleteRangeRequest::prefix("many/") };
-    let atomic = TxnRequest { success: vec![delete.clone().into()], ..TxnRequest::default() };
-    assert_eq!(client.call(atomic).await, Err(Status::REQUEST_TOO_LARGE));
     let before = client.call(RangeRequest::prefix("many/")).await?.kvs;
     let deleted = client.call(delete).await?;
     ensure!(deleted.deleted == KEYS + 5 && deleted.prev_kvs == before, "{} were deleted", deleted.deleted);
     let after = RangeRequest { revision: revision(deleted.header.as_ref()), ..RangeRequest::all() };
+    let just_before =
+        RangeRequest { revision: after.revision - 1, count_only: true, ..RangeRequest::prefix("many/") };
+    assert_eq!(client.call(just_before).await?.count, KEYS + 5, "the delete is atomic");
     let left = client.call(after).await?.kvs;
     assert_eq!((&*keys(&left), left[0].mod_revision), ("many0", outside));
     Ok(cluster.end().await?)

@@ -157,7 +157,7 @@ async fn only_fragment_splits_a_large_revision() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requested_progress_follows_all_events_and_reaches_every_entry() -> Result<()> {
+async fn requested_progress_follows_all_events_and_names_the_last_change() -> Result<()> {
     let (_zookeeper, cluster) = start(1).await;
     let client = client(&cluster, 0).await;
     let written = put_all(&client, 20, 100 * KIB).await?;
@@ -178,7 +178,7 @@ async fn requested_progress_follows_all_events_and_reaches_every_entry() -> Resu
     client.call(failed).await?;
     client.call(LeaseGrantRequest::new(60)).await?;
     let present = stream.progress().await?;
-    assert!(present > written[19]);
+    assert_eq!(present, written[19]);
 
     // Progress would make a client resume this watch before its start.
     stream.ask(from(present + 6)).await?;
@@ -202,11 +202,11 @@ async fn an_idle_watch_is_told_of_progress_if_it_asks_and_no_compaction_passes_i
     client.call(CompactionRequest { revision: written[2], physical: false }).await?;
     let mut answer = stream.next().await?;
     assert!(asked.elapsed() >= Duration::from_secs(5));
-    if revision(&answer.header) <= written[2] {
-        // On a busy machine, the first report may come before the compaction.
+    if revision(&answer.header) < written[2] {
+        // On a busy machine, the first report may come before the puts.
         answer = stream.next().await?;
     }
-    assert!(revision(&answer.header) > written[2]);
+    assert_eq!(revision(&answer.header), written[2]);
     assert_eq!(answer, WatchResponse { header: answer.header.clone(), watch_id: 1, ..Default::default() });
     stream.expect(&[put(&client, "idle", "").await?]).await?;
     Ok(cluster.end().await?)

@@ -19,6 +19,7 @@ use crate::messages::{
 use crate::server::chunk::Encoding;
 use crate::server::decode::Decoder;
 use crate::server::limits::Limits;
+use crate::service::RequestLimits;
 use crate::status::Status;
 
 #[global_allocator]
@@ -39,7 +40,7 @@ fn watch() -> WatchRequest {
 
 /// The requests of a body that arrives in pieces of a size, up to the first error.
 fn decode<T: Rpc>(encoding: Encoding, body: &[u8], size: usize) -> Vec<Result<T, Status>> {
-    let (mut decoder, mut requests) = (Decoder::new(encoding), Vec::new());
+    let (mut decoder, mut requests) = (Decoder::new(encoding, RequestLimits::DEFAULT), Vec::new());
     for piece in body.chunks(size).chain([&[][..]]) {
         decoder.push(piece);
         while let Some(request) = decoder.pop(piece.is_empty()).transpose() {

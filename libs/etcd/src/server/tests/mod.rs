@@ -5,7 +5,7 @@ mod logins;
 mod rig;
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use self::rig::{PREFACE, Rig, frame, get, range_fields, until};
 use super::authority::AuthorityFilter;
-use super::limits::{LARGE_REQUESTS, Limits};
+use super::limits::{DEFAULT_TIMEOUT, LARGE_REQUESTS, Limits};
 use crate::grpc;
 use crate::messages::{LeaseKeepAliveRequest, PutRequest, RangeRequest, Rpc};
 use crate::status::{Code, Status};
@@ -195,4 +195,29 @@ async fn a_request_that_stalls_gives_up_its_memory_when_others_need_it() {
         assert_eq!(other.call(RANGE, get(1)).await, Ok(()));
     }
     assert_eq!(call.await, Err(Status::TOO_MANY_REQUESTS));
+}
+
+#[tokio::test]
+async fn a_slow_upload_earns_time_and_the_default_deadline_begins_after_it() {
+    let rig = Rig::new(Limits { body: Duration::from_secs(1), ..Limits::DEFAULT });
+    let (mut client, request) =
+        (rig.connect().await, grpc::encode(&RangeRequest::key(vec![b'k'; 500 * KIB])));
+    let (call, mut body) = client.open(RANGE);
+    body.send_data(request.slice(..400 * KIB), false).unwrap();
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    let completed = Instant::now();
+    body.send_data(request.slice(400 * KIB..), true).unwrap();
+    assert_eq!(call.await, Ok(()));
+    assert!(*rig.node.deadline.lock().unwrap() >= Some(completed + DEFAULT_TIMEOUT));
+}
+
+#[tokio::test]
+async fn options_is_answered_on_any_path() {
+    let rig = Rig::new(Limits::DEFAULT);
+    for path in ["/", "*", "/health", "/v3/kv/put"] {
+        let (mut socket, mut answer) = (rig.socket().0, String::new());
+        socket.write_all(format!("OPTIONS {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        socket.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.0 200"), "{path}: {answer}");
+    }
 }

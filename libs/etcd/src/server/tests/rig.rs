@@ -29,7 +29,7 @@ use crate::login::Peer;
 use crate::messages::RangeRequest;
 use crate::server::Server;
 use crate::server::limits::Limits;
-use crate::service::Service;
+use crate::service::{RequestLimits, Service};
 use crate::status::{Code, Status};
 use crate::store::{
     Accounts, Cluster, ClusterMember, Events, Feed, NodeStatus, Pending, Position, Standing, Store, View,
@@ -56,6 +56,8 @@ pub(super) struct Node {
     pub(super) gate: RwLock<()>,
     /// The reads that have come to the gate.
     pub(super) waiting: AtomicUsize,
+    /// The deadline of the last of them.
+    pub(super) deadline: Mutex<Option<Instant>>,
     /// Logins are required while it has rows.
     pub(super) table: watch::Sender<Arc<AccessTable>>,
     security: Security,
@@ -105,7 +107,13 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
 impl Rig {
     pub(super) fn new(limits: Limits) -> Self {
         let (node, outcomes) = (Arc::new(Node::default()), Arc::new(Mutex::new(Vec::new())));
-        let service = Arc::new(Service::new(node.clone(), node.clone(), node.clone(), node.clone()));
+        let service = Arc::new(Service::new(
+            node.clone(),
+            node.clone(),
+            node.clone(),
+            node.clone(),
+            RequestLimits::DEFAULT,
+        ));
         let noted = Arc::clone(&outcomes);
         let observer = Box::new(move |path, code, _| noted.lock().unwrap().push((path, code)));
         Self {
@@ -210,7 +218,8 @@ impl Store for Node {
         refused()
     }
 
-    fn barrier(&self, _: Instant) -> Pending<'_, ()> {
+    fn barrier(&self, deadline: Instant) -> Pending<'_, ()> {
+        *self.deadline.lock().unwrap() = Some(deadline);
         self.waiting.fetch_add(1, Relaxed);
         Box::pin(async {
             drop(self.gate.read().await);
@@ -271,6 +280,10 @@ impl View for Node {
 impl Events for Node {
     fn open(&self) -> Box<dyn Feed> {
         self.feed.lock().unwrap().take().expect("the test has a feed")
+    }
+
+    fn horizon(&self) -> watch::Receiver<Version> {
+        watch::channel(Version::ZERO).1
     }
 
     fn outage(&self, _: bool) -> BoxFuture<'_, Status> {

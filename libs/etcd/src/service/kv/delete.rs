@@ -1,7 +1,7 @@
 //! `DeleteRange`.
 //!
-//! One log entry deletes a limited number of keys. A larger range is deleted in the order of its keys, in several
-//! entries, and so not atomically. A transaction never does that.
+//! One log entry deletes as many keys as the memory allows, or fewer while a member is not upgraded. A larger range
+//! is deleted in the order of its keys, in several entries, and so not atomically. A transaction never does that.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +16,7 @@ use super::{after_commit, steps, validate};
 use crate::call::Call;
 use crate::messages::{DeleteRangeRequest, DeleteRangeResponse, KeyValue};
 use crate::service::Service;
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// The keys of one part. Half of the limit leaves room for concurrent puts, and keeps the leader responsive.
 const PART_KEYS: u64 = Limit::ChangedKeys.value() / 2;
@@ -77,7 +77,10 @@ impl Service {
                 Ok(result) => parts.push(Part { span, version: result.version, deleted: result.deleted }),
                 Err(status) => {
                     let is_divisible = matches!(rest, Span::Range { .. }) && part_keys != Some(1);
-                    if status != Status::REQUEST_TOO_LARGE || !is_divisible {
+                    // The only precondition of a delete is that all members can read a large one.
+                    let is_too_large =
+                        status == Status::REQUEST_TOO_LARGE || status.code == Code::FailedPrecondition;
+                    if !is_too_large || !is_divisible {
                         return Err(status);
                     }
                     part_keys = Some(part_keys.map_or(PART_KEYS, |keys| keys / 2));

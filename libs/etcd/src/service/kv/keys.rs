@@ -1,5 +1,6 @@
 //! The keys that an operation sees: a view, with the earlier operations of its transaction on top.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -15,17 +16,29 @@ use crate::store::View;
 /// A view, and changes at the version after it. No key is put twice, or both put and deleted.
 pub(crate) struct Keys<'a> {
     pub(crate) view: &'a dyn View,
-    pub(crate) puts: Vec<&'a PutRequest>,
-    pub(crate) deleted: Vec<Span>,
+    puts: BTreeMap<&'a [u8], &'a PutRequest>,
+    deleted_keys: BTreeSet<Bytes>,
+    deleted_ranges: Vec<Span>,
 }
 
 impl<'a> Keys<'a> {
     pub(crate) const fn new(view: &'a dyn View) -> Self {
-        Self { view, puts: Vec::new(), deleted: Vec::new() }
+        Self { view, puts: BTreeMap::new(), deleted_keys: BTreeSet::new(), deleted_ranges: Vec::new() }
     }
 
-    pub(crate) const fn is_unchanged(&self) -> bool {
-        self.puts.is_empty() && self.deleted.is_empty()
+    pub(crate) fn put(&mut self, request: &'a PutRequest) {
+        self.puts.insert(&request.key, request);
+    }
+
+    pub(crate) fn delete(&mut self, span: Span) {
+        match span {
+            Span::Key(key) => _ = self.deleted_keys.insert(key),
+            Span::Range { .. } => self.deleted_ranges.push(span),
+        }
+    }
+
+    pub(crate) fn is_unchanged(&self) -> bool {
+        self.puts.is_empty() && self.deleted_keys.is_empty() && self.deleted_ranges.is_empty()
     }
 
     pub(crate) fn scan(
@@ -35,18 +48,19 @@ impl<'a> Keys<'a> {
         projection: Projection,
         visit: Visitor,
     ) -> Result<(), Status> {
-        if self.is_unchanged() {
+        if self.is_unchanged() || span.is_empty() {
             return self.view.scan(span, order, projection, visit);
         }
-        let puts = self.puts.iter().filter(|put| span.contains(&put.key));
-        let mut written = puts.map(|put| self.written(put, projection)).collect::<Result<Vec<_>, _>>()?;
-        written.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        let puts = self.puts.range::<[u8], _>(span.bounds());
+        let mut written =
+            puts.map(|(_, put)| self.written(put, projection)).collect::<Result<Vec<_>, _>>()?;
         if order == Order::Descending {
             written.reverse();
         }
         let below = |visit: Visitor| {
             self.view.scan(span, order, projection, &mut |item| {
-                let is_deleted = self.deleted.iter().any(|span| span.contains(&item.key));
+                let is_deleted = self.deleted_keys.contains(&item.key)
+                    || self.deleted_ranges.iter().any(|span| span.contains(&item.key));
                 if is_deleted { ControlFlow::Continue(()) } else { visit(item) }
             })
         };

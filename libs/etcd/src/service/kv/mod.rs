@@ -85,7 +85,7 @@ impl Service {
             });
             prev_kv = read.await?;
         }
-        Ok(PutResponse { header: Some(self.header(version)), prev_kv })
+        Ok(PutResponse { header: Some(self.header_with(version)), prev_kv })
     }
 
     /// `physical` changes nothing: this node has applied the compaction, and frees the space in the background.
@@ -100,9 +100,7 @@ impl Service {
     }
 
     pub(super) async fn transact(&self, call: &Call, steps: Vec<Step>) -> Result<CommandResult, Status> {
-        let transaction = Transaction { steps };
-        transaction.validate()?;
-        self.execute(call, Command::Transaction(transaction)).await
+        self.execute(call, Command::Transaction(Transaction { steps })).await
     }
 }
 

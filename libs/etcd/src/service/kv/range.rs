@@ -15,6 +15,9 @@ use crate::messages::range_request::{SortOrder, SortTarget};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse};
 use crate::status::Status;
 
+/// The size of a page on a node with any amount of memory. It leaves room for JSON within gRPC's 2 GiB.
+const MAX_PAGE_BYTES: usize = 1 << 30;
+
 /// Answers a request from these keys, whatever its revision. The response has no header.
 pub(crate) fn read_range(
     request: &RangeRequest,
@@ -26,11 +29,11 @@ pub(crate) fn read_range(
     if request.count_only {
         return Ok(RangeResponse { count: keys.count(&span)?.cast_signed(), ..RangeResponse::default() });
     }
-    let mut selection = Selection::new(request)?;
+    let mut selection = Selection::new(request, memory)?;
     let (order, mut stopped_at) = (selection.scan_order(), None);
     keys.try_scan(&span, order, projection(request), |item| {
         let Some(item) = selection.admit(item) else { return Ok(ControlFlow::Continue(())) };
-        if selection.is_last() {
+        if selection.is_last(&item) {
             stopped_at = Some(item.key.clone());
         }
         selection.push(item, memory)?;
@@ -102,7 +105,14 @@ struct Selection<'a> {
     request: &'a RangeRequest,
     target: SortTarget,
     is_descending: bool,
+    /// That of the request, or less if the keys are too large.
     limit: usize,
+    /// The bytes of the keys, and those at which a page is cut short. A client that sets no limit may not look at
+    /// `more`, so it gets all keys or an error.
+    bytes: usize,
+    max_bytes: usize,
+    /// The keys that have passed the filters.
+    pushed: usize,
     /// Whether the scan ends with the first key beyond the limit.
     stops_early: bool,
     kvs: Vec<KeyValue>,
@@ -112,13 +122,16 @@ struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    fn new(request: &'a RangeRequest) -> Result<Self, Status> {
+    fn new(request: &'a RangeRequest, memory: &Memory) -> Result<Self, Status> {
         let (order, target) = validate::sorting(request)?;
         Ok(Self {
             request,
             target,
             is_descending: order == SortOrder::Descend,
             limit: limit(request),
+            bytes: 0,
+            max_bytes: if request.limit > 0 { memory.room().min(MAX_PAGE_BYTES) } else { usize::MAX },
+            pushed: 0,
             // Without an order or a filter, etcd sorts only the first keys, up to one beyond the limit.
             stops_early: target == SortTarget::Key || (order == SortOrder::None && !has_filters(request)),
             kvs: Vec::new(),
@@ -146,35 +159,44 @@ impl<'a> Selection<'a> {
         Some(KeyValue::from(item)).filter(|item| passes_filters(self.request, item))
     }
 
-    /// Whether the scan ends with the next key that is pushed.
-    const fn is_last(&self) -> bool {
-        self.stops_early && self.kvs.len() == self.limit
+    /// Whether the scan ends with this key, which is pushed next.
+    fn is_last(&self, item: &KeyValue) -> bool {
+        let is_full = self.target == SortTarget::Key && self.bytes + Memory::size_of(item) > self.max_bytes;
+        is_full || (self.stops_early && self.pushed == limit(self.request))
     }
 
     fn push(&mut self, item: KeyValue, memory: &mut Memory) -> Result<(), Status> {
-        memory.take(Memory::size_of(&item))?;
+        memory.give_back(self.bytes);
+        self.bytes += Memory::size_of(&item);
+        self.pushed += 1;
         self.kvs.push(item);
-        if self.kvs.len() / 2 >= self.limit {
-            self.cut(memory);
+        if self.bytes > self.max_bytes {
+            // A scan that goes on needs room for further candidates, or each would cost a sort.
+            self.cut(if self.target == SortTarget::Key { self.max_bytes } else { self.max_bytes / 2 });
+        } else if self.kvs.len() / 2 >= self.limit {
+            self.cut(self.max_bytes);
         }
-        Ok(())
+        memory.take(self.bytes)
     }
 
-    /// Sorts the keys, and drops those beyond the limit. The sort is stable, so ties are in the order of keys.
-    fn cut(&mut self, memory: &mut Memory) {
+    /// Sorts the keys, and drops those beyond the limit or the size, but not the first. The sort is stable, so ties
+    /// are in the order of keys.
+    fn cut(&mut self, max_bytes: usize) {
         let (target, is_descending) = (self.target, self.is_descending);
         if target != SortTarget::Key {
             self.kvs
                 .sort_by(|a, b| if is_descending { compare(target, b, a) } else { compare(target, a, b) });
         }
-        if self.kvs.len() > self.limit {
-            self.more = true;
-            memory.give_back(self.kvs.drain(self.limit..).map(|item| Memory::size_of(&item)).sum());
+        while self.kvs.len() > self.limit || (self.bytes > max_bytes && self.kvs.len() > 1) {
+            self.bytes -= self.kvs.pop().as_ref().map_or(0, Memory::size_of);
+            (self.limit, self.more) = (self.limit.min(self.kvs.len()), true);
         }
     }
 
     fn finish(mut self, memory: &mut Memory) -> RangeResponse {
-        self.cut(memory);
+        let taken = self.bytes;
+        self.cut(self.max_bytes);
+        memory.give_back(taken - self.bytes);
         omit_values(self.request, &mut self.kvs);
         RangeResponse { header: None, kvs: self.kvs, more: self.more, count: self.scanned }
     }

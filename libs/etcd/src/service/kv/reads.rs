@@ -70,6 +70,11 @@ impl Memory {
         size_of::<KeyValue>() + item.key.len() + item.value.len()
     }
 
+    /// The bytes that are left below the limit.
+    pub(crate) const fn room(&self) -> usize {
+        self.limit.saturating_sub(self.used)
+    }
+
     /// Fails beyond the limit, or if other calls have the memory. The job must then end with that error.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), Status> {
         if self.used + bytes > self.limit {

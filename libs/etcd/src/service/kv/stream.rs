@@ -34,7 +34,7 @@ impl Service {
         if !request.serializable {
             self.store.barrier(super::step_deadline(call)).await?;
         }
-        let present = self.store.view(call.deadline)?.version();
+        let present = self.store.revision_at(self.store.view(call.deadline)?.version());
         let version = past_version(request.revision).unwrap_or(present);
         let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
         let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
@@ -70,7 +70,8 @@ impl Service {
                     call.hold(call.share());
                 }
                 ControlFlow::Break(beyond) => {
-                    let (header, count) = (Some(self.header(present)), (sent as u64 + beyond).cast_signed());
+                    let (header, count) =
+                        (Some(self.header_with(present)), (sent as u64 + beyond).cast_signed());
                     return responses
                         .send(chunk(RangeResponse { header, kvs, more: beyond > 0, count }))
                         .await;

@@ -230,7 +230,8 @@ fn a_count_is_remembered_only_for_its_own_keys() {
         snapshot.range(&RangeRequest { range_end: "k025".into(), ..second.clone() }, &counts).count,
         15
     );
-    let changed = Keys { deleted: vec![Span::key("k029")], ..Keys::new(&snapshot) };
+    let mut changed = Keys::new(&snapshot);
+    changed.delete(Span::key("k029"));
     assert_eq!(read_range(&second, &changed, &counts, &mut memory()).unwrap().count, 19);
     assert_eq!(snapshot.range(&second, &counts).count, 20);
 }
@@ -243,8 +244,11 @@ fn a_range_sees_the_changes_of_its_transaction() {
         PutRequest { ignore_value: true, ..PutRequest::new("k001", "") },
         PutRequest { ignore_lease: true, ..PutRequest::new("k000", "kept") },
     ];
-    let keys =
-        Keys { view: &snapshot, puts: puts.iter().collect(), deleted: vec![Span::range("k002", "k004")] };
+    let mut keys = Keys::new(&snapshot);
+    for put in &puts {
+        keys.put(put);
+    }
+    keys.delete(Span::range("k002", "k004"));
     let item = |key: &'static str, value: &'static str, create_revision, version, lease| KeyValue {
         key: key.into(),
         create_revision,
@@ -296,7 +300,7 @@ fn requests_are_checked_in_every_branch() {
     for (operation, status) in cases {
         let nested = TxnRequest { failure: vec![operation], ..TxnRequest::default() };
         assert_eq!(
-            validate::txn(&TxnRequest { success: vec![nested.into()], ..TxnRequest::default() }),
+            validate::txn(&TxnRequest { success: vec![nested.into()], ..TxnRequest::default() }, 128),
             Err(status)
         );
     }
@@ -307,7 +311,10 @@ fn nested_transactions_share_the_limit_of_operations() {
     let gets = |count| vec![RequestOp::from(RangeRequest::key("a")); count];
     let nested = |outer, inner| {
         let inner = TxnRequest { failure: gets(inner), ..TxnRequest::default() };
-        validate::txn(&TxnRequest { compare: Vec::new(), success: vec![inner.into()], failure: gets(outer) })
+        validate::txn(
+            &TxnRequest { compare: Vec::new(), success: vec![inner.into()], failure: gets(outer) },
+            128,
+        )
     };
     assert_eq!([nested(128, 0), nested(100, 28), nested(0, 127)], [Ok(()), Ok(()), Ok(())]);
     for result in [nested(129, 0), nested(100, 29), nested(0, 128)] {
@@ -320,4 +327,21 @@ fn the_limit_for_transactions_does_not_raise_that_of_a_small_node() {
     let mut memory = Memory::new(Call::new(Instant::now()).share());
     let refusal = memory.limited_to(32 << 20).limited_to(256 << 20).take(33 << 20).unwrap_err();
     assert_eq!(refusal.message, "kvd: the response exceeds 32 MiB: read the keys in pages");
+}
+
+#[test]
+fn a_page_that_is_too_large_is_the_beginning_of_the_whole_one() {
+    let (snapshot, counts) = (Snapshot::new(12), Counts::default());
+    let room = 4 * Memory::size_of(&snapshot.range(&RangeRequest::all(), &counts).kvs[0]);
+    for request in all_requests() {
+        let whole = model(&snapshot, &request);
+        let Ok(page) = read_range(&request, &Keys::new(&snapshot), &counts, memory().limited_to(room)) else {
+            assert!(request.limit <= 0 && whole.kvs.len() > 4, "{request:?}");
+            continue;
+        };
+        let is_short = page.kvs.len() < whole.kvs.len();
+        assert!(whole.kvs.starts_with(&page.kvs), "{request:?}");
+        assert!(!is_short || (request.limit > 0 && page.kvs.len() >= 2), "{request:?}");
+        assert_eq!((page.count, page.more), (whole.count, whole.more || is_short), "{request:?}");
+    }
 }

@@ -7,9 +7,6 @@ use crate::messages::request_op::Request;
 use crate::messages::{PutRequest, RangeRequest, TxnRequest};
 use crate::status::Status;
 
-/// The default of etcd's `--max-txn-ops`.
-const MAX_OPERATIONS: usize = 128;
-
 pub(crate) fn key(key: &Bytes) -> Result<(), Status> {
     if key.is_empty() { Err(Status::EMPTY_KEY) } else { Ok(()) }
 }
@@ -38,12 +35,9 @@ pub(crate) fn put(request: &PutRequest) -> Result<(), Status> {
 }
 
 /// Duplicate keys are left to the native transaction, whose rule includes etcd's.
-pub(crate) fn txn(request: &TxnRequest) -> Result<(), Status> {
-    nested_txn(request, MAX_OPERATIONS)
-}
-
-/// The longest list of a transaction counts against the lists of those nested in it, which also bounds the depth.
-fn nested_txn(request: &TxnRequest, max_operations: usize) -> Result<(), Status> {
+///
+/// The longest list of a transaction counts against the lists of those nested in it.
+pub(crate) fn txn(request: &TxnRequest, max_operations: usize) -> Result<(), Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = max_operations.checked_sub(longest).ok_or(Status::TOO_MANY_OPERATIONS)?;
     request.compare.iter().try_for_each(|compare| key(&compare.key))?;
@@ -51,7 +45,7 @@ fn nested_txn(request: &TxnRequest, max_operations: usize) -> Result<(), Status>
         Some(Request::RequestRange(request)) => range(request),
         Some(Request::RequestPut(request)) => put(request),
         Some(Request::RequestDeleteRange(request)) => key(&request.key),
-        Some(Request::RequestTxn(request)) => nested_txn(request, left),
+        Some(Request::RequestTxn(request)) => txn(request, left),
         None => Err(Status::KEY_NOT_FOUND),
     })
 }

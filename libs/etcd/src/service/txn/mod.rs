@@ -26,13 +26,12 @@ use respond::{Outcome, Responder, Source};
 
 impl Service {
     pub(crate) async fn txn(&self, call: &Call, request: TxnRequest) -> Result<TxnResponse, Status> {
-        validate::txn(&request)?;
+        validate::txn(&request, self.limits.operations)?;
         if let Some(cost) = cost_if_read_only(&request) {
             return self.query(call, request, cost).await;
         }
         let result = self.transact(call, plan::steps(&request)).await?;
-        let response = self.respond(call, request, &result).await?;
-        Ok(TxnResponse { header: Some(self.header(result.version)), ..response })
+        self.respond(call, request, &result).await
     }
 
     async fn query(&self, call: &Call, request: TxnRequest, cost: Cost) -> Result<TxnResponse, Status> {
@@ -40,15 +39,15 @@ impl Service {
             self.store.barrier(call.deadline).await?;
         }
         let (view, counts) = (self.store.view(call.deadline)?, Arc::clone(&self.counts));
-        let version = view.version();
-        let outcome = Outcome { version, is_logged: false, changes_keys: false, deleted_by_each: None };
+        let revision = self.store.revision_at(view.version());
+        let outcome = Outcome { before: revision, after: revision, is_logged: false, deleted_by_each: None };
         let read = self.read(call, view, cost, move |view, memory| {
             let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut |request| all_hold(request, view))
         });
         let response = read.await?;
-        Ok(TxnResponse { header: Some(self.header(version)), ..response })
+        Ok(TxnResponse { header: Some(self.header_with(revision)), ..response })
     }
 
     async fn respond(
@@ -61,18 +60,16 @@ impl Service {
         let mut survey = Survey::default();
         survey.add(&request, &mut plan::follow(path));
         let (cost, deleted_by_each) = survey.reads(deleted);
-        let outcome = Outcome {
-            version,
-            is_logged: true,
-            changes_keys: survey.puts > 0 || deleted > 0,
-            deleted_by_each,
-        };
+        let before = self.store.revision_at(version.previous());
+        let after = if survey.puts > 0 || deleted > 0 { version } else { before };
+        let outcome = Outcome { before, after, is_logged: true, deleted_by_each };
+        let with_header = |response| TxnResponse { header: Some(self.header_with(after)), ..response };
         let decider = move || {
             let mut follow = plan::follow(path);
             move |request: &TxnRequest| Ok(follow(request))
         };
         if cost == Cost::NOTHING {
-            return Responder::new(outcome, None).txn(&request, &mut decider());
+            return Responder::new(outcome, None).txn(&request, &mut decider()).map(with_header);
         }
         let counts = Arc::clone(&self.counts);
         let read = self.read_before(call, version, cost, move |view, memory| {
@@ -80,7 +77,7 @@ impl Service {
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut decider())
         });
-        read.await
+        read.await.map(with_header)
     }
 }
 

@@ -20,10 +20,10 @@ use crate::status::Status;
 /// What is known of a transaction without reading a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
-    /// The version of its entry, or the one that it reads.
-    pub(super) version: Version,
+    /// The revisions before and after it. They are equal unless it changes a key.
+    pub(super) before: Version,
+    pub(super) after: Version,
     pub(super) is_logged: bool,
-    pub(super) changes_keys: bool,
     /// The number of keys that each delete has deleted, if that needs no count.
     pub(super) deleted_by_each: Option<u32>,
 }
@@ -97,7 +97,7 @@ impl<'a> Responder<'a> {
             prev_kv = keys::previous(keys.view, &request.key, memory)?;
         }
         if let Some(source) = &mut self.source {
-            source.keys.puts.push(request);
+            source.keys.put(request);
         }
         self.has_changed = true;
         Ok(PutResponse { header: Some(self.header()), prev_kv })
@@ -117,7 +117,7 @@ impl<'a> Responder<'a> {
         if deleted > 0 {
             self.has_changed = true;
             if let Some(source) = &mut self.source {
-                source.keys.deleted.push(span);
+                source.keys.delete(span);
             }
         }
         Ok(DeleteRangeResponse { header: Some(self.header()), deleted: deleted.cast_signed(), prev_kvs })
@@ -125,9 +125,8 @@ impl<'a> Responder<'a> {
 
     /// Operations before the first change show the revision before it.
     fn header(&self) -> ResponseHeader {
-        let Outcome { version, changes_keys, .. } = self.outcome;
-        let version = if changes_keys && !self.has_changed { version.previous() } else { version };
-        ResponseHeader { revision: version.get().cast_signed(), ..ResponseHeader::default() }
+        let revision = if self.has_changed { self.outcome.after } else { self.outcome.before };
+        ResponseHeader { revision: revision.get().cast_signed(), ..ResponseHeader::default() }
     }
 
     const fn source(&mut self) -> &mut Source<'a> {

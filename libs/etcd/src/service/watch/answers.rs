@@ -60,12 +60,11 @@ pub(super) fn compacted(watch_id: i64, oldest: Version) -> WatchResponse {
     WatchResponse { compact_revision: oldest.get().cast_signed(), ..canceled(watch_id, Version::ZERO, "") }
 }
 
-/// The answers with the events of whole revisions, which are all up to `upto`. A header never names a revision of
-/// which a later answer has events, except among fragments, which a client joins.
+/// The answers with the events of whole revisions. A header has the revision of the answer's last event, or of the
+/// last one among the fragments that a client joins.
 pub(super) fn with_events<'a>(
     watch_id: i64,
     events: impl Iterator<Item = &'a native::Event>,
-    upto: Version,
     may_fragment: bool,
 ) -> Vec<WatchResponse> {
     let (mut answers, mut bytes, mut last) = (Vec::<WatchResponse>::new(), 0, Version::ZERO);
@@ -78,18 +77,23 @@ pub(super) fn with_events<'a>(
                 full.fragment = is_same_revision;
             }
             if !is_same_revision {
-                answers[joined..]
-                    .iter_mut()
-                    .for_each(|answer| answer.header = progress(watch_id, last).header);
+                set_revision(&mut answers[joined..], last);
                 joined = answers.len();
             }
-            answers.push(progress(watch_id, upto));
+            answers.push(progress(watch_id, Version::ZERO));
             bytes = 0;
         }
         answers.last_mut().expect("one was added").events.push(translate(event));
         (bytes, last) = (bytes + size, event.item.version);
     }
+    set_revision(&mut answers[joined..], last);
     answers
+}
+
+fn set_revision(answers: &mut [WatchResponse], revision: Version) {
+    for answer in answers {
+        answer.header = progress(answer.watch_id, revision).header;
+    }
 }
 
 pub(super) fn event_bytes(event: &native::Event) -> usize {

@@ -17,7 +17,7 @@ use quorumkv_protocol::watch as native;
 use quorumkv_protocol::{Rejection, Version};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
-use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout_at};
+use tokio::time::{MissedTickBehavior, interval_at, timeout_at};
 
 use self::answers::Events;
 use self::watches::{Watches, span_of};
@@ -36,9 +36,8 @@ const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests that share a read barrier.
 const MAX_REQUESTS: usize = 256;
 
-/// How long a create waits for its barrier, and the pause after one that has failed.
+/// How long a create waits for its barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
-const BARRIER_PAUSE: Duration = Duration::from_millis(50);
 
 /// The number of watches that are served before the node's other tasks get their turn. One batch can concern a million.
 const WATCHES_PER_TURN: usize = 256;
@@ -116,7 +115,11 @@ impl Service {
         }
     }
 
-    /// The next requests that have arrived together. A watch is created only after a read barrier: then neither its
+    fn present_revision(&self) -> Version {
+        self.store.revision_at(self.store.position().version)
+    }
+
+    /// The next requests that have arrived together. A watch is created after a read barrier: then neither its
     /// start nor whether that is compacted depends on this node's lag.
     async fn watch_requests(
         &self,
@@ -130,14 +133,8 @@ impl Service {
             batch.extend(request.request_union);
         }
         if batch.iter().any(|request| matches!(request, RequestUnion::CreateRequest(_))) {
-            // The barrier's own error may be `no leader`, which ends the watches of clientv3 for good.
-            let deadline = Instant::now() + BARRIER_TIMEOUT;
-            while self.store.barrier(deadline).await.is_err() {
-                if Instant::now() >= deadline {
-                    return Err(Status::TIMED_OUT);
-                }
-                sleep(BARRIER_PAUSE).await;
-            }
+            // Without a majority, the watch begins with what this node has, as it always does in etcd.
+            let _ = self.store.barrier(Instant::now() + BARRIER_TIMEOUT).await;
         }
         Ok(batch)
     }
@@ -148,6 +145,8 @@ impl Session<'_> {
         let mut clock = interval_at((Instant::now() + NOTIFY_INTERVAL).into(), NOTIFY_INTERVAL);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut changes = self.service.changes();
+        let mut horizon = self.service.events.horizon();
+        horizon.mark_unchanged();
         loop {
             let (is_notifying, is_between_revisions) = (self.watches.is_notifying(), self.assembly.is_none());
             tokio::select! {
@@ -162,6 +161,13 @@ impl Session<'_> {
                 }
                 () = changes.next(), if is_between_revisions => self.review().await?,
                 () = self.watches.ready() => self.send_batch().await?,
+                Ok(()) = horizon.changed(), if is_between_revisions => {
+                    let endangered = self.watches.unheard_since(*horizon.borrow());
+                    for id in endangered {
+                        let answer = self.watches.report(id);
+                        self.send(answer).await?;
+                    }
+                }
                 _ = clock.tick(), if is_notifying && is_between_revisions => {
                     for id in self.watches.notifying() {
                         let answer = self.watches.notify(id);
@@ -176,7 +182,7 @@ impl Session<'_> {
     }
 
     fn handle(&mut self, request: RequestUnion) -> Result<Vec<WatchResponse>, Status> {
-        let present = self.service.store.position().version;
+        let present = self.service.present_revision();
         if let RequestUnion::CreateRequest(create) = &request {
             match self.may_read(span_of(create)) {
                 Ok(()) => {}
@@ -202,7 +208,7 @@ impl Session<'_> {
         }
         let rights = self.checked.insert(standing.rights);
         let may_read = |span: &Span| rights.permits(span, Right::Read);
-        let canceled = self.watches.cancel_forbidden(may_read, service.store.position().version);
+        let canceled = self.watches.cancel_forbidden(may_read, service.present_revision());
         if canceled.is_empty() {
             return Ok(());
         }
@@ -264,7 +270,7 @@ impl Session<'_> {
                 return Err(out_of_memory());
             }
             let revision = answer.header.map_or(0, |header| header.revision);
-            answer.header = Some(ResponseHeader { revision, ..self.service.header(Version::ZERO) });
+            answer.header = Some(ResponseHeader { revision, ..self.service.header_with(Version::ZERO) });
             self.responses.send(answer).await?;
         }
         Ok(())

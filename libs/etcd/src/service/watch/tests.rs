@@ -183,8 +183,8 @@ fn a_filter_that_leaves_nothing_gives_no_answer() {
     stream.create(|request| request.filters = vec![0, 9]);
     stream.create(|request| request.filters = vec![1]);
     assert_eq!(stream.deliver(0, &[put(11, 1)], 11), []);
-    assert_eq!(stream.deliver(0, &[put(12, 1), delete(13)], 14), [(14, vec![13], false)]);
-    assert_eq!(stream.deliver(1, &[put(12, 1), delete(13)], 14), [(14, vec![12], false)]);
+    assert_eq!(stream.deliver(0, &[put(12, 1), delete(13)], 14), [(13, vec![13], false)]);
+    assert_eq!(stream.deliver(1, &[put(12, 1), delete(13)], 14), [(12, vec![12], false)]);
 }
 
 #[test]
@@ -206,12 +206,12 @@ fn large_answers_are_split_and_no_header_runs_ahead_of_its_events() {
     let events = [11, 12, 12, 12, 12, 14, 14, 14].map(|version| put(version, 400 * KIB));
     assert_eq!(
         stream.deliver(0, &events, 20),
-        [(12, vec![11, 12, 12, 12, 12], false), (20, vec![14; 3], false)]
+        [(12, vec![11, 12, 12, 12, 12], false), (14, vec![14; 3], false)]
     );
     let events = [11, 11, 11, 11, 12, 12, 12].map(|version| put(version, 400 * KIB));
     assert_eq!(
         stream.deliver(1, &events, 20),
-        [(11, vec![11; 2], true), (11, vec![11; 2], false), (20, vec![12; 2], true), (20, vec![12], false)]
+        [(11, vec![11; 2], true), (11, vec![11; 2], false), (12, vec![12; 2], true), (12, vec![12], false)]
     );
 }
 
@@ -262,4 +262,19 @@ fn periodic_progress_skips_watches_that_are_active_behind_or_in_the_future() {
     stream.deliver(1, &[put(11, 1)], 11);
     let expected = [None, Some(answers::progress(1, Version::new(11))), None];
     assert_eq!([1, 1, 2].map(|id| stream.watches.notify(id)), expected);
+}
+
+#[test]
+fn only_a_watch_that_would_resume_from_before_the_horizon_is_told_of_progress_unasked() {
+    let (mut stream, horizon) = (Stream::new(), Version::new(12));
+    stream.create(|_| {});
+    stream.create(|request| request.filters = vec![0]);
+    stream.create(|request| request.start_revision = 99);
+    for id in [0, 1] {
+        stream.deliver(id, &[put(12, 1)], 12);
+    }
+    assert_eq!(stream.watches.unheard_since(horizon), [1]);
+    stream.feed().cursor = Some(Version::new(15));
+    assert_eq!(stream.watches.report(1), Some(answers::progress(1, Version::new(15))));
+    assert!(stream.watches.unheard_since(horizon).is_empty());
 }

@@ -47,6 +47,8 @@ pub(super) struct Watches {
 struct Watch {
     span: Span,
     after: Version,
+    /// The revision after which its client would resume it, at least.
+    heard: Version,
     wants_puts: bool,
     wants_deletes: bool,
     may_fragment: bool,
@@ -115,8 +117,10 @@ impl Watches {
                 EventKind::Put => watch.wants_puts,
                 EventKind::Delete => watch.wants_deletes,
             });
-        let answers = answers::with_events(id, wanted, events.upto, watch.may_fragment);
-        watch.is_active |= !answers.is_empty();
+        let answers = answers::with_events(id, wanted, watch.may_fragment);
+        if let Some(header) = answers.last().and_then(|answer| answer.header.as_ref()) {
+            (watch.is_active, watch.heard) = (true, Version::new(header.revision.cast_unsigned()));
+        }
         answers
     }
 
@@ -175,7 +179,7 @@ impl Watches {
         let awaited = self.awaited()?;
         let cursor = self.feed.cursor(None).filter(|&cursor| cursor >= awaited)?;
         self.progress_requests.pop_front();
-        Some(answers::progress(NO_WATCH, cursor))
+        Some(answers::progress(NO_WATCH, self.feed.revision_at(cursor).max(awaited)))
     }
 
     pub(super) fn is_notifying(&self) -> bool {
@@ -193,8 +197,20 @@ impl Watches {
         if mem::take(&mut watch.is_active) {
             return None;
         }
+        self.report(id)
+    }
+
+    /// The watches whose clients would resume them from before a revision.
+    pub(super) fn unheard_since(&self, revision: Version) -> Vec<i64> {
+        self.watches.iter().filter(|(_, watch)| watch.heard < revision).map(|(&id, _)| id).collect()
+    }
+
+    /// The progress of a watch, unless it is catching up or has not begun.
+    pub(super) fn report(&mut self, id: i64) -> Option<WatchResponse> {
+        let watch = self.watches.get_mut(&id)?;
         let cursor = self.feed.cursor(Some(native_id(id))).filter(|&cursor| cursor >= watch.after)?;
-        Some(answers::progress(id, cursor))
+        watch.heard = self.feed.revision_at(cursor).max(watch.heard);
+        Some(answers::progress(id, watch.heard))
     }
 
     /// The lowest revision that answers the first progress request. clientv3 resumes all watches of the stream after
@@ -226,6 +242,7 @@ impl Watches {
         };
         let filter = WatchFilter { spans: vec![span.clone()], previous: request.prev_kv };
         let after = match self.feed.create(native_id(id), &filter, start.checked_sub(1).map(Version::new)) {
+            Ok(after) if start == 0 => self.feed.revision_at(after),
             Ok(after) => after,
             Err(Rejection::Compacted { oldest }) => {
                 return Ok(vec![answers::created(id, present), self.compacted(native_id(id), oldest)]);
@@ -238,6 +255,7 @@ impl Watches {
         let watch = Watch {
             span,
             after,
+            heard: after,
             wants_puts,
             wants_deletes,
             may_fragment: request.fragment,

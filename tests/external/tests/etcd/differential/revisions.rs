@@ -1,6 +1,6 @@
 //! Translates between the revisions of one server and their ranks.
 //!
-//! etcd's revision grows by one for each request that changes a key. kvd's also grows for other entries of its
+//! etcd's revision grows by one for each request that changes a key. kvd's skips the other entries of its
 //! log, such as a failed comparison or a grant. The rank of a revision is the number of changes up to it.
 
 use anyhow::{Result, ensure};
@@ -67,7 +67,7 @@ impl Revisions {
         });
     }
 
-    /// Replaces the revisions of an answer by their ranks. Only a header's may be in a gap.
+    /// Replaces the revisions of an answer by their ranks. None may be in a gap.
     pub(super) fn rank(&self, answer: &mut Value) {
         for_each_field(answer, &mut |name, field| {
             if !name.ends_with("revision") {
@@ -76,7 +76,6 @@ impl Revisions {
             let revision = number(field);
             *field = match self.changes.binary_search(&revision) {
                 Ok(rank) => rank.into(),
-                Err(next) if name == "revision" && next > 0 => (next - 1).into(),
                 Err(_) => format!("{revision}, which is no change's").into(),
             };
         });

@@ -71,7 +71,8 @@ async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<(
             .call(CompactionRequest { revision: std::mem::replace(&mut mark, now), physical: false })
             .await?;
     }
-    let history = workload.finish(WAIT_TIMEOUT).await?;
+    let mut history = workload.finish(WAIT_TIMEOUT).await?;
+    history.has_revisions = true;
     let coverage = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
     let resumptions = shared.resumptions.load(Ordering::Relaxed);
     println!("{coverage:?}, {resumptions} resumptions");

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_etcd::messages::{WatchCancelRequest, WatchCreateRequest};
+use quorumkv_etcd::messages::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-use super::stream::{Stream, from, put_all, revisions_of};
-use crate::etcd::support::{client, start};
+use super::stream::{Stream, from, put_all, revision, revisions_of};
+use crate::etcd::support::{client, compact_by_age, start};
 
 /// Whether clientv3 resumes its watches after this error.
 fn is_resumable(status: &Status) -> bool {
@@ -30,11 +30,7 @@ async fn a_takeover_ends_no_stream_and_fails_no_create() -> Result<()> {
     cluster.kill(leader)?;
     let created = stream.ask(WatchCreateRequest::key("other")).await?;
     assert!(created.created && !created.canceled, "{created:?}");
-    let is_reached = async || -> Result<()> {
-        ensure!(stream.progress().await? > before[2]);
-        Ok(())
-    };
-    wait_until(WAIT_TIMEOUT, "progress reaches the new leader's first entry", is_reached).await?;
+    assert_eq!(stream.progress().await?, before[2]);
     assert!(stream.ask(WatchCancelRequest { watch_id: 1 }).await?.canceled);
     let after = put_all(&survivor, 3, 10).await?;
     stream.expect(&after).await?;
@@ -61,12 +57,13 @@ async fn a_node_that_is_drained_or_stopped_lets_its_clients_resume() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_cut_off_sends_clients_away_and_says_no_leader_only_after_seconds() -> Result<()> {
+async fn a_node_that_is_cut_off_sends_away_only_clients_that_require_a_leader() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let cluster = Cluster::builder().proxied().etcd().start(&zookeeper).await?;
     let node = cluster.leader().await?;
     let client = client(&cluster, node).await;
     let mut stream = Stream::with(&client.requiring_leader(), from(0)).await?;
+    let mut patient = Stream::with(&client, from(0)).await?;
     let cut = Instant::now();
     for other in [(node + 1) % 3, (node + 2) % 3] {
         cluster.cut(node, other).await?;
@@ -81,12 +78,15 @@ async fn a_node_that_is_cut_off_sends_clients_away_and_says_no_leader_only_after
     };
     wait_until(WAIT_TIMEOUT, "the node says that it has no leader", is_leaderless).await?;
     assert!(cut.elapsed() >= Duration::from_secs(3));
-    assert_eq!(Stream::open(&client).await?.end().await?, Status::UNHEALTHY);
+    let mut late = Stream::with(&client, from(0)).await?;
 
     cluster.heal_all();
     let watch = async || Stream::with(&client.requiring_leader(), from(0)).await;
     let mut stream = wait_until(WAIT_TIMEOUT, "the node serves watches again", watch).await?;
-    stream.expect(&put_all(&client, 1, 10).await?).await?;
+    let written = put_all(&client, 1, 10).await?;
+    for stream in [&mut stream, &mut patient, &mut late] {
+        stream.expect(&written).await?;
+    }
     Ok(cluster.end().await?)
 }
 
@@ -125,5 +125,24 @@ async fn a_snapshot_neither_loses_nor_repeats_an_event() -> Result<()> {
     }
     assert_eq!(seen, written);
     assert!(cluster.metric(node, "kvd_snapshots_received_total").await? > 0.0, "no snapshot was received");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_watch_resumes_after_a_kill_although_its_start_is_compacted() -> Result<()> {
+    let (_zookeeper, cluster) = start(1).await;
+    let etcd = client(&cluster, 0).await;
+    let mut stream = Stream::with(&etcd, WatchCreateRequest::prefix("idle/")).await?;
+    let last = put_all(&etcd, 3, 1).await?[2];
+    compact_by_age(&cluster, last).await?;
+    while revision(&stream.next().await?.header) < last {}
+    cluster.kill(0)?;
+    cluster.start_node(0)?;
+
+    // clientv3 3.4 resumes at the revision that it has heard, and later versions after it.
+    let resumed = WatchCreateRequest { start_revision: last, ..WatchCreateRequest::prefix("idle/") };
+    let mut stream = Stream::with(&client(&cluster, 0).await, resumed).await?;
+    let answer = stream.ask(WatchProgressRequest {}).await?;
+    assert_eq!((answer.canceled, revision(&answer.header)), (false, last));
     Ok(cluster.end().await?)
 }
