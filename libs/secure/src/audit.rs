@@ -46,7 +46,7 @@ pub struct Record<'a> {
     pub user: Option<&'a str>,
     /// From where.
     pub address: Option<SocketAddr>,
-    /// What was asked for. It must not contain keys, values or secrets.
+    /// What was asked for. It must not contain values or secrets, and keys only as the scope of a right.
     pub action: &'a str,
     /// Whether it was done.
     pub succeeded: bool,
@@ -54,12 +54,15 @@ pub struct Record<'a> {
 
 #[derive(Serialize)]
 struct Line<'a> {
-    time: String,
+    time: &'a str,
     #[serde(flatten)]
     record: Record<'a>,
     /// The failures that were not recorded since the previous line.
     #[serde(skip_serializing_if = "Option::is_none")]
     suppressed: Option<u64>,
+    /// Numbers the lines of an action that is too long for one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    part: Option<u32>,
 }
 
 enum Task {
@@ -100,13 +103,20 @@ impl AuditLog {
             }
         }
         record.user = record.user.map(loggable);
-        record.action = &record.action[..record.action.floor_char_boundary(MAX_ACTION_BYTES)];
         let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-        let mut line =
-            serde_json::to_vec(&Line { time, record, suppressed }).expect("a record is plain data");
-        line.push(b'\n');
-        if self.tasks.try_send(Task::Append(line)).is_err() {
-            self.counters.drop_audit_record();
+        let (mut rest, is_long) = (record.action, record.action.len() > MAX_ACTION_BYTES);
+        for part in 1..u32::MAX {
+            (record.action, rest) = rest.split_at(rest.floor_char_boundary(MAX_ACTION_BYTES));
+            let line = Line { time: &time, record, suppressed, part: is_long.then_some(part) };
+            let mut line = serde_json::to_vec(&line).expect("a record is plain data");
+            line.push(b'\n');
+            if self.tasks.try_send(Task::Append(line)).is_err() {
+                self.counters.drop_audit_record();
+            }
+            // What was done is recorded whole, so that nothing hides behind a long change. Anyone can cause failures.
+            if rest.is_empty() || !record.succeeded {
+                break;
+            }
         }
     }
 

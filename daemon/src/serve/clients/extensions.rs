@@ -33,7 +33,7 @@ impl ClientConnection {
                 let reply = match (request.command.validate(), &request.command) {
                     (Err(reason), _) => return reply.send(ExtensionResponse::from(reason)),
                     (Ok(()), Command::Access(change)) if !self.forwarded => {
-                        reply.audited(Audit::Change(describe_access_change(change)))
+                        reply.audited(Audit::Change(describe_access_change(change, &self.clients.node)))
                     }
                     (Ok(()), _) => reply,
                 };

@@ -1,7 +1,7 @@
 //! Passes every request of the native port through the check of rights.
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::{AccessChange, Action, Identity, Rights, RowKey};
+use quorumkv_protocol::access::{AccessChange, Identity, Rights};
 use quorumkv_protocol::client::{Failure, Request};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
@@ -12,12 +12,9 @@ use quorumkv_secure::Mode;
 
 use super::ClientConnection;
 use crate::shared::replies::failure_of;
-use crate::shared::{Event, LeaderOperation, Principal, not_permitted, users_unknown};
+use crate::shared::{Event, LeaderOperation, Node, Principal, not_permitted, users_unknown};
 
 const NO_SUCH_USER: &str = "no user has this name: ask an administrator to add it with `kvctl user add`";
-
-/// The maximum number of rows that one line of the audit log names. A restore changes all of them.
-const MAX_AUDITED_EDITS: usize = 64;
 
 impl ClientConnection {
     /// Takes a forwarded request out of its `As`. From any other connection, `As` stays, and is refused.
@@ -125,17 +122,8 @@ pub(super) fn describe_member_change(change: &Change) -> String {
     }
 }
 
-/// Describes a valid change of users and roles for the audit log, without verifiers or keys.
-pub(super) fn describe_access_change(change: &AccessChange) -> String {
-    let describe = |verb: &str, key: &RowKey| match key {
-        RowKey::Settings => format!("{verb} settings"),
-        RowKey::Role(name) => format!("{verb} role {name}"),
-        RowKey::User(name) => format!("{verb} user {name}"),
-    };
-    let edits = change.edits.iter().take(MAX_AUDITED_EDITS).map(|edit| match &edit.action {
-        Action::Put(record) => describe("put", &record.key()),
-        Action::Remove(key) => describe("remove", key),
-    });
-    let others = change.edits.len().saturating_sub(MAX_AUDITED_EDITS);
-    edits.chain((others > 0).then(|| format!("and {others} more"))).collect::<Vec<_>>().join(", ")
+/// Describes a valid change of users and roles for the audit log.
+pub(super) fn describe_access_change(change: &AccessChange, node: &Node) -> String {
+    let table = node.state().access();
+    change.edits.iter().map(|edit| edit.describe(&table)).collect::<Vec<_>>().join("; ")
 }

@@ -1,12 +1,15 @@
 //! The requests that belong in the audit log: refusals, and changes of ACLs and members.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use super::Notice;
-use super::connection::Connection;
-use crate::wire::{ErrorCode, OpResult, Reply, op};
+use super::connection::{Connection, Item, LeaderOp, QueuedRequest};
+use super::{Keeper, Notice};
+use crate::wire::{
+    ErrorCode, OpResult, Reconfig, Reply, Request, RequestedAcl, SetAcl, Write, op, permission,
+};
 
-/// An audited request. It has no path, because names of znodes may be confidential.
+/// An audited request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditedRequest {
     /// The client's address.
@@ -34,6 +37,75 @@ pub enum AuditOutcome {
     Unknown,
 }
 
+/// For each [`Notice::Audited`], in their order, what its request changes. [`AuditedRequest`] is frozen, so these
+/// travel beside the notices. `None` if nobody takes them.
+#[derive(Debug, Default)]
+pub(super) struct Details(Option<VecDeque<String>>);
+
+impl Details {
+    /// Returns the notice, which has to be reported.
+    pub(super) fn attach(&mut self, notice: Notice, detail: Option<String>) -> Notice {
+        if let Some(details) = &mut self.0 {
+            details.push_back(detail.unwrap_or_default());
+        }
+        notice
+    }
+}
+
+impl Keeper {
+    /// The caller takes one [detail](Self::next_audit_detail) for each [`Notice::Audited`].
+    pub(crate) fn with_audit_details(self) -> Self {
+        Self { audit_details: Details(Some(VecDeque::new())), ..self }
+    }
+
+    /// The words that follow the name of the operation, with a leading space. Only changes have any.
+    pub(crate) fn next_audit_detail(&mut self) -> String {
+        self.audit_details.0.as_mut().and_then(VecDeque::pop_front).unwrap_or_default()
+    }
+}
+
+impl QueuedRequest {
+    /// What it changes, if that is an ACL or the members.
+    pub(super) fn audit_detail(&self) -> Option<String> {
+        let packet = match &self.item {
+            Item::Submitted { operation: LeaderOp::Write { packet, .. }, .. } if is_change(self.meta.op) => {
+                packet
+            }
+            _ => return None,
+        };
+        match Request::decode(packet).ok()?.1.ok()? {
+            Request::Write(Write::SetAcl(SetAcl { path, acl, .. })) => {
+                Some(format!(" {path} to {}", acl.iter().map(describe).collect::<Vec<_>>().join(",")))
+            }
+            Request::Write(Write::Reconfig(Reconfig { joining, leaving, members, .. })) => {
+                let lists = [("add", joining), ("remove", leaving), ("members", members)].into_iter();
+                Some(
+                    lists
+                        .filter_map(|(verb, list)| {
+                            Some(format!(" {verb} {}", list.filter(|it| !it.is_empty())?))
+                        })
+                        .collect(),
+                )
+            }
+            _ => None,
+        }
+    }
+}
+
+/// An entry as ZooKeeper's command line takes it, without the hash of a password. People also write their password
+/// after `auth`, which ignores it.
+fn describe(RequestedAcl { permissions, scheme, id }: &RequestedAcl) -> String {
+    use permission::{ADMIN, CREATE, DELETE, READ, WRITE};
+
+    let (scheme, id) = (scheme.as_deref().unwrap_or_default(), id.as_deref().unwrap_or_default());
+    let id =
+        if matches!(scheme, "ip" | "x509" | "sasl") { id } else { id.split(':').next().unwrap_or_default() };
+    let letters = [CREATE, DELETE, READ, WRITE, ADMIN].into_iter().zip("cdrwa".chars());
+    let letters: String =
+        letters.filter(|(bit, _)| permissions & bit != 0).map(|(_, letter)| letter).collect();
+    format!("{scheme}:{id}:{letters}")
+}
+
 impl Connection {
     /// The notice for a reply, if it is audited.
     pub(super) fn audit(&self, op: i32, result: &Result<Reply, ErrorCode>) -> Option<Notice> {
@@ -51,9 +123,11 @@ impl Connection {
 
     /// The notices for changes that will get no reply. Otherwise a client could hide a change by
     /// disconnecting.
-    pub(super) fn audit_unanswered(&self) -> impl Iterator<Item = Notice> {
-        let changes = self.queue.iter().map(|queued| queued.meta.op).filter(|op| is_change(*op));
-        changes.map(|op| self.notice(op, AuditOutcome::Unknown))
+    pub(super) fn audit_unanswered(&self, details: &mut Details) -> impl Iterator<Item = Notice> {
+        let changes = self.queue.iter().filter(|queued| is_change(queued.meta.op));
+        changes.map(|queued| {
+            details.attach(self.notice(queued.meta.op, AuditOutcome::Unknown), queued.audit_detail())
+        })
     }
 
     fn notice(&self, op: i32, outcome: AuditOutcome) -> Notice {

@@ -244,11 +244,13 @@ fn without_logins_sasl_and_its_acls_are_refused() {
 #[test]
 fn changes_are_audited_even_if_the_client_leaves_before_the_reply() {
     let mut harness = Harness::with_logins(true);
+    harness.keeper = harness.keeper.with_audit_details();
     let client = harness.identified(1, OWNER);
     let set_acl = |it: &mut Encoder<'_>| _ = acl(it.string("/"), 31, "auth", "").int(-1);
     assert_eq!(harness.error_of(client, op::SET_ACL, set_acl), 0);
     harness.error_of(client, op::RECONFIG, |it| _ = it.string("").string("2").string("").long(-1));
-    harness.frame(client, |encoder| set_acl(encoder.int(8).int(op::SET_ACL)));
+    harness
+        .frame(client, |it| _ = acl(it.int(8).int(op::SET_ACL).string("/"), 3, "digest", "bob:hash").int(-1));
     harness.input(Input::Closed { connection: client });
     let expected = [
         ("setACL", AuditOutcome::Changed),
@@ -256,4 +258,6 @@ fn changes_are_audited_even_if_the_client_leaves_before_the_reply() {
         ("setACL", AuditOutcome::Unknown),
     ];
     assert_eq!(harness.audited(), expected);
+    let details = expected.map(|_| harness.keeper.next_audit_detail());
+    assert_eq!(details, [" / to auth::cdrwa", " remove 2", " / to digest:bob:rw"]);
 }

@@ -129,6 +129,7 @@ pub struct Keeper {
     to_sync: Vec<u64>,
     closes: Vec<ConnectionId>,
     notices: Vec<Notice>,
+    audit_details: audit::Details,
     latency: Latency,
     metrics: Metrics,
 }
@@ -172,6 +173,7 @@ impl Keeper {
             to_sync: Vec::new(),
             closes: Vec::new(),
             notices: Vec::new(),
+            audit_details: audit::Details::default(),
             latency: Latency::default(),
             metrics: Metrics::default(),
             settings,
@@ -333,7 +335,7 @@ impl Keeper {
     fn remove_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.remove(&id) else { return };
         if self.settings.is_audited {
-            self.notices.extend(connection.audit_unanswered());
+            self.notices.extend(connection.audit_unanswered(&mut self.audit_details));
         }
         if let Some(session) = connection.session() {
             self.detach(session, id);
@@ -358,7 +360,7 @@ impl Keeper {
         }
         if let Some(connection) = self.connections.get_mut(&id) {
             if self.settings.is_audited {
-                self.notices.extend(connection.audit_unanswered());
+                self.notices.extend(connection.audit_unanswered(&mut self.audit_details));
             }
             connection.queue.clear();
         }

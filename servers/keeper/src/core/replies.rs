@@ -151,7 +151,9 @@ impl Keeper {
                 self.full.insert(id);
                 return;
             }
-            let Some(QueuedRequest { meta, item }) = connection.pop() else { return };
+            let Some(queued) = connection.pop() else { return };
+            let detail = self.settings.is_audited.then(|| queued.audit_detail()).flatten();
+            let QueuedRequest { meta, item } = queued;
             connection.mark(id, &mut self.dirty);
             let before = connection.out.len();
             let (zxid, result, is_last) = match item {
@@ -198,8 +200,10 @@ impl Keeper {
             let latency_ms = connection.record_reply(&meta, zxid, self.now);
             self.latency.add(latency_ms);
             self.metrics.record_reply(meta.op, latency_ms, result.as_ref().err().copied());
-            if self.settings.is_audited {
-                self.notices.extend(connection.audit(meta.op, &result));
+            if self.settings.is_audited
+                && let Some(notice) = connection.audit(meta.op, &result)
+            {
+                self.notices.push(self.audit_details.attach(notice, detail));
             }
             if is_last {
                 return self.close_connection(id);

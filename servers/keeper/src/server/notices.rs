@@ -20,7 +20,7 @@ impl Notices {
         Self { security, ..Self::default() }
     }
 
-    pub(super) fn log(&mut self, notice: Notice) {
+    pub(super) fn log(&mut self, notice: Notice, audit_detail: impl FnOnce() -> String) {
         let limit = match notice {
             Notice::SessionOpened { session, timeout_ms, address } => {
                 tracing::debug!(session = format_args!("{session:#x}"), timeout_ms, %address, "session opened");
@@ -39,7 +39,7 @@ impl Notices {
             }
             Notice::SaslToken { .. } => return,
             Notice::Audited(ref request) => {
-                self.audit(request);
+                self.audit(request, &audit_detail());
                 if request.outcome != AuditOutcome::NoLogin {
                     return;
                 }
@@ -80,14 +80,15 @@ impl Notices {
         }
     }
 
-    fn audit(&self, AuditedRequest { address, user, operation, outcome }: &AuditedRequest) {
+    fn audit(&self, AuditedRequest { address, user, operation, outcome }: &AuditedRequest, detail: &str) {
         let (event, remark) = match outcome {
             AuditOutcome::NoLogin => (Event::Refusal, " without a login"),
             AuditOutcome::NotPermitted => (Event::Refusal, ""),
             AuditOutcome::Changed | AuditOutcome::Failed => (Event::Change, ""),
             AuditOutcome::Unknown => (Event::Change, " with unknown outcome"),
         };
-        let (action, succeeded) = (&format!("{operation}{remark}"), *outcome == AuditOutcome::Changed);
+        let (action, succeeded) =
+            (&format!("{operation}{detail}{remark}"), *outcome == AuditOutcome::Changed);
         self.security.audit(Record {
             event,
             user: user.as_deref(),

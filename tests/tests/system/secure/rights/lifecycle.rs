@@ -110,7 +110,11 @@ async fn with_optional_logins_refusals_and_changes_are_audited() -> Result<()> {
     );
     ensure!(!connection.may(get("private-key", Consistency::Quorum)).await?);
     for (event, user, action) in [
-        ("change", "admin", "put role filed, put user filed"),
+        (
+            "change",
+            "admin",
+            "add role filed with read on prefix 'filed/', write on prefix 'filed/'; add user filed with role filed",
+        ),
         ("refusal", "filed", "write"),
         ("refusal", "filed", "stop"),
         ("refusal", "filed", "get"),
