@@ -1,11 +1,12 @@
 //! Opens a connection: the transport, then the handshake with its login.
 
 use bytes::BytesMut;
+use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::extension::Extended;
 use quorumkv_protocol::frame::{self, FrameDecoder, HELLO_FRAME_LIMIT};
 use quorumkv_protocol::hello::{HelloReply, Limits, VERSIONS, Welcome};
 use quorumkv_protocol::login::{AnyHelloReply, LoginReply};
-use quorumkv_secure::Stream;
+use quorumkv_secure::{Secret, Stream};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -27,13 +28,30 @@ pub(crate) struct OpenConnection {
     pub(crate) version: u16,
 }
 
-/// Connects and performs the handshake, within one timeout.
+/// Connects and performs the handshake, within one timeout for each form of the secret.
 pub(crate) async fn open(
     endpoint: &Endpoint,
     context: &Context,
 ) -> Result<OpenConnection, ConnectionFailure> {
+    let Some(login) = &context.login else { return attempt(endpoint, context, None).await };
+    let (first, other) = login.forms();
+    match (attempt(endpoint, context, Some((login, &first))).await, other) {
+        // A node that is cut off calls no password wrong, and says that it is not ready.
+        (
+            Err(ConnectionFailure::Refused { code: ErrorCode::NotPermitted | ErrorCode::NotReady, .. }),
+            Some(other),
+        ) => attempt(endpoint, context, Some((login, &other))).await.inspect(|_| login.prefer(&other)),
+        (result, _) => result,
+    }
+}
+
+async fn attempt(
+    endpoint: &Endpoint,
+    context: &Context,
+    login: Option<(&Login, &Secret)>,
+) -> Result<OpenConnection, ConnectionFailure> {
     let limit = context.timeouts.hello;
-    timeout(limit, connect_and_handshake(endpoint, context))
+    timeout(limit, connect_and_handshake(endpoint, context, login))
         .await
         .unwrap_or(Err(ConnectionFailure::HelloTimedOut(limit)))
 }
@@ -41,10 +59,11 @@ pub(crate) async fn open(
 async fn connect_and_handshake(
     endpoint: &Endpoint,
     context: &Context,
+    login: Option<(&Login, &Secret)>,
 ) -> Result<OpenConnection, ConnectionFailure> {
     let stream = context.transport.connect(endpoint).await?;
     let mut peer = Peer { stream, inbox: BytesMut::new() };
-    let reply = match &context.login {
+    let reply = match login {
         None => peer.exchange(&context.hello()).await?,
         Some(login) => Box::pin(log_in(&mut peer, login, context)).await?,
     };
@@ -57,10 +76,10 @@ async fn connect_and_handshake(
 /// Sends the Hello with a login. Returns the reply that follows the login.
 async fn log_in(
     peer: &mut Peer,
-    login: &Login,
+    (login, form): (&Login, &Secret),
     context: &Context,
 ) -> Result<AnyHelloReply, ConnectionFailure> {
-    let (attempt, credentials) = login.begin(&peer.stream);
+    let (attempt, credentials) = login.begin(form, &peer.stream);
     let challenge = match peer.exchange(&context.hello().with_credentials(&credentials)).await? {
         Extended::Extension(LoginReply::Challenge(challenge)) => challenge,
         // The node asks for no login.

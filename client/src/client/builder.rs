@@ -64,7 +64,7 @@ impl ClientBuilder {
     /// login is bound to the connection, and takes precedence over a client certificate. A node that asks for no
     /// login serves the client without one.
     pub fn login(mut self, user: impl Into<String>, secret: Secret) -> Self {
-        self.login = Some(Login { user: user.into(), secret });
+        self.login = Some(Login::new(user.into(), secret));
         self
     }
 

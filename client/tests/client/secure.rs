@@ -33,6 +33,8 @@ enum Behaviour {
     Restarting,
     OmitsSignature,
     ForgesSignature,
+    /// Has the verifier of exactly these bytes.
+    Knows(&'static str),
 }
 
 /// A node with TLS that knows [`SECRET`]. Its tasks end with the test's runtime.
@@ -93,7 +95,10 @@ impl Peer {
     async fn log_in(&mut self, first: &ScramMessage, behaviour: Behaviour) -> Option<()> {
         let first = ClientFirst::parse(first.as_bytes()).unwrap();
         assert!(first.is_bound());
-        let verifier = Verifier::for_secret(&Secret::new(SECRET));
+        let verifier = match behaviour {
+            Behaviour::Knows(password) => Verifier::new(scram::Hash::Sha256, password.as_bytes(), 16),
+            _ => Verifier::for_secret(&Secret::new(SECRET)),
+        };
         let (server, challenge) =
             scram::Server::begin(first, verifier, Binding::exporter(&self.0).as_ref()).unwrap();
         let reply = |reply| -> AnyHelloReply { Extended::Extension(reply) };
@@ -216,4 +221,14 @@ async fn requests_larger_than_the_socket_buffers_are_sent_completely() {
         client.put("k", vec![7; 8 << 20]).await.unwrap();
     }
     assert_eq!(node.requests.load(Ordering::SeqCst), 3);
+}
+
+#[tokio::test]
+async fn a_password_logs_in_whether_or_not_it_was_stored_normalised() {
+    let (ours, given) = (authority(), "tre\u{300}s\u{a0}long");
+    for (stored, is_right) in [("tr\u{e8}s long", true), (given, true), ("tres long", false)] {
+        let node = Node::start(&ours, Behaviour::Knows(stored)).await;
+        let client = builder(&[&node], ours.path(), given).connect().unwrap();
+        assert_eq!(client.put("k", "v").await.is_ok(), is_right, "{stored}");
+    }
 }

@@ -23,11 +23,14 @@ pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result
         return scram(node, greeting, &first).await;
     }
     match (&greeting.caller, mode) {
-        (Caller::Anonymous, _) if !node.admits_anonymous() => {
-            return Err(Denial::NotPermitted(LOGIN_REQUIRED.to_owned()));
+        (caller @ (Caller::Anonymous | Caller::Unlisted(_)), _) if !node.admits_anonymous() => {
+            return Err(Denial::NotPermitted(caller.why_no_user().unwrap_or(LOGIN_REQUIRED).to_owned()));
         }
-        (Caller::Node(_) | Caller::Anonymous, _) | (Caller::User(_), Mode::Off) => {}
+        (Caller::Node(_) | Caller::Anonymous | Caller::Unlisted(_), _) | (Caller::User(_), Mode::Off) => {}
         (Caller::User(certificate), Mode::Allow | Mode::Require) => {
+            if let Some(reason) = greeting.caller.why_no_user() {
+                return Err(Denial::NotPermitted(reason.to_owned()));
+            }
             let login = Login {
                 user: certificate.common_name(),
                 address: greeting.address,
@@ -59,6 +62,8 @@ async fn scram(node: &Node, greeting: &mut Greeting, first: &ScramMessage) -> Re
     let verifier = verifier.unwrap_or_else(|| node.security.mock_verifier(&user, Hash::Sha256));
     let (server, challenge) = Server::begin(first, verifier, greeting.binding.as_ref())
         .map_err(|error| Denial::NotPermitted(error.to_string()))?;
+    // Clients of earlier releases do not normalise, so a password of the file counts in both forms.
+    let server = server.accepting(node.security.users().normalised_verifier(&user).cloned());
     let signature = server.finish(greeting.challenge(challenge).await?.as_bytes());
     let login = Login { user: &user, address: greeting.address, mechanism: "SCRAM-SHA-256" };
     match node.security.conclude_login(login, signature.is_ok()).await {

@@ -41,6 +41,10 @@ pub(crate) enum NotANode {
     )]
     ClientCertificate,
     #[error(
+        "only nodes may connect in this role, and none of the certificate's hosts {hosts:?} fits --tls-node-names: list it there, or issue a certificate that names the node's host"
+    )]
+    Unlisted { hosts: Vec<String> },
+    #[error(
         "the node's address is {address}, but its certificate names only {hosts}: give it the certificate of its host, or correct its address"
     )]
     OtherHost { address: String, hosts: String },
@@ -65,6 +69,9 @@ pub(crate) fn admit(claim: Claim<'_>, tls: Mode, login: Mode) -> Result<Admissio
     let certificate = match claim.caller {
         Caller::Anonymous => return Err(NotANode::NoCertificate),
         Caller::User(_) => return Err(NotANode::ClientCertificate),
+        Caller::Unlisted(certificate) => {
+            return Err(NotANode::Unlisted { hosts: certificate.hosts().to_vec() });
+        }
         Caller::Node(certificate) => certificate,
     };
     let hosts = || certificate.hosts().join(", ");

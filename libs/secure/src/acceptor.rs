@@ -10,19 +10,21 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::rustls::crypto;
+use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::server::{self, NoServerSessionStorage, WebPkiClientVerifier};
-use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+use tokio_rustls::rustls::server::{self, NoServerSessionStorage};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ServerConfig, SignatureScheme, crypto};
 
 use crate::alpn::Protocols;
 use crate::failure::{Side, explain};
-use crate::files::{self, FileError};
-use crate::identity::{Caller, Certificate};
+use crate::files::{self, FileError, Reloadable};
+use crate::identity::{Caller, Certificate, system_time};
+use crate::inspection;
+use crate::pki::{Authorities, Purpose};
 use crate::settings::Settings;
 use crate::stream::Stream;
+use crate::verifiers::ClientVerifier;
 
 /// How long a client may take for its first byte, for its `ClientHello`, and for the rest of the handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,46 +39,56 @@ const PERMIT_TIME: Duration = Duration::from_millis(50);
 /// A server's certificate and authorities, as they were read at one time.
 pub(crate) struct Acceptor {
     config: ServerConfig,
-    certificate: CertificateDer<'static>,
-    nodes: Option<Arc<dyn ClientCertVerifier>>,
-    users: Option<Arc<dyn ClientCertVerifier>>,
+    certified: Arc<CertifiedKey>,
+    nodes: Authorities,
+    users: Authorities,
     node_names: Vec<String>,
-    /// When the first certificate of this server's chain expires.
+    /// When the first certificate of this server's chain expires, its authority included.
     pub(crate) expiry: Option<SystemTime>,
 }
 
 impl Acceptor {
-    pub(crate) fn load(cert: &Path, key: &Path, settings: &Settings) -> Result<Self, FileError> {
+    /// A certificate that others would refuse does not replace a `previous` one that they accept. At the start there
+    /// is no better one, so it only causes [warnings](Self::warnings).
+    pub(crate) fn load(
+        cert: &Path,
+        key: &Path,
+        settings: &Settings,
+        previous: Option<&Self>,
+    ) -> Result<Self, FileError> {
         let certified = files::certified_key(cert, key)?;
-        let read = |path: Option<&Path>| path.map_or(Ok(RootCertStore::empty()), files::authorities);
+        let read = |path: Option<&Path>| path.map_or_else(|| Ok(Authorities::default()), files::authorities);
         let (nodes, users) = (read(settings.ca.as_deref())?, read(settings.client_ca.as_deref())?);
         if let Some(ca) = &settings.ca
             && settings.node_names.is_empty()
-            && nodes.roots.iter().any(|root| users.roots.contains(root))
+            && nodes.overlaps(&users)
         {
             let problem = "--tls-ca and --tls-client-ca share an authority, so a client could pass for a node: \
                            list the hosts of the nodes in --tls-node-names";
             return Err(FileError::new(ca, problem));
         }
-        let builder = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        let (either, now) = (nodes.union(&users), UnixTime::now());
+        if let Some(previous) = previous
+            && let Some(fault) = inspection::fault(&certified.cert, &nodes, now)
+            && inspection::fault(&previous.certified.cert, &nodes, now).is_none()
+        {
+            return Err(FileError::new(cert, format!("the certificate {fault}")));
+        }
+        let expiry = inspection::expiry(&certified.cert, &either, now).map(system_time);
+        let mut config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions");
-        let builder = match verifier(nodes.roots.iter().chain(&users.roots).cloned().collect()) {
-            Some(either) => builder.with_client_cert_verifier(either),
-            None => builder.with_no_client_auth(),
-        };
-        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&certified))));
+            .expect("ring supports the default versions")
+            .with_client_cert_verifier(Arc::new(ClientVerifier::new(either)))
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&certified))));
         // A resumed session would outlive the trust in its authority.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok(Self {
-            config,
-            certificate: certified.cert[0].clone(),
-            nodes: verifier(nodes),
-            users: verifier(users),
-            node_names: settings.node_names.clone(),
-            expiry: certified.cert.iter().filter_map(|der| Certificate::parse(der).expiry()).min(),
-        })
+        Ok(Self { config, certified, nodes, users, node_names: settings.node_names.clone(), expiry })
+    }
+
+    /// What is wrong with its files now, or will be soon.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        inspection::warnings(&self.certified.cert, &self.nodes, &self.users, UnixTime::now())
     }
 
     pub(crate) async fn accept(&self, stream: TcpStream, alpn: Protocols) -> io::Result<Stream> {
@@ -92,41 +104,42 @@ impl Acceptor {
             Err(_) => rest.await?,
         };
         let caller = self.identify(stream.get_ref().1.peer_certificates().unwrap_or_default());
-        Ok(Stream::encrypted(stream.into(), caller, Some(self.certificate.clone())))
+        Ok(Stream::encrypted(stream.into(), caller, self.certified.cert.first().cloned(), None))
     }
 
     /// Decides who has this chain, whose key the handshake has proved.
     fn identify(&self, chain: &[CertificateDer<'_>]) -> Caller {
         let Some((first, intermediates)) = chain.split_first() else { return Caller::Anonymous };
-        let is_signed_for = |kind: &Option<Arc<dyn ClientCertVerifier>>| {
-            kind.as_ref()
-                .is_some_and(|kind| kind.verify_client_cert(first, intermediates, UnixTime::now()).is_ok())
-        };
-        let certificate = Arc::new(Certificate::parse(first));
-        let is_user = is_signed_for(&self.users);
+        let now = UnixTime::now();
+        let verify = |kind: &Authorities| kind.verify(first, intermediates, Purpose::Client, now).ok();
+        let mut certificate = Certificate::parse(first);
+        certificate.user_until = verify(&self.users).map(|verified| system_time(verified.expiry));
+        let (is_user, certificate) = (certificate.user_until.is_some(), Arc::new(certificate));
         // One authority may be an intermediate of the other. A chain that leads to both needs a node's name.
         let may_be_node = if self.node_names.is_empty() {
             !is_user && !certificate.hosts().is_empty()
         } else {
             certificate.fits(&self.node_names)
         };
-        if may_be_node && is_signed_for(&self.nodes) {
+        if may_be_node && verify(&self.nodes).is_some() {
             Caller::Node(certificate)
         } else if is_user {
             Caller::User(certificate)
         } else {
-            Caller::Anonymous
+            Caller::Unlisted(certificate)
         }
     }
 }
 
-/// Verifies a client's certificate if it presents one. `None` without authorities.
-fn verifier(roots: RootCertStore) -> Option<Arc<dyn ClientCertVerifier>> {
-    let provider = Arc::new(crypto::ring::default_provider());
-    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-        .allow_unauthenticated()
-        .build()
-        .ok()
+/// As a client, a server presents the certificate that it serves with.
+impl ResolvesClientCert for Reloadable<Acceptor> {
+    fn resolve(&self, _authorities: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.get().certified))
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
 }
 
 async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {

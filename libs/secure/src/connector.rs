@@ -7,17 +7,19 @@ use std::{fmt, io};
 
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::client::{ResolvesClientCert, Resumption};
 use tokio_rustls::rustls::sign::SingleCertAndKey;
-use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, crypto};
+use tokio_rustls::rustls::{ClientConfig, Error, crypto};
 
 use crate::alpn::Protocols;
-use crate::failure::{FailureKind, Side, TlsFailure, explain};
+use crate::failure::{FailureKind, Side, TlsFailure, blame, explain};
 use crate::files::{self, FileError, RELOAD_INTERVAL, Reloadable};
 use crate::identity::{Caller, server_name};
-use crate::server_verifier::ServerVerifier;
+use crate::pki::algorithms::signature_problem;
+use crate::pki::{Authorities, Fields};
 use crate::settings::{CA_FILE, CERT_FILE, KEY_FILE};
 use crate::stream::Stream;
+use crate::verifiers::{HostRule, ServerVerifier};
 
 /// Which servers a client accepts.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,6 +44,12 @@ struct Shared {
     checked: Mutex<Instant>,
 }
 
+/// Where a client's certificate comes from.
+enum Identity {
+    Files((PathBuf, PathBuf)),
+    Server(Arc<dyn ResolvesClientCert>),
+}
+
 impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientTls").field("trust", &self.0.trust).finish_non_exhaustive()
@@ -63,12 +71,36 @@ impl ClientTls {
     /// # Errors
     /// A file cannot be used.
     pub fn new(trust: Trust, identity: Option<(PathBuf, PathBuf)>) -> Result<Self, FileError> {
-        let mut paths: Vec<_> = identity.iter().flat_map(|(cert, key)| [cert.clone(), key.clone()]).collect();
+        Self::open(trust, identity.map(Identity::Files), HostRule::AlternativeNames)
+    }
+
+    /// As [`Self::new`], but a server without subject alternative names may have its host as its common name, as
+    /// libpq permits.
+    ///
+    /// # Errors
+    /// A file cannot be used.
+    pub fn for_postgresql(trust: Trust, identity: Option<(PathBuf, PathBuf)>) -> Result<Self, FileError> {
+        Self::open(trust, identity.map(Identity::Files), HostRule::Libpq)
+    }
+
+    /// A server as the client of others.
+    pub(crate) fn of_server(
+        ca: PathBuf,
+        own: Option<Arc<dyn ResolvesClientCert>>,
+    ) -> Result<Self, FileError> {
+        Self::open(Trust::Authority(ca), own.map(Identity::Server), HostRule::AlternativeNames)
+    }
+
+    fn open(trust: Trust, identity: Option<Identity>, hosts: HostRule) -> Result<Self, FileError> {
+        let mut paths = Vec::new();
+        if let Some(Identity::Files((cert, key))) = &identity {
+            paths.extend([cert.clone(), key.clone()]);
+        }
         if let Trust::Authority(path) | Trust::AuthorityWithoutName(path) = &trust {
             paths.push(path.clone());
         }
         let trusted = trust.clone();
-        let config = Reloadable::new(paths, move || configure(&trusted, identity.as_ref()))?;
+        let config = Reloadable::new(paths, move |_| configure(&trusted, identity.as_ref(), hosts))?;
         Ok(Self(Arc::new(Shared { trust, config, checked: Mutex::new(Instant::now()) })))
     }
 
@@ -93,17 +125,19 @@ impl ClientTls {
         })?;
         let mut config = ClientConfig::clone(&self.0.config.get());
         config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
+        let own = config.client_auth_cert_resolver.resolve(&[], &[]);
+        let flaw = own.and_then(|own| signature_problem(&Fields::parse(own.cert.first()?)?));
         match TlsConnector::from(Arc::new(config)).connect(name, stream).await {
             Ok(stream) => {
                 let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned();
-                Ok(Stream::encrypted(stream.into(), Caller::Anonymous, certificate))
+                Ok(Stream::encrypted(stream.into(), Caller::Anonymous, certificate, flaw))
             }
             // The kind stays, since a server that is restarting also closes a connection, and is worth a retry.
             Err(error) if is_not_tls(&error) => {
                 let advice = "the server did not answer in TLS: start it with --secure or --tls, or connect without TLS";
                 Err(io::Error::new(error.kind(), TlsFailure::new(FailureKind::NotTls, advice)))
             }
-            Err(error) => Err(explain(error, Side::Client)),
+            Err(error) => Err(blame(explain(error, Side::Client), flaw.as_deref())),
         }
     }
 }
@@ -116,41 +150,31 @@ fn is_not_tls(error: &io::Error) -> bool {
         || matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(Error::InvalidMessage(_)))
 }
 
-fn configure(trust: &Trust, identity: Option<&(PathBuf, PathBuf)>) -> Result<ClientConfig, FileError> {
-    let provider = Arc::new(crypto::ring::default_provider());
-    let algorithms = provider.signature_verification_algorithms;
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default versions");
-    let verifier = match trust {
-        Trust::Authority(path) | Trust::AuthorityWithoutName(path) => ServerVerifier {
-            roots: Some(files::authorities(path)?),
-            pinned: files::certificates(path)?,
-            checks_host: matches!(trust, Trust::Authority(_)),
-            algorithms,
-        },
-        Trust::System => ServerVerifier {
-            roots: Some(system_authorities()?),
-            pinned: Vec::new(),
-            checks_host: true,
-            algorithms,
-        },
-        Trust::Anyone => ServerVerifier { roots: None, pinned: Vec::new(), checks_host: false, algorithms },
+fn configure(trust: &Trust, identity: Option<&Identity>, hosts: HostRule) -> Result<ClientConfig, FileError> {
+    let (authorities, hosts) = match trust {
+        Trust::Authority(path) => (Some(files::authorities(path)?), hosts),
+        Trust::AuthorityWithoutName(path) => (Some(files::authorities(path)?), HostRule::Nowhere),
+        Trust::System => (Some(system_authorities()?), hosts),
+        Trust::Anyone => (None, HostRule::Nowhere),
     };
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier { authorities, hosts }));
     let mut config = match identity {
-        Some((cert, key)) => builder
+        Some(Identity::Files((cert, key))) => builder
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::certified_key(cert, key)?))),
+        Some(Identity::Server(own)) => builder.with_client_cert_resolver(Arc::clone(own)),
         None => builder.with_no_client_auth(),
     };
     config.resumption = Resumption::disabled();
     Ok(config)
 }
 
-fn system_authorities() -> Result<RootCertStore, FileError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() {
+fn system_authorities() -> Result<Authorities, FileError> {
+    let roots = Authorities::new(rustls_native_certs::load_native_certs().certs);
+    if roots.count() == 0 {
         let problem = "there are none; install the package ca-certificates, or name a file";
         return Err(FileError::new(Path::new("this machine's authorities"), problem));
     }

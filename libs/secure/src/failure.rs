@@ -1,11 +1,14 @@
 //! Turns a failure of TLS into one sentence that says what to do.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use thiserror::Error;
 use tokio_rustls::rustls::pki_types::UnixTime;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as RustlsError};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, Error as RustlsError, OtherError, PeerIncompatible,
+};
 
 /// Why a TLS connection has failed. It travels inside an [`io::Error`].
 #[derive(Clone, Debug, Error)]
@@ -52,6 +55,26 @@ impl TlsFailure {
     }
 }
 
+/// What is wrong with a certificate, and the remedy, as the predicate of a sentence.
+#[derive(Debug, Error)]
+#[error("{0}")]
+struct Unusable(String);
+
+/// A problem for which rustls has no variant.
+pub(crate) fn unusable(predicate: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(Unusable(predicate.into()))))
+}
+
+/// An alert has no text. So if a client knows of a `flaw` in its certificate, it gives that for a rejection.
+pub(crate) fn blame(error: io::Error, flaw: Option<&str>) -> io::Error {
+    match (TlsFailure::of(&error).map(|failure| failure.kind), flaw) {
+        (Some(kind @ FailureKind::Rejected), Some(flaw)) => {
+            TlsFailure::error(kind, format!("the server rejects our certificate, as it {flaw}"))
+        }
+        _ => error,
+    }
+}
+
 /// Explains an error of rustls, and leaves others as they are.
 pub(crate) fn explain(error: io::Error, side: Side) -> io::Error {
     let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<RustlsError>()) else {
@@ -62,6 +85,19 @@ pub(crate) fn explain(error: io::Error, side: Side) -> io::Error {
         RustlsError::InvalidCertificate(problem) => {
             (FailureKind::Untrusted, format!("the {other}'s certificate {}", distrust(problem, side)))
         }
+        RustlsError::AlertReceived(AlertDescription::HandshakeFailure) => (
+            FailureKind::Other,
+            format!(
+                "the {other} ended the TLS connection with the alert HandshakeFailure: it shares no cipher or kind of \
+                 key with us, or misses a certificate; see its log"
+            ),
+        ),
+        RustlsError::PeerIncompatible(PeerIncompatible::NoSignatureSchemesInCommon) => (
+            FailureKind::Other,
+            format!(
+                "the {other} cannot verify signatures by our kind of key: use a key of ECDSA P-256 or RSA"
+            ),
+        ),
         RustlsError::AlertReceived(alert) => match rejection(*alert, side) {
             Some(advice) => (FailureKind::Rejected, format!("the {other} {advice}")),
             None => {
@@ -79,7 +115,7 @@ pub(crate) fn explain(error: io::Error, side: Side) -> io::Error {
     TlsFailure::error(kind, message)
 }
 
-fn distrust(problem: &CertificateError, side: Side) -> String {
+pub(crate) fn distrust(problem: &CertificateError, side: Side) -> String {
     match problem {
         CertificateError::UnknownIssuer | CertificateError::BadSignature if side == Side::Client => {
             "is not signed by a trusted authority: use the ca.pem of its cluster (--secure or --tls-ca)"
@@ -97,21 +133,21 @@ fn distrust(problem: &CertificateError, side: Side) -> String {
             )
         }
         CertificateError::ExpiredContext { time, not_after } => format!(
-            "expired at {}, and this machine's clock says {}: run `kvctl certs renew`, or correct the clock",
+            "or its authority expired at {}, and this machine's clock says {}: run `kvctl certs renew`, or correct the clock",
             moment(*not_after),
             moment(*time)
         ),
         CertificateError::NotValidYetContext { time, not_before } => format!(
-            "is valid from {}, and this machine's clock says {}: correct the clock",
+            "or its authority is valid from {}, and this machine's clock says {}: correct the clock",
             moment(*not_before),
             moment(*time)
         ),
-        CertificateError::InvalidPurposeContext { required, .. } => {
-            format!("is not for {required}: a node's needs the extended key usages serverAuth and clientAuth")
+        CertificateError::InvalidPurpose => {
+            "is not for this purpose: a client's needs the extended key usage clientAuth, a server's serverAuth, and \
+             a node's both"
+                .to_owned()
         }
-        CertificateError::Other(cause) => format!(
-            "is unusable ({cause}): it must be of X.509 version 3, and not itself that of an authority"
-        ),
+        CertificateError::Other(OtherError(cause)) if cause.is::<Unusable>() => cause.to_string(),
         problem => format!("is invalid: {problem}"),
     }
 }
@@ -128,7 +164,7 @@ fn rejection(alert: AlertDescription, side: Side) -> Option<String> {
             format!("does not trust the authority of our certificate: it must be in its {flag}")
         }
         AlertDescription::CertificateExpired => format!(
-            "finds our certificate expired or not yet valid, and this machine's clock says {}: run `kvctl certs \
+            "finds our certificate or its authority expired or not yet valid, and this machine's clock says {}: run `kvctl certs \
              renew`, or correct the clocks",
             humantime::format_rfc3339_seconds(SystemTime::now())
         ),
@@ -147,7 +183,7 @@ fn rejection(alert: AlertDescription, side: Side) -> Option<String> {
     })
 }
 
-fn moment(time: UnixTime) -> impl std::fmt::Display {
+pub(crate) fn moment(time: UnixTime) -> impl std::fmt::Display {
     // The formatter fails after the year 9999, which a certificate cannot name either.
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(time.as_secs().min(253_402_300_799)))
 }

@@ -8,15 +8,19 @@ use std::time::Duration;
 
 use ring::digest;
 use thiserror::Error;
-use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
+
+use crate::pki::algorithms::{KEYS, signing_key};
+use crate::pki::{Authorities, Fields};
 
 /// How often files are checked for changes.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
+
+const DAMAGED: &str = "a certificate in it is incomplete or damaged; copy it again";
 
 /// A file cannot be used. The message never quotes its content.
 #[derive(Debug, Error)]
@@ -42,7 +46,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects output.
+/// The text of a file in UTF-8, or in UTF-16, as PowerShell redirects output. Other bytes become U+FFFD.
 pub(crate) fn read_text(path: &Path) -> Result<String, FileError> {
     let bytes = read(path).map_err(|error| FileError::new(path, error))?;
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
@@ -51,35 +55,43 @@ pub(crate) fn read_text(path: &Path) -> Result<String, FileError> {
     Ok(match &*bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [1..=0x7f, 0, _, 0, _, 0, ..] => utf16(&bytes, u16::from_le_bytes),
+        [0, 1..=0x7f, 0, _, 0, ..] => utf16(&bytes, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
     })
+}
+
+/// The lines of a text, which end with LF, CR LF or CR. Concatenated files have byte order marks within, and those
+/// of DOS may end with Ctrl-Z.
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.trim_end_matches('\u{1a}').lines().flat_map(|line| line.split('\r'));
+    lines.map(|line| line.trim_start_matches('\u{feff}'))
 }
 
 /// PEM text without the indentation that it gets in YAML, and the byte order marks of concatenated files.
 fn read_pem(path: &Path) -> Result<String, FileError> {
     let text = read_text(path)?.replace('\u{feff}', "\n").replace("----------", "-----\n-----");
-    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
+    Ok(lines(&text).flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
 /// The certificates in a file; at least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     match CertificateDer::pem_slice_iter(read_pem(path)?.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.iter().any(|it| Fields::parse(it).is_none()) => Err(FileError::new(path, DAMAGED)),
         Ok(all) if !all.is_empty() => Ok(all),
         Ok(_) => Err(FileError::new(
             path,
             "there is no certificate in it; it must be PEM, with a line -----BEGIN CERTIFICATE-----",
         )),
-        Err(_) => Err(FileError::new(path, "a certificate in it is incomplete or damaged; copy it again")),
+        Err(_) => Err(FileError::new(path, DAMAGED)),
     }
 }
 
 /// The authorities in a file.
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, FileError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots.add(certificate).map_err(|error| FileError::new(path, error))?;
-    }
-    Ok(roots)
+pub(crate) fn authorities(path: &Path) -> Result<Authorities, FileError> {
+    let certificates = certificates(path)?;
+    let (count, authorities) = (certificates.len(), Authorities::new(certificates));
+    if authorities.count() == count { Ok(authorities) } else { Err(FileError::new(path, DAMAGED)) }
 }
 
 pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
@@ -97,63 +109,66 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
 
 /// A certificate chain with the key that belongs to it.
 pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>, FileError> {
-    use tokio_rustls::rustls::{Error, crypto};
-
     let (chain, private) = (certificates(cert)?, private_key(key)?);
-    match CertifiedKey::from_der(chain, private, &crypto::ring::default_provider()) {
-        Ok(certified) => Ok(Arc::new(certified)),
-        Err(Error::InconsistentKeys(_)) => Err(FileError::new(
-            key,
-            format!("it is not the key of the first certificate in {}", cert.display()),
-        )),
-        Err(error @ Error::InvalidCertificate(_)) => Err(FileError::new(
-            cert,
-            format!("{error}; it must be of X.509 version 3, with its hosts as subject alternative names"),
-        )),
-        Err(_) => Err(FileError::new(
-            key,
-            "the key must be ECDSA P-256 or P-384, Ed25519, or RSA of 2,048 bits or more",
-        )),
+    let private =
+        signing_key(&private).ok_or_else(|| FileError::new(key, format!("the key must be {KEYS}")))?;
+    if private.public_key().as_deref() != Fields::parse(&chain[0]).map(|fields| fields.key.whole) {
+        let problem = format!("it is not the key of the first certificate in {}", cert.display());
+        return Err(FileError::new(key, problem));
     }
+    Ok(Arc::new(CertifiedKey::new(chain, private)))
 }
 
-type Loader<T> = Box<dyn Fn() -> Result<T, FileError> + Send + Sync>;
+/// It is given the value that it would replace.
+type Loader<T> = Box<dyn Fn(Option<&T>) -> Result<T, FileError> + Send + Sync>;
 
 /// A value that is made from files, and made again when they change.
 pub(crate) struct Reloadable<T> {
     paths: Vec<PathBuf>,
     load: Loader<T>,
-    /// The digest of the files at the last attempt, so that a broken file is reported once.
-    seen: Mutex<Vec<u8>>,
+    /// The digest of the files at the last attempt, and whether that failed.
+    seen: Mutex<(Vec<u8>, bool)>,
     current: RwLock<Arc<T>>,
 }
 
 impl<T> Reloadable<T> {
     pub(crate) fn new(
         paths: impl IntoIterator<Item = PathBuf>,
-        load: impl Fn() -> Result<T, FileError> + Send + Sync + 'static,
+        load: impl Fn(Option<&T>) -> Result<T, FileError> + Send + Sync + 'static,
     ) -> Result<Self, FileError> {
         let paths: Vec<_> = paths.into_iter().collect();
         // The digest is taken first, so that a change during the load is noticed next time.
-        let seen = Mutex::new(digest_of(&paths));
-        Ok(Self { current: RwLock::new(Arc::new(load()?)), paths, load: Box::new(load), seen })
+        let seen = Mutex::new((digest_of(&paths), false));
+        Ok(Self { current: RwLock::new(Arc::new(load(None)?)), paths, load: Box::new(load), seen })
     }
 
     pub(crate) fn get(&self) -> Arc<T> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the files have changed. On an error, the previous value stays.
+    /// Whether the files have changed. On an error, the previous value stays. The error is reported once, but
+    /// the files are tried again, since a certificate may only have been too new.
     pub(crate) fn reload(&self) -> Result<bool, FileError> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let now = digest_of(&self.paths);
-        if *seen == now {
+        let (is_same, has_failed) = (seen.0 == now, seen.1);
+        if is_same && !(has_failed && self.paths.iter().all(|path| path.is_file())) {
             return Ok(false);
         }
-        *seen = now;
-        let loaded = Arc::new((self.load)()?);
+        let loaded = (self.load)(Some(&self.get()));
+        *seen = (now, loaded.is_err());
+        if is_same && loaded.is_err() {
+            return Ok(false);
+        }
+        let loaded = Arc::new(loaded?);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = loaded;
         Ok(true)
+    }
+}
+
+impl<T> std::fmt::Debug for Reloadable<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reloadable").field("paths", &self.paths).finish_non_exhaustive()
     }
 }
 

@@ -1,8 +1,10 @@
 //! Arbitrary bytes into what is decoded before a login.
 
 use quorumkv_fuzzing::{Case, fuzz};
+use tokio_rustls::rustls::pki_types::UnixTime;
 
 use crate::identity::Certificate;
+use crate::pki::{Purpose, algorithms};
 use crate::scram::{ClientFirst, Hash, Server, Verifier};
 use crate::users::{Salts, Users};
 use crate::{certs, files};
@@ -27,11 +29,15 @@ fn certificate() {
     let dir = tempfile::tempdir().unwrap();
     let folders = certs::ensure_local(&dir).unwrap();
     let der = |folder: std::path::PathBuf| files::certificates(&folder.join("cert.pem")).unwrap()[0].to_vec();
+    let authorities = files::authorities(&folders.node.join("ca.pem")).unwrap();
     fuzz!(vec![der(folders.node), der(folders.admin)], |case: &mut Case| {
         let certificate = Certificate::parse(&case.bytes.clone().into());
         assert!(certificate.common_name().len() <= 2 * case.bytes.len());
         assert!(!certificate.fits(&["kv*.example.com".to_owned()]) || !certificate.hosts().is_empty());
-        let _ = certificate.names_host("localhost");
+        let _ = (certificate.names_host("localhost"), algorithms::end_point(&case.bytes));
+        if authorities.verify(&case.bytes[..].into(), &[], Purpose::Client, UnixTime::now()).is_ok() {
+            assert_eq!(certificate.common_name(), "localhost");
+        }
     });
 }
 

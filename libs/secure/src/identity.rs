@@ -1,15 +1,11 @@
 //! Who is at the other end of a connection.
 
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::server::ParsedCertificate;
-use x509_cert::der::Decode;
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+
+use crate::pki::{Fields, check_host};
 
 /// What the other side of an accepted connection has proved with a certificate.
 #[derive(Clone, Debug, Default)]
@@ -19,8 +15,10 @@ pub enum Caller {
     Anonymous,
     /// Its certificate is signed by `--tls-client-ca`. It is never a node.
     User(Arc<Certificate>),
-    /// Its certificate is signed by `--tls-ca`, and fits `--tls-node-names`. It is never a user.
+    /// Its certificate is signed by `--tls-ca`, and fits `--tls-node-names`. It is no user where nodes connect.
     Node(Arc<Certificate>),
+    /// Its certificate is signed by `--tls-ca` alone, and names no node. It counts as anonymous.
+    Unlisted(Arc<Certificate>),
 }
 
 impl Caller {
@@ -29,7 +27,25 @@ impl Caller {
     pub fn user(&self) -> Option<&str> {
         match self {
             Self::User(certificate) => Some(certificate.common_name()).filter(|name| !name.is_empty()),
-            Self::Anonymous | Self::Node(_) => None,
+            Self::Anonymous | Self::Node(_) | Self::Unlisted(_) => None,
+        }
+    }
+
+    /// Why its certificate names no [user](Self::user), and the remedy. `None` if it does, or if there is none.
+    #[must_use]
+    pub fn why_no_user(&self) -> Option<&'static str> {
+        match self {
+            Self::User(_) if self.user().is_none() => {
+                Some("the certificate has no common name: issue it with the user's name as its CN")
+            }
+            Self::Anonymous | Self::User(_) => None,
+            Self::Node(_) => Some(
+                "a node's certificate is no user: give one that --tls-client-ca has signed, or a name and a password",
+            ),
+            Self::Unlisted(_) => Some(
+                "the certificate is signed by --tls-ca, but has no host that --tls-node-names admits: list a node's \
+                 host there, and give a user a certificate of --tls-client-ca",
+            ),
         }
     }
 
@@ -39,12 +55,12 @@ impl Caller {
         matches!(self, Self::Node(_))
     }
 
-    /// Its verified certificate.
+    /// The certificate of a user or a node.
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         match self {
             Self::User(certificate) | Self::Node(certificate) => Some(certificate),
-            Self::Anonymous => None,
+            Self::Anonymous | Self::Unlisted(_) => None,
         }
     }
 }
@@ -55,21 +71,19 @@ pub struct Certificate {
     der: CertificateDer<'static>,
     common_name: String,
     hosts: Vec<String>,
-    expiry: Option<SystemTime>,
+    /// When its chain to `--tls-client-ca` expires; `None` without such a chain.
+    pub(crate) user_until: Option<SystemTime>,
 }
 
 impl Certificate {
     /// A part that cannot be decoded is absent, so it grants nothing.
     pub(crate) fn parse(der: &CertificateDer<'_>) -> Self {
-        let decoded = x509_cert::Certificate::from_der(der).ok();
-        let signed = decoded.as_ref().map(x509_cert::Certificate::tbs_certificate);
-        let common_name = signed.and_then(|signed| signed.subject().common_name().ok()?);
-        let names = signed.and_then(|signed| signed.get_extension::<SubjectAltName>().ok()?);
+        let fields = Fields::parse(der);
         Self {
             der: der.clone().into_owned(),
-            common_name: common_name.map(|name| name.value().into_owned()).unwrap_or_default(),
-            hosts: names.iter().flat_map(|(_, names)| &names.0).filter_map(host).collect(),
-            expiry: signed.map(|signed| signed.validity().not_after.to_system_time()),
+            common_name: fields.as_ref().and_then(Fields::common_name).unwrap_or_default(),
+            hosts: fields.as_ref().map(Fields::hosts).unwrap_or_default(),
+            user_until: None,
         }
     }
 
@@ -79,7 +93,7 @@ impl Certificate {
         &self.der
     }
 
-    /// The common name of its subject; empty if it has none.
+    /// The last common name of its subject; empty if it has none.
     #[must_use]
     pub fn common_name(&self) -> &str {
         &self.common_name
@@ -94,12 +108,14 @@ impl Certificate {
     /// Whether it is valid for `host`, by the rule that a client applies to a server.
     #[must_use]
     pub fn names_host(&self, host: &str) -> bool {
-        let names = |name| verify_server_name(&ParsedCertificate::try_from(&self.der).ok()?, &name).ok();
-        server_name(host).and_then(names).is_some()
+        server_name(host).is_some_and(|host| check_host(&self.der, &host).is_ok())
     }
 
-    pub(crate) const fn expiry(&self) -> Option<SystemTime> {
-        self.expiry
+    /// Whether it has no hosts, and `host` as its common name, in which `*` may be the first label.
+    pub(crate) fn is_named_only(&self, host: &str) -> bool {
+        let domains = self.common_name.strip_prefix("*.").zip(host.split_once('.').map(|(_, domain)| domain));
+        let (named, wanted) = domains.unwrap_or((&self.common_name, host));
+        self.hosts.is_empty() && named.eq_ignore_ascii_case(wanted)
     }
 
     /// Whether one of its hosts fits one of the patterns, in which `*` stands for a part of one label.
@@ -108,16 +124,8 @@ impl Certificate {
     }
 }
 
-fn host(name: &GeneralName) -> Option<String> {
-    match name {
-        GeneralName::DnsName(name) => Some(name.to_string()),
-        GeneralName::IpAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
-            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
-            address.ok().map(|address| address.to_string())
-        }
-        _ => None,
-    }
+pub(crate) fn system_time(time: UnixTime) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs())
 }
 
 fn fits(pattern: &[u8], host: &[u8]) -> bool {

@@ -7,32 +7,37 @@
 //! | tell a node from a user | [`Caller`] |
 //! | connect as a client | [`ClientTls`] |
 //! | check a password | [`scram`], [`Security::conclude_login`], [`Security::check_password`] |
+//! | refuse the requests of other web sites | [`origin`] |
 //! | record who did what | [`Security::audit`] |
 //! | make certificates | [`certs`] |
 //!
-//! The cryptography is that of rustls and ring. `SECURITY.md` states the threat model.
+//! The cryptography is that of rustls, ring and RustCrypto. `SECURITY.md` states the threat model.
 
 mod acceptor;
 pub mod alpn;
 mod audit;
 pub mod certs;
 mod connector;
+pub mod der;
 mod failure;
 mod files;
 #[cfg(test)]
 mod fuzz;
 mod identity;
+mod inspection;
 mod log_limit;
 mod login;
+pub mod origin;
+mod pki;
 pub mod scram;
 mod secret;
 mod security;
-mod server_verifier;
 mod settings;
 mod statistics;
 mod stream;
 mod throttle;
 mod users;
+mod verifiers;
 
 pub use audit::{Event, Record};
 pub use connector::{ClientTls, Trust};

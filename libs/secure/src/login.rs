@@ -11,7 +11,7 @@ use thiserror::Error;
 use tokio::sync::Semaphore;
 
 use crate::scram::Verifier;
-use crate::secret::{MAX_PASSWORD_BYTES, random};
+use crate::secret::{MAX_PASSWORD_BYTES, Secret, random};
 use crate::throttle::Throttle;
 
 /// Bounds the threads of a process that derive keys from clear passwords.
@@ -78,19 +78,26 @@ impl Logins {
         }
     }
 
-    /// Whether `password` is that of `verifier`. A throttled attempt costs no derivation.
+    /// Whether `password` is that of `verifier`, normalised or as it is: Kafka's clients and earlier releases make
+    /// verifiers without SASLprep. An empty one never is. A throttled attempt costs no derivation.
     ///
     /// A remembered password decides wrong attempts at once too. If only the right one were quick, a client could
     /// cancel the slow ones before they are charged.
     pub(crate) async fn matches(&self, login: Login<'_>, password: &[u8], verifier: Verifier) -> bool {
         let is_throttled =
             || lock(&self.throttle).delay(login.user, login.address.ip(), Instant::now()).is_none();
-        if password.len() > MAX_PASSWORD_BYTES || is_throttled() {
+        if password.is_empty() || password.len() > MAX_PASSWORD_BYTES || is_throttled() {
             return false;
         }
-        let (stored_key, digest) = (verifier.stored_key.clone(), hmac::sign(&self.key, password));
-        let remembered =
-            || lock(&self.matched).get(&stored_key).map(|right| right.as_ref().ct_eq(digest.as_ref()).into());
+        let normalised = str::from_utf8(password).map(|text| Secret::new(text).normalised().expose().into());
+        let mut forms: Vec<Vec<u8>> = normalised.into_iter().chain([password.to_vec()]).collect();
+        forms.dedup();
+        let digests: Vec<_> = forms.iter().map(|form| hmac::sign(&self.key, form)).collect();
+        let stored_key = verifier.stored_key.clone();
+        let remembered = || {
+            let right = *lock(&self.matched).get(&stored_key)?;
+            Some(digests.iter().any(|digest| right.as_ref().ct_eq(digest.as_ref()).into()))
+        };
         if let Some(is_match) = remembered() {
             return is_match;
         }
@@ -102,17 +109,14 @@ impl Logins {
         if is_throttled() {
             return false;
         }
-        let password = password.to_vec();
-        let derived = tokio::task::spawn_blocking(move || (verifier.matches(&password), permit)).await;
-        let is_match = matches!(derived, Ok((true, _)));
-        if is_match {
-            let mut matched = lock(&self.matched);
-            if matched.len() >= MAX_REMEMBERED {
-                matched.clear();
-            }
-            matched.insert(stored_key, digest);
+        let derive = move || (forms.iter().position(|form| verifier.matches(form)), permit);
+        let Ok((Some(form), _permit)) = tokio::task::spawn_blocking(derive).await else { return false };
+        let mut matched = lock(&self.matched);
+        if matched.len() >= MAX_REMEMBERED {
+            matched.clear();
         }
-        is_match
+        matched.insert(stored_key, digests[form]);
+        true
     }
 }
 

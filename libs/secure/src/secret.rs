@@ -6,7 +6,7 @@ use std::path::Path;
 use ring::rand::{SecureRandom, SystemRandom};
 use subtle::ConstantTimeEq;
 
-use crate::files::{FileError, read_text};
+use crate::files::{FileError, lines, read_text};
 
 /// Marks a generated secret, so that scanners for leaked credentials can find it.
 const PREFIX: &str = "qkv_";
@@ -38,18 +38,39 @@ impl Secret {
     /// # Errors
     /// The file cannot be read, or has no line or several.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        Ok(Self::read_up_to(path, 1, "it must have one line, with the secret alone")?.remove(0))
+        let only = <[Self; 1]>::try_from(Self::of_lines(lines(&read_text(path)?)));
+        let [secret] =
+            only.map_err(|_| FileError::new(path, "it must have one line, with the secret alone"))?;
+        Ok(secret)
     }
 
-    /// The lines of a file that are not blank: at least one, and at most `most`.
-    pub(crate) fn read_up_to(path: &Path, most: usize, rule: &str) -> Result<Vec<Self>, FileError> {
+    /// The one or two secrets that the nodes of a cluster share.
+    pub(crate) fn read_shared(path: &Path) -> Result<Vec<Self>, FileError> {
+        let text = read_text(path)?;
+        let mut secrets = Self::of_lines(lines(&text));
+        // A lone CR may be a part of another secret, which nodes of all releases have to read alike.
+        if !secrets.iter().all(Self::is_generated) {
+            secrets = Self::of_lines(text.lines());
+        }
+        let rule = "it must have one line with the secret, and during a rotation a second with the other";
+        if (1..=2).contains(&secrets.len()) { Ok(secrets) } else { Err(FileError::new(path, rule)) }
+    }
+
+    fn of_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<Self> {
         // Spaces may belong to a password, and never to a generated secret.
         let secret = |line: &str| {
             Some(Self::new(line.trim())).filter(Self::is_generated).unwrap_or_else(|| Self::new(line))
         };
-        let secrets: Vec<_> =
-            read_text(path)?.lines().filter(|line| !line.trim().is_empty()).map(secret).collect();
-        if (1..=most).contains(&secrets.len()) { Ok(secrets) } else { Err(FileError::new(path, rule)) }
+        lines.filter(|line| !line.trim().is_empty()).map(secret).collect()
+    }
+
+    /// Its form after SASLprep (RFC 4013). As in PostgreSQL, one that SASLprep refuses or empties stays as it is.
+    #[must_use]
+    pub fn normalised(&self) -> Self {
+        stringprep::saslprep(&self.0)
+            .ok()
+            .filter(|text| !text.is_empty())
+            .map_or_else(|| self.clone(), Self::new)
     }
 
     /// The text.
@@ -100,7 +121,11 @@ pub fn check_user_name(name: &str) -> Result<(), &'static str> {
 /// # Errors
 /// The rule.
 pub fn check_password(password: &str) -> Result<(), &'static str> {
-    if password.chars().count() >= 12 && password.len() <= MAX_PASSWORD_BYTES {
+    if password.contains(char::REPLACEMENT_CHARACTER) {
+        Err("the password is not in UTF-8: save it in that encoding")
+    } else if Secret::new(password).normalised().expose().chars().count() >= 12
+        && password.len() <= MAX_PASSWORD_BYTES
+    {
         Ok(())
     } else {
         Err("a password has at least 12 characters, and at most 1,024 bytes")

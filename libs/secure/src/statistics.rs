@@ -25,7 +25,7 @@ pub struct Statistics {
     pub failed_reloads: u64,
     /// Audit records that were not written.
     pub dropped_audit_records: u64,
-    /// When this server's certificate expires.
+    /// When this server's certificate expires, or its authority if that is earlier.
     pub certificate_expiry: Option<SystemTime>,
 }
 

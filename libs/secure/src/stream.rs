@@ -2,10 +2,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::SystemTime;
 
-use ring::digest;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -13,10 +13,10 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::ProtocolVersion;
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use x509_cert::der::Decode;
 
-use crate::failure::{FailureKind, Side, TlsFailure, explain};
+use crate::failure::{FailureKind, Side, TlsFailure, blame, explain};
 use crate::identity::Caller;
+use crate::pki::algorithms;
 
 /// A TCP connection, with or without TLS.
 ///
@@ -45,6 +45,8 @@ struct Tls {
     caller: Caller,
     server_certificate: Option<CertificateDer<'static>>,
     expiry: Option<Pin<Box<Sleep>>>,
+    /// What a server may object to in the certificate of this client.
+    flaw: Option<String>,
 }
 
 impl From<TcpStream> for Stream {
@@ -58,14 +60,24 @@ impl Stream {
         stream: TlsStream<TcpStream>,
         caller: Caller,
         server_certificate: Option<CertificateDer<'static>>,
+        flaw: Option<String>,
     ) -> Self {
-        let expiry = match &caller {
-            Caller::User(certificate) => certificate.expiry(),
-            Caller::Anonymous | Caller::Node(_) => None,
-        };
-        let expiry =
-            expiry.map(|at| Box::pin(sleep(at.duration_since(SystemTime::now()).unwrap_or_default())));
-        Self(Either::Tls(Box::new(Tls { stream, caller, server_certificate, expiry })))
+        let expiry = expiry_of(&caller);
+        Self(Either::Tls(Box::new(Tls { stream, caller, server_certificate, expiry, flaw })))
+    }
+
+    /// For a port to which no node connects. There, any certificate of `--tls-client-ca` is a user's, even one that
+    /// would also prove a node.
+    #[must_use]
+    pub fn without_nodes(mut self) -> Self {
+        if let Either::Tls(tls) = &mut self.0
+            && let Caller::Node(certificate) = &tls.caller
+            && certificate.user_until.is_some()
+        {
+            tls.caller = Caller::User(Arc::clone(certificate));
+            tls.expiry = expiry_of(&tls.caller);
+        }
+        self
     }
 
     fn tls(&self) -> Option<&Tls> {
@@ -118,17 +130,7 @@ impl Stream {
     /// is. `None` if the signature's algorithm names no hash, as with Ed25519.
     #[must_use]
     pub fn end_point(&self) -> Option<Vec<u8>> {
-        let der = self.tls()?.server_certificate.as_ref()?;
-        let algorithm = x509_cert::Certificate::from_der(der).ok()?.signature_algorithm().oid;
-        // Each with RSA and with ECDSA. SHA-256 replaces SHA-1.
-        let hash = match &*algorithm.to_string() {
-            "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" => &digest::SHA256,
-            "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" => &digest::SHA256,
-            "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => &digest::SHA384,
-            "1.2.840.113549.1.1.13" | "1.2.840.10045.4.3.4" => &digest::SHA512,
-            _ => return None,
-        };
-        Some(digest::digest(hash, der).as_ref().to_vec())
+        algorithms::end_point(self.tls()?.server_certificate.as_ref()?)
     }
 
     /// Splits it for two tasks. The halves of a plain connection take no lock.
@@ -147,6 +149,11 @@ impl Stream {
     }
 }
 
+fn expiry_of(caller: &Caller) -> Option<Pin<Box<Sleep>>> {
+    let Caller::User(certificate) = caller else { return None };
+    Some(Box::pin(sleep(certificate.user_until?.duration_since(SystemTime::now()).unwrap_or_default())))
+}
+
 impl std::fmt::Debug for Tls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Tls").field("socket", self.stream.get_ref().0).finish_non_exhaustive()
@@ -162,14 +169,14 @@ impl AsyncRead for Tls {
         if self.expiry.as_mut().is_some_and(|expiry| expiry.as_mut().poll(cx).is_ready()) {
             return Poll::Ready(Err(TlsFailure::error(
                 FailureKind::Untrusted,
-                "the client's certificate has expired",
+                "the client's certificate or its authority has expired",
             )));
         }
         let side = if matches!(self.stream, TlsStream::Client(_)) { Side::Client } else { Side::Server };
         Pin::new(&mut self.stream).poll_read(cx, buf).map(|result| match result {
             // Many clients close without `close_notify`. All our protocols are framed, so they notice truncation.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            result => result.map_err(|error| explain(error, side)),
+            result => result.map_err(|error| blame(explain(error, side), self.flaw.as_deref())),
         })
     }
 }

@@ -1,22 +1,48 @@
 //! The file of `--users`, in PgBouncer's format: one `"name" "password or verifier"` per line.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::SystemTime;
 
 use ring::hmac;
 
-use crate::files::{FileError, read_text};
+use crate::files::{FileError, lines, read_text};
 use crate::scram::{Hash, MIN_ITERATIONS, Verifier};
-use crate::secret::Secret;
+use crate::secret::{Secret, loggable};
+
+/// What a comment begins with.
+const COMMENT: [char; 2] = [';', '#'];
 
 /// The users of a file.
 #[derive(Debug, Default)]
-pub struct Users(HashMap<String, Credential>);
+pub struct Users {
+    entries: HashMap<String, Entry>,
+    /// The digests of all entries that this process has had.
+    known: HashSet<Vec<u8>>,
+    /// The latest [`Entry::since`] so far.
+    latest: u64,
+    warnings: Vec<String>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    credential: Credential,
+    /// Identifies the name with its password.
+    digest: Vec<u8>,
+    /// See [`Users::since`].
+    since: u64,
+}
 
 #[derive(Debug)]
 enum Credential {
-    Verifier(Verifier),
+    /// The password is empty. As in PostgreSQL, that means that there is none.
+    Absent,
+    Verifier {
+        verifier: Verifier,
+        is_empty: OnceLock<bool>,
+    },
     /// Its verifiers, one for each [`Derivation`], are derived on first use, so that a long file loads at once.
     Password {
         password: Secret,
@@ -29,7 +55,7 @@ enum Credential {
 enum Derivation {
     Sha256,
     Sha512,
-    PostgreSql,
+    Normalised,
 }
 
 /// Derives salts from names. A salt then survives a reload, and that of an unknown name looks like any other.
@@ -44,26 +70,84 @@ impl Salts {
     pub(crate) fn of(&self, user: &str) -> Vec<u8> {
         hmac::sign(&self.0, format!("salt of {user}").as_bytes()).as_ref()[..16].to_vec()
     }
+
+    fn digest(&self, user: &str, password: &str) -> Vec<u8> {
+        hmac::sign(&self.0, format!("entry of {user}\n{password}").as_bytes()).as_ref().to_vec()
+    }
 }
 
 impl Users {
-    pub(crate) fn read(path: &Path, salts: &Salts) -> Result<Self, FileError> {
-        Self::parse(&read_text(path)?, salts).map_err(|problem| FileError::new(path, problem))
+    pub(crate) fn read(path: &Path, salts: &Salts, previous: Option<&Self>) -> Result<Self, FileError> {
+        let mut users =
+            Self::parse(&read_text(path)?, salts).map_err(|problem| FileError::new(path, problem))?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs());
+        if let Some(previous) = previous {
+            users.succeed(previous, now);
+        } else {
+            // Unlike the time of modification, this one is not kept when a copy is put back.
+            let changed = path.metadata().ok().and_then(|file| u64::try_from(file.ctime()).ok());
+            users.begin(changed.unwrap_or(now).min(now));
+        }
+        Ok(users)
     }
 
     pub(crate) fn parse(text: &str, salts: &Salts) -> Result<Self, String> {
-        let mut users = HashMap::new();
-        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-            if !line.is_empty() && !line.starts_with([';', '#']) {
-                let (name, credential) =
-                    parse_line(line, salts).map_err(|problem| format!("line {number}: {problem}"))?;
-                users.insert(name, credential);
+        let mut users = Self::default();
+        for (number, line) in (1..).zip(lines(text).map(str::trim)) {
+            if line.is_empty() || line.starts_with(COMMENT) {
+                continue;
             }
+            let (name, entry) =
+                parse_line(line, salts).map_err(|problem| format!("line {number}: {problem}"))?;
+            let mut warn = |what: &str| {
+                users.warnings.push(format!("line {number} of --users: {:?} {what}", loggable(&name)));
+            };
+            if matches!(entry.credential, Credential::Absent) {
+                warn("has an empty password, and can log in only with a certificate");
+            }
+            if users.entries.get(&name).is_some_and(|earlier| earlier.digest != entry.digest) {
+                warn("has another password on an earlier line, which does not count");
+            }
+            users.known.insert(entry.digest.clone());
+            users.entries.insert(name, entry);
         }
         if users.is_empty() {
             return Err("it contains no users: add a line \"NAME\" \"PASSWORD\"".to_owned());
         }
-        Ok(Self(users))
+        Ok(users)
+    }
+
+    /// Any entry may have been absent until the file last `changed`.
+    fn begin(&mut self, changed: u64) {
+        self.latest = changed + 1;
+        for entry in self.entries.values_mut() {
+            entry.since = self.latest;
+        }
+    }
+
+    fn succeed(&mut self, previous: &Self, now: u64) {
+        self.latest = previous.latest;
+        for (name, entry) in &mut self.entries {
+            entry.since = match previous.entries.get(name) {
+                Some(old) if old.digest == entry.digest => old.since,
+                _ if previous.known.contains(&entry.digest) => now.max(previous.latest) + 1,
+                // Other nodes may have read a new entry earlier, and have issued tokens for it.
+                _ => previous.latest,
+            };
+            self.latest = self.latest.max(entry.since);
+        }
+        self.known.extend(previous.known.iter().cloned());
+    }
+
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The first second since 1970 whose logins still count for this user; 0 if it is not in the file. It is later
+    /// than all logins before a removal or a change of the password that was undone, so it may be a moment ahead.
+    #[must_use]
+    pub fn since(&self, name: &str) -> u64 {
+        self.entries.get(name).map_or(0, |entry| entry.since)
     }
 
     /// The verifier of a user, if the file has its password or a verifier of this kind.
@@ -72,23 +156,25 @@ impl Users {
         self.derive(name, hash, if hash == Hash::Sha256 { Derivation::Sha256 } else { Derivation::Sha512 })
     }
 
-    /// The same for PostgreSQL's clients, which alone normalise a password with SASLprep, if they can.
+    /// The same with SHA-256, for clients that [normalise](Secret::normalised) their password.
     #[must_use]
-    pub fn postgresql_verifier(&self, name: &str) -> Option<&Verifier> {
-        self.derive(name, Hash::Sha256, Derivation::PostgreSql)
+    pub fn normalised_verifier(&self, name: &str) -> Option<&Verifier> {
+        self.derive(name, Hash::Sha256, Derivation::Normalised)
     }
 
     fn derive(&self, name: &str, hash: Hash, derivation: Derivation) -> Option<&Verifier> {
-        match self.0.get(name)? {
-            Credential::Verifier(verifier) => (verifier.hash == hash).then_some(verifier),
+        match &self.entries.get(name)?.credential {
+            Credential::Absent => None,
+            Credential::Verifier { verifier, is_empty } => (verifier.hash == hash
+                && !is_empty.get_or_init(|| verifier.is_of_empty_password()))
+            .then_some(verifier),
             Credential::Password { password, salt, derived } => {
                 Some(derived[derivation as usize].get_or_init(|| {
-                    let normalised = match derivation {
-                        Derivation::PostgreSql => stringprep::saslprep(password.expose()).ok(),
-                        Derivation::Sha256 | Derivation::Sha512 => None,
+                    let password = match derivation {
+                        Derivation::Normalised => &password.normalised(),
+                        Derivation::Sha256 | Derivation::Sha512 => password,
                     };
-                    let password = normalised.as_deref().unwrap_or(password.expose());
-                    Verifier::with_salt(hash, password.as_bytes(), salt.clone(), MIN_ITERATIONS)
+                    Verifier::with_salt(hash, password.expose().as_bytes(), salt.clone(), MIN_ITERATIONS)
                 }))
             }
         }
@@ -97,8 +183,8 @@ impl Users {
     /// The password of a user, unless the file has only its verifier.
     #[must_use]
     pub fn password(&self, name: &str) -> Option<&Secret> {
-        match self.0.get(name)? {
-            Credential::Verifier(_) => None,
+        match &self.entries.get(name)?.credential {
+            Credential::Absent | Credential::Verifier { .. } => None,
             Credential::Password { password, .. } => Some(password),
         }
     }
@@ -106,23 +192,43 @@ impl Users {
     /// Whether the file has this user.
     #[must_use]
     pub fn contains(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.entries.contains_key(name)
     }
 
     /// Whether there is no file.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 }
 
-fn parse_line(line: &str, salts: &Salts) -> Result<(String, Credential), &'static str> {
-    let (name, rest) = quoted(line).ok_or("write \"NAME\" \"PASSWORD\", with the quotes")?;
-    let (password, _) = quoted(rest.trim_start()).ok_or("there is no password in quotes after the name")?;
-    let credential = if password.starts_with("md5") && password.len() == 35 {
+fn parse_line(line: &str, salts: &Salts) -> Result<(String, Entry), &'static str> {
+    let (name, rest) = quoted(line).ok_or("write \"NAME\" \"PASSWORD\", with straight quotes")?;
+    let (password, rest) =
+        quoted(rest.trim_start()).ok_or("there is no password in quotes after the name")?;
+    // PgBouncer's export has a third, empty field.
+    let rest = rest.split(COMMENT).next().unwrap_or_default();
+    if rest.starts_with(char::is_alphanumeric) || rest.contains('"') && rest.trim() != "\"\"" {
+        return Err(
+            "more follows the password: give each user a line, and write a quote in a password twice",
+        );
+    }
+    if name.trim().is_empty() {
+        return Err("the name is empty");
+    }
+    if [&name, &password].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+        return Err("it is not in UTF-8: save the file in that encoding");
+    }
+    let (digest, trimmed) = (salts.digest(&name, &password), password.trim());
+    let is_md5 = |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let credential = if trimmed.is_empty() {
+        Credential::Absent
+    } else if trimmed.strip_prefix("md5").is_some_and(is_md5) {
         return Err("this is an MD5 hash; give the password, or the SCRAM-SHA-256 verifier from pg_authid");
-    } else if password.starts_with("SCRAM-SHA-256$") || password.starts_with("SCRAM-SHA-512$") {
-        Credential::Verifier(Verifier::parse(&password).ok_or("the SCRAM verifier is incomplete")?)
+    } else if trimmed.starts_with("SCRAM-SHA-") {
+        // A shell that has expanded its `$` leaves a text that must not become the password.
+        let verifier = Verifier::parse(trimmed).ok_or("the SCRAM verifier is incomplete")?;
+        Credential::Verifier { verifier, is_empty: OnceLock::new() }
     } else {
         Credential::Password {
             password: Secret::new(password),
@@ -130,7 +236,7 @@ fn parse_line(line: &str, salts: &Salts) -> Result<(String, Credential), &'stati
             derived: Box::default(),
         }
     };
-    Ok((name, credential))
+    Ok((name, Entry { credential, digest, since: 0 }))
 }
 
 /// Parses a double-quoted string, in which `""` is an escaped quote. Returns it and the remaining text.
@@ -173,10 +279,49 @@ mod tests {
     }
 
     #[test]
-    fn only_postgresql_normalises_a_password() {
+    fn a_password_has_a_verifier_for_each_spelling() {
         let users = parse("\"ann\" \"a\u{a0}b\"").unwrap();
         assert!(users.verifier("ann", Hash::Sha256).unwrap().matches("a\u{a0}b".as_bytes()));
-        assert!(users.postgresql_verifier("ann").unwrap().matches(b"a b"));
+        assert!(users.normalised_verifier("ann").unwrap().matches(b"a b"));
+    }
+
+    #[test]
+    fn an_empty_password_is_none() {
+        let hashed = Verifier::new(Hash::Sha256, b"", 16).to_text();
+        let users = parse(&format!("\"a\" \"\"\n\"b\" \" \"\n\"c\" \"{hashed}\"\n\"d\" \"\u{ad}\"")).unwrap();
+        for name in ["a", "b", "c"] {
+            assert!(users.contains(name) && users.password(name).is_none());
+            assert_eq!((users.verifier(name, Hash::Sha256), users.normalised_verifier(name)), (None, None));
+        }
+        assert!(!users.normalised_verifier("d").unwrap().matches(b""));
+        assert!(users.warnings()[0].contains("line 1 of --users: \"a\" has an empty password"));
+    }
+
+    #[test]
+    fn every_line_end_separates_users() {
+        for end in ["\n", "\r\n", "\r", "\r\r\n", "\n\u{feff}", " # \"x\"\r"] {
+            let users = parse(&format!("# all{end}\"ann\" \"a\"{end}\"bob\"\t\"b\"{end}\u{1a}")).unwrap();
+            assert_eq!(
+                ["ann", "bob"].map(|name| users.password(name).unwrap().expose()),
+                ["a", "b"],
+                "{end:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_entry_that_returns_does_not_bring_back_its_logins() {
+        let file = |line: &str| parse(&format!("\"bob\" \"b\"\n{line}")).unwrap();
+        let (first, second) = ("\"ann\" \"first\"", "\"ann\" \"second\"");
+        let mut users = file(first);
+        users.begin(10);
+        for (line, now, since) in
+            [(second, 20, 11), (first, 30, 31), ("", 30, 0), (first, 30, 32), (first, 40, 32)]
+        {
+            let previous = std::mem::replace(&mut users, file(line));
+            users.succeed(&previous, now);
+            assert_eq!((users.since("ann"), users.since("bob")), (since, 11), "{line} at {now}");
+        }
     }
 
     #[test]
@@ -186,6 +331,11 @@ mod tests {
             ("\"ann\" hunter2", "no password"),
             ("\"ann\" \"md5d41d8cd98f00b204e9800998ecf8427e\"", "MD5"),
             ("\"ann\" \"SCRAM-SHA-256$4096:hunter2\"", "incomplete"),
+            ("\"a\" \"b\"\r\"ann\" \"hunter2\"\"bob\" \"c\"", "line 2: more follows"),
+            ("\"ann\" \"a\"hunter2\"", "more follows"),
+            ("\"\" \"hunter2\"", "name is empty"),
+            ("\"ann\" \"hunter2\u{fffd}\"", "UTF-8"),
+            ("\"ann\" \"SCRAM-SHA-256096:hunter2\"", "incomplete"),
             ("# nobody", "no users"),
         ] {
             let error = parse(text).unwrap_err();

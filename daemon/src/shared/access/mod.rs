@@ -119,14 +119,15 @@ impl Node {
     ///
     /// The names of `--admins` need no state, so nobody is locked out, and the state cannot give them a password.
     pub(crate) async fn credential(&self, name: &str) -> Result<Option<Credential>, Failure> {
-        let in_file = self.security.users().verifier(name, Hash::Sha256).cloned();
-        let is_from_file = in_file.is_some();
+        let file = self.security.users();
+        let (in_file, is_from_file) = (file.verifier(name, Hash::Sha256).cloned(), file.contains(name));
         let (table, stored) = if self.security.is_admin(name) {
             (self.state().access(), mutant!(StoredPasswordOfAdmin => true, else false))
         } else {
             (self.refresh_access().await?, true)
         };
-        let stored = table.user(name).filter(|_| stored).and_then(|user| user.verifier.as_ref());
+        let stored =
+            table.user(name).filter(|_| stored && !is_from_file).and_then(|user| user.verifier.as_ref());
         let verifier = in_file.or_else(|| Verifier::parse(stored?.expose()));
         // Both come from one table, so the old password never proves a user that was made again.
         let user = User { identity: table.identity(name), proof: Proof::Password, is_from_file };
@@ -135,12 +136,12 @@ impl Node {
 
     /// Whom the certificate of a connection proves.
     pub(crate) fn principal_of(&self, caller: &Caller) -> Principal {
-        match caller {
-            Caller::Node(_) => Principal::Node,
-            Caller::User(certificate) if self.login_mode() != Mode::Off => {
-                Principal::user(self.state().access().identity(certificate.common_name()), Proof::Certificate)
+        match caller.user() {
+            _ if caller.is_node() => Principal::Node,
+            Some(name) if self.login_mode() != Mode::Off => {
+                Principal::user(self.state().access().identity(name), Proof::Certificate)
             }
-            Caller::User(_) | Caller::Anonymous => Principal::Anonymous,
+            _ => Principal::Anonymous,
         }
     }
 

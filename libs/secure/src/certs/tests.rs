@@ -67,7 +67,9 @@ fn files_are_read_as_people_save_them() {
     let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let indented = format!("subject=x\n{}", clean.replace('\n', " \n    "));
-    for saved in [windows.into_bytes(), utf16, indented.into_bytes()] {
+    let unmarked = clean.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let classic_mac = indented.replace('\n', "\r").into_bytes();
+    for saved in [windows.into_bytes(), utf16, unmarked, classic_mac, indented.into_bytes()] {
         fs::write(&path, saved).unwrap();
         assert_eq!(files::certificates(&path).unwrap(), expected);
     }

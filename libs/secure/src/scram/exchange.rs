@@ -115,7 +115,7 @@ impl ClientFirst {
 
 /// The server's side, between its challenge and the client's proof.
 pub struct Server {
-    verifier: Verifier,
+    verifiers: Vec<Verifier>,
     binding: Vec<u8>,
     client_nonce: String,
     nonce: String,
@@ -150,7 +150,7 @@ impl Server {
         let nonce = format!("{}{own_nonce}", first.nonce);
         let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
         let server = Self {
-            verifier,
+            verifiers: vec![verifier],
             binding: [first.header.as_bytes(), data].concat(),
             client_nonce: first.nonce,
             nonce,
@@ -164,6 +164,13 @@ impl Server {
     #[must_use]
     pub fn accepting_repeated_nonce(self) -> Self {
         Self { accepts_repeated_nonce: true, ..self }
+    }
+
+    /// Also accepts another spelling of the password, whose verifier has the same salt and rounds.
+    #[must_use]
+    pub fn accepting(mut self, other: Option<Verifier>) -> Self {
+        self.verifiers.extend(other);
+        self
     }
 
     /// Checks the client's proof, and returns the server's signature.
@@ -185,12 +192,13 @@ impl Server {
         if binding != self.binding {
             return Err(ScramError::Binding);
         }
-        let Verifier { hash, stored_key, server_key, .. } = self.verifier;
         let transcript = format!("{},{signed}", self.transcript);
-        let client_key = xor(&proof, &hash.hmac(&stored_key, transcript.as_bytes()));
-        if proof.len() != hash.length() || !bool::from(hash.digest(&client_key).ct_eq(&stored_key)) {
-            return Err(ScramError::Proof);
-        }
+        let is_proved = |Verifier { hash, stored_key, .. }: &Verifier| {
+            let client_key = xor(&proof, &hash.hmac(stored_key, transcript.as_bytes()));
+            proof.len() == hash.length() && bool::from(hash.digest(&client_key).ct_eq(stored_key))
+        };
+        let Verifier { hash, server_key, .. } =
+            self.verifiers.into_iter().find(is_proved).ok_or(ScramError::Proof)?;
         Ok(format!("v={}", STANDARD.encode(hash.hmac(&server_key, transcript.as_bytes()))))
     }
 }

@@ -1,7 +1,8 @@
 //! SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), on both sides.
 //!
 //! The client derives the key, so a login costs the server two HMACs and a hash. The server stores a
-//! [`Verifier`], with which nobody can log in. Passwords are taken as they are, without SASLprep.
+//! [`Verifier`], with which nobody can log in. A [`Client`] takes its password as it is, as Kafka's do; for
+//! SASLprep, give it a [normalised](crate::Secret::normalised) one.
 //!
 //! ```
 //! use quorumkv_secure::Secret;

@@ -78,3 +78,15 @@ fn a_client_refuses_a_false_server() {
     }
     assert_eq!(respond("r=abc1,s=AAAA,i=1").unwrap().check(b"v="), Err(ScramError::Signature));
 }
+
+#[test]
+fn a_server_signs_with_the_spelling_that_was_proved() {
+    let verifier = |password: &str| Verifier::with_salt(Hash::Sha256, password.as_bytes(), vec![1], 16);
+    let log_in = |password: &str| {
+        let (client, first) = Client::begin(Hash::Sha256, "u", &Secret::new(password), None);
+        let (server, challenge) = Server::begin(ClientFirst::parse(first.as_bytes())?, verifier("a"), None)?;
+        let (expected, proof) = client.respond(challenge.as_bytes())?;
+        expected.check(server.accepting(Some(verifier("b"))).finish(proof.as_bytes())?.as_bytes())
+    };
+    assert_eq!(["a", "b", "c"].map(log_in), [Ok(()), Ok(()), Err(ScramError::Proof)]);
+}

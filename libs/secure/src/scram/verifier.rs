@@ -90,11 +90,12 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// A SHA-256 verifier with as many rounds as this secret needs. For a chosen password it takes milliseconds.
+    /// A SHA-256 verifier of the normalised secret, with as many rounds as it needs. For a chosen password it
+    /// takes milliseconds.
     #[must_use]
     pub fn for_secret(secret: &Secret) -> Self {
         let iterations = if secret.is_generated() { MIN_ITERATIONS } else { CHOSEN_ITERATIONS };
-        Self::new(Hash::Sha256, secret.expose().as_bytes(), iterations)
+        Self::new(Hash::Sha256, secret.normalised().expose().as_bytes(), iterations)
     }
 
     /// A verifier with a random salt.
@@ -118,6 +119,11 @@ impl Verifier {
     pub(crate) fn matches(&self, password: &[u8]) -> bool {
         let derived = Self::with_salt(self.hash, password, self.salt.clone(), self.iterations);
         derived.stored_key.ct_eq(&self.stored_key).into()
+    }
+
+    /// Whether it is that of the empty password. One with very many rounds is not examined.
+    pub(crate) fn is_of_empty_password(&self) -> bool {
+        self.iterations <= CHOSEN_ITERATIONS && self.matches(b"")
     }
 
     /// `SCRAM-SHA-256$ITERATIONS:SALT$STORED_KEY:SERVER_KEY`, as in RFC 5803 and in PostgreSQL's `pg_authid`.

@@ -1,6 +1,7 @@
 //! Accepts and opens connections as `--tls` demands.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
 use thiserror::Error;
@@ -12,6 +13,8 @@ use crate::acceptor::HANDSHAKE_TIMEOUT;
 use crate::alpn::{self, Protocols};
 use crate::connector::ClientTls;
 use crate::failure::{FailureKind, TlsFailure};
+use crate::identity::Caller;
+use crate::secret::loggable;
 use crate::settings::Mode;
 use crate::statistics::HandshakeGuard;
 use crate::stream::Stream;
@@ -65,12 +68,27 @@ impl Security {
         let address = stream.peer_addr()?;
         let _open = HandshakeGuard::new(&self.0.counters);
         // Boxed, or the task of every plain connection would have room for a handshake.
-        Box::pin(acceptor.accept(stream, alpn)).await.inspect_err(|error| {
+        let stream = Box::pin(acceptor.accept(stream, alpn)).await.inspect_err(|error| {
             self.0.counters.failed_handshakes.fetch_add(1, Relaxed);
             if let Some(suppressed) = next_warning(&self.0.handshake_warnings) {
                 tracing::warn!(%address, suppressed, "refused a connection: the TLS handshake failed: {error}");
             }
-        })
+        })?;
+        if self.login() != Mode::Off && !stream.caller().is_node() {
+            self.explain_certificate(stream.caller(), address);
+        }
+        Ok(stream)
+    }
+
+    /// Logs why an accepted certificate names no user, if so. Few protocols have a place to tell the client.
+    pub fn explain_certificate(&self, caller: &Caller, address: SocketAddr) {
+        if let Caller::User(certificate) | Caller::Node(certificate) | Caller::Unlisted(certificate) = caller
+            && let Some(reason) = caller.why_no_user()
+            && let Some(suppressed) = next_warning(&self.0.certificate_warnings)
+        {
+            let (name, hosts) = (loggable(certificate.common_name()), certificate.hosts());
+            tracing::warn!(%address, ?name, ?hosts, suppressed, "{reason}");
+        }
     }
 
     /// This node as a client of other nodes; `None` if TLS is off, or there is no `--tls-ca`.

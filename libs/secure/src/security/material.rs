@@ -9,7 +9,7 @@ use std::{fs, thread};
 use super::{Security, Shared};
 use crate::acceptor::Acceptor;
 use crate::audit::AuditLog;
-use crate::connector::{ClientTls, Trust};
+use crate::connector::ClientTls;
 use crate::files::{FileError, RELOAD_INTERVAL, Reloadable};
 use crate::secret::{Secret, random};
 use crate::settings::{Mode, Settings};
@@ -17,13 +17,10 @@ use crate::users::{Salts, Users};
 
 const DAY: Duration = Duration::from_hours(24);
 
-/// From this long before a certificate expires, there is a warning each day.
-const EXPIRY_NOTICE: Duration = Duration::from_hours(30 * 24);
-
 /// The content of a server's files. The parts reload independently, so that a broken certificate does not hold up
 /// the removal of a user.
 pub(super) struct Material {
-    pub(super) acceptor: Option<Reloadable<Acceptor>>,
+    pub(super) acceptor: Option<Arc<Reloadable<Acceptor>>>,
     pub(super) to_nodes: Option<ClientTls>,
     pub(super) to_zookeeper: Option<ClientTls>,
     pub(super) zookeeper_secrets: Option<Reloadable<Vec<Secret>>>,
@@ -36,40 +33,53 @@ impl Material {
     fn load(shared: &Shared) -> Result<Self, FileError> {
         let settings = &shared.settings;
         let identity = settings.cert.clone().zip(settings.key.clone());
-        let acceptor = identity.clone().map(|(cert, key)| {
+        let acceptor = identity.map(|(cert, key)| {
             let paths = [&settings.cert, &settings.key, &settings.ca, &settings.client_ca];
             let settings = settings.clone();
-            Reloadable::new(paths.into_iter().flatten().cloned(), move || {
-                Acceptor::load(&cert, &key, &settings)
+            Reloadable::new(paths.into_iter().flatten().cloned(), move |previous| {
+                Acceptor::load(&cert, &key, &settings, previous)
             })
         });
-        let acceptor = acceptor.transpose()?;
+        let acceptor = acceptor.transpose()?.map(Arc::new);
         let client = |mode: Mode, ca: Option<&PathBuf>| {
             let ca = ca.filter(|_| mode != Mode::Off).cloned();
-            ca.map(|ca| ClientTls::new(Trust::Authority(ca), identity.clone())).transpose()
+            ca.map(|ca| ClientTls::of_server(ca, acceptor.clone().map(|own| own as _))).transpose()
         };
-        let zookeeper_secrets = settings.zookeeper.secret_file.clone().map(|path| {
-            let rule = "it must have one line with the secret, and during a rotation a second with the other";
-            Reloadable::new([path.clone()], move || Secret::read_up_to(&path, 2, rule))
-        });
+        let zookeeper_secrets = settings
+            .zookeeper
+            .secret_file
+            .clone()
+            .map(|path| Reloadable::new([path.clone()], move |_| Secret::read_shared(&path)));
         let salts = Salts::new(&salt_key(settings));
         let users = settings.users.clone().map(|path| {
             let salts = salts.clone();
-            Reloadable::new([path.clone()], move || Users::read(&path, &salts))
+            Reloadable::new([path.clone()], move |previous| Users::read(&path, &salts, previous))
         });
         let audit_log = |path| AuditLog::open(path, Arc::clone(&shared.counters));
         Ok(Self {
-            acceptor,
             to_nodes: client(settings.tls, settings.ca.as_ref())?,
             to_zookeeper: client(
                 settings.zookeeper.tls,
                 settings.zookeeper.ca.as_ref().or(settings.ca.as_ref()),
             )?,
+            acceptor,
             zookeeper_secrets: zookeeper_secrets.transpose()?,
             users: users.transpose()?,
             salts,
             audit_log: settings.audit_log.as_deref().map(audit_log).transpose()?,
         })
+    }
+
+    /// What is wrong with the files, although they are in use.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let of_users = self.users.iter().flat_map(|users| users.get().warnings().to_vec());
+        self.acceptor.iter().flat_map(|acceptor| acceptor.get().warnings()).chain(of_users).collect()
+    }
+
+    fn warn(&self) {
+        for warning in self.warnings() {
+            tracing::warn!("{warning}");
+        }
     }
 
     pub(super) fn expiry(&self) -> Option<SystemTime> {
@@ -117,12 +127,13 @@ impl Security {
     pub fn reload(&self) {
         let Some(material) = self.material() else { return };
         let results = [
-            ("certificates", material.acceptor.as_ref().map(Reloadable::reload)),
+            ("certificates", material.acceptor.as_deref().map(Reloadable::reload)),
             ("certificates", material.to_nodes.as_ref().map(ClientTls::reload)),
             ("certificates", material.to_zookeeper.as_ref().map(ClientTls::reload)),
             ("users", material.users.as_ref().map(Reloadable::reload)),
             ("ZooKeeper secret", material.zookeeper_secrets.as_ref().map(Reloadable::reload)),
         ];
+        let has_changed = results.iter().any(|(_, result)| matches!(result, Some(Ok(true))));
         let mut reported = None;
         for (what, result) in results {
             let is_new = reported != Some(what);
@@ -142,6 +153,9 @@ impl Security {
             }
             reported = Some(what);
         }
+        if has_changed {
+            material.warn();
+        }
         if let Some(log) = &material.audit_log {
             log.reopen();
         }
@@ -153,16 +167,11 @@ fn watch(shared: &Weak<Shared>) {
     let mut warned: Option<Instant> = None;
     while let Some(security) = shared.upgrade().map(Security) {
         security.reload();
-        if let Some(expiry) = security.statistics().certificate_expiry
-            && expiry < SystemTime::now() + EXPIRY_NOTICE
+        if let Some(material) = security.material()
             && warned.is_none_or(|warned| warned.elapsed() >= DAY)
         {
             warned = Some(Instant::now());
-            let verb = if expiry < SystemTime::now() { "expired" } else { "expires" };
-            let at = humantime::format_rfc3339_seconds(expiry);
-            tracing::warn!(
-                "this server's certificate {verb} at {at}: replace it (`kvctl certs renew`); no restart is needed"
-            );
+            material.warn();
         }
         drop(security);
         thread::sleep(RELOAD_INTERVAL);

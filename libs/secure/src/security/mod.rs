@@ -18,7 +18,7 @@ use crate::audit::{Event, Record};
 use crate::log_limit::LogLimit;
 use crate::login::{Login, LoginError, Logins};
 use crate::scram::{Hash, MIN_ITERATIONS, Verifier};
-use crate::secret::{Secret, loggable, random};
+use crate::secret::{MAX_PASSWORD_BYTES, Secret, loggable, random};
 use crate::settings::{Mode, Settings};
 use crate::statistics::{ConnectionGuard, Counters, Statistics};
 use crate::users::Users;
@@ -36,6 +36,7 @@ struct Shared {
     logins: Logins,
     counters: Arc<Counters>,
     handshake_warnings: Mutex<LogLimit>,
+    certificate_warnings: Mutex<LogLimit>,
     login_warnings: Mutex<LogLimit>,
 }
 
@@ -150,6 +151,12 @@ impl Security {
         verifier: Option<&Verifier>,
     ) -> Result<(), LoginError> {
         let verifier = verifier.cloned().unwrap_or_else(|| self.mock_verifier(login.user, Hash::Sha256));
+        // The verifier of a password in the file is made from its spelling there, which need not be normalised.
+        let users = self.users();
+        let given = str::from_utf8(password).ok().filter(|text| text.len() <= MAX_PASSWORD_BYTES);
+        let given = given.map(|text| Secret::new(text).normalised());
+        let filed = users.password(login.user).filter(|filed| Some(filed.normalised()) == given);
+        let password = filed.map_or(password, |filed| filed.expose().as_bytes());
         let is_correct = self.0.logins.matches(login, password, verifier).await;
         self.conclude_login(login, is_correct).await
     }

@@ -10,6 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 use quorumkv_secure::scram::{Hash, Verifier};
 use quorumkv_secure::{Caller, Login, LoginError, Mode, Security};
 
+const LOGIN_REQUIRED: &str =
+    "this server requires a login: give a user and a password, or a client certificate";
+
 /// The other side of an HTTP connection. Handlers extract it as `ConnectInfo<HttpPeer>`.
 #[derive(Clone, Debug)]
 pub struct HttpPeer {
@@ -40,15 +43,16 @@ pub async fn authenticate(
     }
     let Some((user, password)) = basic_credentials(headers) else {
         return match peer.caller.user() {
-            None if security.login() == Mode::Require => Err(unauthorized(
-                "this server requires a login: give a user and a password, or a client certificate",
-            )),
+            None if security.login() == Mode::Require => {
+                Err(unauthorized(peer.caller.why_no_user().unwrap_or(LOGIN_REQUIRED)))
+            }
             user => Ok(user.map(str::to_owned)),
         };
     };
     let users = security.users();
     let stored = match [Hash::Sha256, Hash::Sha512].into_iter().find_map(|hash| users.verifier(&user, hash)) {
         Some(stored) => Some(stored.clone()),
+        None if users.contains(&user) => None,
         None => verifier(&user).await,
     };
     let login = Login { user: &user, address: peer.address, mechanism: "HTTP Basic" };

@@ -61,7 +61,7 @@ pub(super) fn certified_user(security: &Security, caller: &Caller) -> Option<Use
         return None;
     }
     match caller {
-        Caller::Anonymous => None,
+        Caller::Anonymous | Caller::Unlisted(_) => None,
         Caller::User(certificate) => Some(user(security, certificate.common_name())),
         // A host that is named like an administrator is not one.
         Caller::Node(certificate) => {

@@ -5,6 +5,7 @@
 
 use std::fmt::Write;
 
+use quorumkv_secure::der::{content, next, tag};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
@@ -23,15 +24,8 @@ const NAMES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
 ];
 
-/// The ASN.1 tags that are needed here.
-mod tag {
-    pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
-    pub(super) const SEQUENCE: u8 = 0x30;
-    pub(super) const SET: u8 = 0x31;
-    pub(super) const VERSION: u8 = 0xa0;
-    /// `UTF8String`, `PrintableString`, `T61String`, `IA5String`, `GeneralString`, `BMPString`.
-    pub(super) const STRINGS: [u8; 6] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1e];
-}
+/// `UTF8String`, `PrintableString`, `T61String`, `IA5String`, `GeneralString`, `BMPString`.
+const STRINGS: [u8; 6] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1e];
 
 /// The subject of a client's certificate.
 pub(super) fn subject(certificate: &[u8]) -> Option<Subject> {
@@ -41,42 +35,10 @@ pub(super) fn subject(certificate: &[u8]) -> Option<Subject> {
     Some(Subject { legacy: legacy.unwrap_or_else(|| name.clone()), name })
 }
 
-/// A DER value. The crate `der` does not support all string types in names, and reorders the attributes of a
-/// set.
-struct Element<'a> {
-    tag: u8,
-    content: &'a [u8],
-    /// The value with its header.
-    whole: &'a [u8],
-}
-
-/// Takes the first of several values.
-fn next<'a>(bytes: &mut &'a [u8]) -> Option<Element<'a>> {
-    let whole = *bytes;
-    let (&tag, rest) = whole.split_first()?;
-    let (&length, mut rest) = rest.split_first()?;
-    let length = if length < 0x80 {
-        usize::from(length)
-    } else {
-        let (digits, content) =
-            rest.split_at_checked(usize::from(length & 0x7f)).filter(|(n, _)| n.len() <= 4)?;
-        rest = content;
-        digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit))
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    *bytes = rest;
-    Some(Element { tag, content, whole: &whole[..whole.len() - rest.len()] })
-}
-
-/// The content of the first of several values, if it has this type.
-fn content<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    next(bytes).filter(|element| element.tag == tag).map(|element| element.content)
-}
-
 /// Finds the subject's name in a certificate.
 fn name(mut certificate: &[u8]) -> Option<&[u8]> {
     let mut signed = content(&mut content(&mut certificate, tag::SEQUENCE)?, tag::SEQUENCE)?;
-    if signed.first() == Some(&tag::VERSION) {
+    if signed.first() == Some(&tag::EXPLICIT_0) {
         next(&mut signed)?;
     }
     for _before in ["serial number", "algorithm", "issuer", "validity"] {
@@ -111,7 +73,7 @@ fn attribute(mut of: &[u8], part: &mut String) -> Option<()> {
         None => format_oid(kind, part)?,
     }
     part.push('=');
-    if name.is_some() && tag::STRINGS.contains(&value.tag) {
+    if name.is_some() && STRINGS.contains(&value.tag) {
         escape(&text(value.content), part);
     } else {
         part.push('#');

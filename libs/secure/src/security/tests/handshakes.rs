@@ -7,9 +7,14 @@ use crate::failure::{FailureKind, TlsFailure};
 use crate::identity::Caller;
 use crate::settings::{Mode, Settings};
 
-const YEAR: i64 = 365 * 86_400;
+pub(super) const YEAR: i64 = 365 * 86_400;
 
-fn settings((cert, key): (PathBuf, PathBuf), nodes: &Pki, users: &Pki, names: &[&str]) -> Settings {
+pub(super) fn settings(
+    (cert, key): (PathBuf, PathBuf),
+    nodes: &Pki,
+    users: &Pki,
+    names: &[&str],
+) -> Settings {
     Settings {
         tls: Mode::Require,
         cert: Some(cert),
@@ -21,21 +26,22 @@ fn settings((cert, key): (PathBuf, PathBuf), nodes: &Pki, users: &Pki, names: &[
     }
 }
 
-fn client(trusted: &Pki, identity: Option<(PathBuf, PathBuf)>) -> ClientTls {
+pub(super) fn client(trusted: &Pki, identity: Option<(PathBuf, PathBuf)>) -> ClientTls {
     ClientTls::new(Trust::Authority(trusted.ca()), identity).unwrap()
 }
 
 /// As whom the server `kv1` sees a client.
-async fn caller(client: &ClientTls, server: &Security) -> String {
+pub(super) async fn caller(client: &ClientTls, server: &Security) -> String {
     match connect(client, "kv1", server).await.1.as_ref().map(Stream::caller) {
         Ok(Caller::Anonymous) => "anonymous".to_owned(),
         Ok(Caller::User(certificate)) => format!("user {}", certificate.common_name()),
         Ok(Caller::Node(certificate)) => format!("node {}", certificate.hosts()[0]),
+        Ok(Caller::Unlisted(_)) => "unlisted".to_owned(),
         Err(_) => "refused".to_owned(),
     }
 }
 
-fn failure(result: io::Result<Stream>) -> (FailureKind, String) {
+pub(super) fn failure(result: io::Result<Stream>) -> (FailureKind, String) {
     let error = result.unwrap_err();
     (TlsFailure::of(&error).unwrap_or_else(|| panic!("{error}")).kind, error.to_string())
 }
@@ -81,7 +87,7 @@ async fn a_clients_certificate_never_makes_a_node() {
     let other = Pki::new(dir.path(), "other", None);
     let separate = Security::open(settings(own, &root, &other, &["kv*"])).unwrap();
     assert_eq!(caller(&client(&root, Some(other.issue("kv2", YEAR))), &separate).await, "user kv2");
-    assert_eq!(caller(&client(&root, Some(root.issue("admin", YEAR))), &separate).await, "anonymous");
+    assert_eq!(caller(&client(&root, Some(root.issue("admin", YEAR))), &separate).await, "unlisted");
 }
 
 #[tokio::test]

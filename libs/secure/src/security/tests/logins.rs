@@ -1,8 +1,9 @@
 use std::task::{Context, Poll, Waker};
 
 use super::*;
+use crate::audit::{Event, Record};
 use crate::login::{Login, LoginError};
-use crate::scram::Hash;
+use crate::scram::{Hash, Verifier};
 use crate::secret::Secret;
 use crate::settings::Settings;
 
@@ -86,4 +87,49 @@ async fn the_audit_log_escapes_names_holds_no_secret_and_follows_a_rotation() {
     log_in(&server, "ann", "correct horse").await.unwrap();
     server.flush();
     assert_eq!(fs::read_to_string(dir.path().join("audit")).unwrap().lines().count(), 1);
+}
+
+#[tokio::test]
+async fn a_clear_password_passes_in_any_spelling_but_never_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = open(dir.path());
+    let (composed, combining) = ("tr\u{e8}s", "tre\u{300}s");
+    let [new, old, empty] =
+        [composed, combining, ""].map(|text| Verifier::new(Hash::Sha256, text.as_bytes(), 16));
+    let (new, old) = (new.to_text(), old.to_text());
+    fs::write(
+        dir.path().join("users"),
+        format!("\"new\" \"{new}\"\n\"old\" \"{old}\"\n\"clear\" \"{combining}\""),
+    )
+    .unwrap();
+    server.reload();
+    let attempts = [
+        ("new", combining),
+        ("new", composed),
+        ("old", combining),
+        ("clear", composed),
+        ("clear", combining),
+    ];
+    // The second time, the password is remembered.
+    for (user, password) in attempts.repeat(2) {
+        assert_eq!(log_in(&server, user, password).await, Ok(()), "{user}");
+    }
+    assert_eq!(log_in(&server, "clear", "tres").await, Err(LoginError::Wrong));
+    let login = Login { user: "eve", address: ([192, 0, 2, 1], 4000).into(), mechanism: "PLAIN" };
+    assert_eq!(server.check_password(login, b"", Some(&empty)).await, Err(LoginError::Wrong));
+    assert!(Verifier::for_secret(&Secret::new(combining)).matches(composed.as_bytes()));
+}
+
+#[test]
+fn a_long_change_is_recorded_whole_and_a_long_failure_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, action) = (open(dir.path()), &("é".repeat(3_000) + "root"));
+    for succeeded in [true, false] {
+        server.audit(Record { event: Event::Change, user: None, address: None, action, succeeded });
+    }
+    let read = || fs::read_to_string(dir.path().join("audit")).unwrap();
+    while !read().contains("false") {
+        server.flush();
+    }
+    assert_eq!(read().lines().map(|line| line.contains("root")).collect::<Vec<_>>(), [false, true, false]);
 }

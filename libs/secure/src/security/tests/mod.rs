@@ -1,5 +1,6 @@
 //! Real handshakes over loopback, with the certificates of `certs` and of a foreign PKI.
 
+mod authorities;
 mod handshakes;
 mod logins;
 
@@ -24,11 +25,24 @@ struct Pki {
     intermediates: String,
 }
 
+/// Makes a certificate differ from the usual.
+type Change = fn(&mut CertificateParams);
+
+fn authority(name: &str) -> CertificateParams {
+    let mut parameters = CertificateParams::default();
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    parameters
+}
+
 impl Pki {
     fn new(dir: &Path, name: &str, parent: Option<&Self>) -> Self {
-        let mut parameters = CertificateParams::default();
-        parameters.distinguished_name.push(DnType::CommonName, name);
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self::with(dir, name, parent, |_| ())
+    }
+
+    fn with(dir: &Path, name: &str, parent: Option<&Self>, change: Change) -> Self {
+        let mut parameters = authority(name);
+        change(&mut parameters);
         let key = KeyPair::generate().unwrap();
         let issuer = match parent {
             Some(parent) => CertifiedIssuer::signed_by(parameters, key, &parent.issuer),
@@ -46,9 +60,13 @@ impl Pki {
 
     /// The files of a certificate for `name`, as a user and as a host, that is valid for this many more seconds.
     fn issue(&self, name: &str, seconds: i64) -> (PathBuf, PathBuf) {
+        self.issue_with(name, |it| it.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds))
+    }
+
+    fn issue_with(&self, name: &str, change: impl Fn(&mut CertificateParams)) -> (PathBuf, PathBuf) {
         let mut parameters = CertificateParams::new([name.to_owned()]).unwrap();
         parameters.distinguished_name.push(DnType::CommonName, name);
-        parameters.not_after = OffsetDateTime::now_utc() + Duration::seconds(seconds);
+        change(&mut parameters);
         let key = KeyPair::generate().unwrap();
         let paths = (self.dir.join(format!("{name}.pem")), self.dir.join(format!("{name}.key")));
         fs::write(&paths.0, parameters.signed_by(&key, &self.issuer).unwrap().pem() + &self.intermediates)

@@ -83,7 +83,8 @@ impl Greeting<'_> {
     /// `None` if the client has left.
     pub(super) async fn run(mut self) -> Result<Option<Session>, CloseReason> {
         let needs_sasl = self.context.directory.security.login() == Mode::Require
-            && matches!(self.caller, Caller::Anonymous);
+            && self.caller.user().is_none()
+            && !self.caller.is_node();
         // Clients open connections before they need them, so silence is not worth a line in the log.
         timeout(if needs_sasl { LOGIN_TIMEOUT } else { IDLE_TIMEOUT }, self.greet(needs_sasl))
             .await

@@ -43,7 +43,7 @@ impl Credential {
     /// Completes when the user is removed from the file, or gets another password. The two cannot be told
     /// apart if the name is removed and added again between two reloads.
     pub(super) async fn revoked(&self, security: &Security) {
-        let is_current = || security.users().postgresql_verifier(&self.user) == Some(&self.verifier);
+        let is_current = || security.users().normalised_verifier(&self.user) == Some(&self.verifier);
         wait_while(security, is_current).await;
     }
 }
@@ -109,7 +109,7 @@ pub(super) async fn log_in(
         };
         return Err(reject(stream, "28000", reason).await);
     }
-    let verifier = users.postgresql_verifier(user).cloned();
+    let verifier = users.normalised_verifier(user).cloned();
     let verifier = verifier.unwrap_or_else(|| security.mock_verifier(user, Hash::Sha256));
     let (mechanism, signature) = exchange(stream, buffer, verifier.clone()).await?;
     let concluded = security.conclude_login(Login { user, address, mechanism }, signature.is_some()).await;

@@ -47,6 +47,11 @@ const UNBOUND: AuthenticationError = AuthenticationError::Unproven(
      scram-sha-256 in pg_hba.conf",
 );
 
+const NO_END_POINT: AuthenticationError = AuthenticationError::Unproven(
+    "channel_binding=require, but the signature on the server's certificate names no hash to bind to, as with \
+     Ed25519: have an authority with an RSA or ECDSA key sign it",
+);
+
 const OUT_OF_ORDER: AuthenticationError =
     AuthenticationError::Unproven("the server has not completed SCRAM in order: check the address");
 
@@ -128,6 +133,9 @@ impl<'a> Authentication<'a> {
             match self.end_point.take().filter(|_| self.binding != BindingMode::Disable) {
                 Some(hash) if offers(SCRAM_SHA_256_PLUS) => {
                     (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash))
+                }
+                None if self.binding == BindingMode::Require && offers(SCRAM_SHA_256_PLUS) => {
+                    return Err(NO_END_POINT);
                 }
                 _ if self.binding == BindingMode::Require => return Err(UNBOUND),
                 _ if !offers(SCRAM_SHA_256) => {

@@ -152,7 +152,7 @@ impl TlsOptions {
             // If the file exists, libpq verifies the chain in every mode.
             Some(root) => Trust::AuthorityWithoutName(root),
         };
-        let client = ClientTls::new(trust, files.1.clone()).map_err(|error| error.to_string())?;
+        let client = ClientTls::for_postgresql(trust, files.1.clone()).map_err(|error| error.to_string())?;
         *cache = Some((files, client.clone()));
         Ok(client)
     }

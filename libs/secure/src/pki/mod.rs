@@ -1,0 +1,21 @@
+//! Certificates: what they say, and whether an authority vouches for them.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `fields` | decodes a certificate |
+//! | `authorities` | verifies a chain, by webpki |
+//! | `restated` | gives webpki the certificates that it would refuse for their form |
+//! | `algorithms` | the signatures and keys that can be used, and the names of the others |
+//! | `ecdsa` | the variants of ECDSA that ring lacks |
+
+pub(crate) mod algorithms;
+mod authorities;
+mod ecdsa;
+mod fields;
+mod restated;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub(crate) use self::authorities::Authorities;
+pub(crate) use self::fields::{Fields, Purpose};
+pub(crate) use self::restated::check_host;
