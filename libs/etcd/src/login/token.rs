@@ -76,6 +76,11 @@ impl Presented {
 }
 
 impl Claims {
+    /// When the user logged in, in the unit of the expiry.
+    pub(super) const fn issued(&self) -> u64 {
+        self.expiry.saturating_sub(LIFETIME.as_secs())
+    }
+
     /// The text of the token.
     pub(crate) fn sign(&self, key: &Hidden, fingerprint: &Secret) -> String {
         let tag = hmac::sign(&hmac_key(key), &self.signed_bytes(fingerprint));

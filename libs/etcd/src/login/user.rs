@@ -85,7 +85,10 @@ impl User {
         if let Some((_, token)) = &self.token {
             let key = table.settings().and_then(|settings| settings.token_key.as_ref());
             let credential = Credential::of(&self.name, accounts.security(), &file, &table);
-            if !key.zip(credential).is_some_and(|(key, with)| token.is_signed(key, &with.fingerprint)) {
+            let is_signed =
+                key.zip(credential).is_some_and(|(key, with)| token.is_signed(key, &with.fingerprint));
+            // A line of the file that comes back has its old fingerprint.
+            if !is_signed || token.claims.issued() < file.since(&self.name) {
                 return Err(Status::INVALID_AUTH_TOKEN);
             }
         }

@@ -101,14 +101,16 @@ impl Service {
             return Err(Status::AUTH_NOT_ENABLED);
         };
         let (security, AuthenticateRequest { name, password }) = (self.accounts.security(), request);
-        let credential = Credential::of(&name, security, &security.users(), &*self.accounts.table()?);
+        let (now, file) = (token::now(), security.users());
+        let issued = now.max(file.since(&name));
+        let credential = Credential::of(&name, security, &file, &*self.accounts.table()?);
         let login = Login { user: &name, address: origin.peer.address(), mechanism: MECHANISM };
         let verifier = credential.as_ref().map(|credential| &credential.verifier);
         security.check_password(login, password.as_bytes(), verifier).await.map_err(failed_login)?;
         let Credential { fingerprint, .. } = credential.ok_or(Status::AUTH_FAILED)?;
         origin.peer.note_login();
         let key = self.token_key(call.deadline).await?;
-        let (version, expiry) = (self.store.position().version, token::now() + token::LIFETIME.as_secs());
+        let (version, expiry) = (self.store.position().version, issued + token::LIFETIME.as_secs());
         let token = Claims { version, expiry, user: name }.sign(&key, &fingerprint);
         Ok(AuthenticateResponse { header: Some(self.header(version)), token })
     }

@@ -5,7 +5,7 @@ use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::permission::Type;
 use quorumkv_etcd::messages::{
     AuthUserChangePasswordRequest, AuthUserRevokeRoleRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    RangeRequest, WatchCreateRequest, WatchRequest,
+    MemberListRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
@@ -91,4 +91,36 @@ async fn streams_follow_the_rights(admin: &Client, web: &Client) -> Result<()> {
     ensure!(events.next().await == Err(Status::INVALID_AUTH_TOKEN));
     ensure!(renewed.next().await == Err(Status::INVALID_AUTH_TOKEN));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_does_not_return_with_its_line_of_the_file() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (file, without) = (folder.path().join("users"), "\"admin\" \"\"\r");
+    let with = format!("{without}\"ann\" \"{FIRST}\"\r");
+    std::fs::write(&file, &with)?;
+    let builder = Cluster::builder().secure().etcd().nodes(1).arg(format!("--users={}", file.display()));
+    let cluster = builder.start_with_zookeeper().await?;
+    let client = connect(&cluster, 0, None).await?;
+    ensure!(log_in(&client, "admin", "").await == Err(Status::AUTH_FAILED));
+    let ann = async || {
+        let token =
+            wait_until(WAIT_TIMEOUT, "ann logs in", async || log_in(&client, "ann", FIRST).await).await?;
+        let ann = client.with_metadata("token", &token)?;
+        ann.call(MemberListRequest::default()).await?;
+        anyhow::Ok(ann)
+    };
+    let earlier = ann().await?;
+    let has_ended = async || -> Result<()> {
+        ensure!(earlier.call(MemberListRequest::default()).await == Err(Status::INVALID_AUTH_TOKEN));
+        Ok(())
+    };
+    std::fs::write(&file, without)?;
+    cluster.reload(0)?;
+    wait_until(WAIT_TIMEOUT, "the removal ends the token", async || has_ended().await).await?;
+    std::fs::write(&file, &with)?;
+    cluster.reload(0)?;
+    ann().await?;
+    has_ended().await?;
+    cluster.end_without(&[FIRST]).await
 }
