@@ -1,12 +1,11 @@
 //! Protects a console from other web sites that its user visits.
 
-use std::net::IpAddr;
-
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, ORIGIN, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use quorumkv_secure::origin;
 
 /// No outside resource, no inline script or style, no frame. The other servers' consoles are appended, since a
 /// page probes them when its own server is down.
@@ -42,38 +41,22 @@ impl IntoResponse for Refusal {
 /// The refusal, which is a response.
 pub fn check<B>(request: &Request<B>, names: &[String], flag: &str) -> Result<(), Refusal> {
     let name = host_name(request);
-    let is_known = name.parse::<IpAddr>().is_ok()
-        || name.eq_ignore_ascii_case("localhost")
-        || names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    let is_known = origin::is_literal(name) || names.iter().any(|known| known.eq_ignore_ascii_case(name));
     if !is_known {
         return Err(Refusal::ForeignHost(format!(
             "Unknown host {name:?}. Open the console by the server's address, or start the server with {flag}.\n"
         )));
     }
-    let header = |name: &str| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
-    let is_link = request.method().is_safe()
-        && header("sec-fetch-mode") == Some("navigate")
-        && header("sec-fetch-dest") == Some("document");
-    // Browsers send `Sec-Fetch-Site` only over TLS and to loopback, but `Origin` with every POST.
-    let is_own_site = matches!(header("sec-fetch-site"), None | Some("same-origin" | "none"));
-    let is_own =
-        |url: &str| url.split('/').nth(2).is_some_and(|host| host.eq_ignore_ascii_case(authority(request)));
-    let is_own_origin = header(ORIGIN.as_str()).is_none_or(is_own);
-    // An image or a script of another site has neither header there, but usually names its page.
-    let is_embedded = header("sec-fetch-site").is_none()
-        && header("referer").is_some_and(|page| !is_own(page))
-        && !header("accept").is_some_and(|types| types.starts_with("text/html"));
-    if is_link || (is_own_site && is_own_origin && !is_embedded) { Ok(()) } else { Err(Refusal::CrossSite) }
+    if origin::is_cross_site(request.method(), request.headers(), authority(request)) {
+        Err(Refusal::CrossSite)
+    } else {
+        Ok(())
+    }
 }
 
 /// The `Host` of a request, without port and brackets.
 pub fn host_name<B>(request: &Request<B>) -> &str {
-    let host = authority(request);
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    name.trim_start_matches('[').trim_end_matches(']')
+    origin::host_of(authority(request))
 }
 
 /// Sets the security headers. `others` are the origins that the page may probe.

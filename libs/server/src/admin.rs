@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::Router;
-use axum::extract::{ConnectInfo, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{MethodFilter, get, on};
 use prometheus_client::registry::Registry;
 use quorumkv_secure::scram::Verifier;
-use quorumkv_secure::{Mode, Security};
+use quorumkv_secure::{Mode, Security, origin};
 use tokio_util::sync::CancellationToken;
 
 pub use self::exposition::OPENMETRICS;
@@ -85,10 +86,13 @@ pub fn routes<M: Monitored>(program: &str, server: M, security: &Security) -> Ro
     register_process(&mut common, SystemTime::now());
     metrics::register_program(common.sub_registry_with_prefix(program), VERSION, COMMIT);
     metrics::register_security(common.sub_registry_with_prefix(program), security);
+    // HAProxy checks with OPTIONS.
+    let check = MethodFilter::GET.or(MethodFilter::OPTIONS);
     Router::new()
-        .route("/health/live", get(async || "live\n"))
-        .route("/health/ready", get(ready::<M>))
+        .route("/health/live", on(check, async || "live\n"))
+        .route("/health/ready", on(check, ready::<M>))
         .route("/metrics", get(metrics_page::<M>))
+        .route_layer(from_fn(refuse_other_sites))
         .with_state(Arc::new(Admin { server, common, security: security.clone() }))
 }
 
@@ -97,11 +101,29 @@ pub async fn serve(listener: Listener, routes: Router, security: Security, stopp
     let address = listener.address();
     let served = axum::serve(
         HttpPort::new(listener, security),
-        routes.into_make_service_with_connect_info::<HttpPeer>(),
+        routes.layer(from_fn(index)).into_make_service_with_connect_info::<HttpPeer>(),
     )
     .with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = served.await {
         tracing::warn!(%address, "the HTTP server has failed: {error}");
+    }
+}
+
+async fn refuse_other_sites(request: Request, next: Next) -> Response {
+    if origin::is_foreign_to_api(request.method(), request.headers()) {
+        return (StatusCode::FORBIDDEN, format!("{}\n", origin::REFUSED)).into_response();
+    }
+    next.run(request).await
+}
+
+/// Lists the routes at `/`, unless a console has a page there.
+async fn index(request: Request, next: Next) -> Response {
+    let is_root = request.uri().path() == "/";
+    match next.run(request).await {
+        response if is_root && response.status() == StatusCode::NOT_FOUND => {
+            "/health/live\n/health/ready\n/metrics\n".into_response()
+        }
+        response => response,
     }
 }
 

@@ -38,6 +38,9 @@ pub const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(15))
     .with_retries(4);
 
+/// How long the client of an HTTP port may leave its responses unread.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A port cannot be listened on.
 #[derive(Debug, Error)]
 #[error("cannot listen on {address}: {source} (is another server running there?)")]
@@ -182,6 +185,13 @@ pub fn set_silence_timeout(stream: &TcpStream, silence: Duration) -> io::Result<
     socket.set_tcp_keepalive(
         &TcpKeepalive::new().with_time(silence / 2).with_interval(silence / 8).with_retries(4),
     )
+}
+
+/// Makes a connection of an HTTP port fail if its client takes none of the bytes that wait for it for 30 s. The
+/// system sees the progress of a slow reader long before a write would return.
+pub fn set_write_timeout(stream: &TcpStream) {
+    // This fails only on a connection that is broken, which its first read reports.
+    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(WRITE_TIMEOUT));
 }
 
 /// The idle timeout of a connection. It only moves the deadline of one timer, which is cheaper than a `timeout`

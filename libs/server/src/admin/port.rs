@@ -8,17 +8,15 @@ use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
 use futures::FutureExt;
 use futures::future::{BoxFuture, MaybeDone, maybe_done};
-use quorumkv_secure::{AcceptError, Caller, ReadHalf, Security, WriteHalf, alpn};
-use tokio::io::{AsyncRead, Join, ReadBuf};
+use quorumkv_secure::{AcceptError, Caller, Security, Stream, alpn};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinSet;
 
 use super::login::HttpPeer;
-use crate::listener::{Connection, Listener, Slot};
+use crate::listener::{Connection, Listener, Slot, set_write_timeout};
 
 /// Beyond this many connections, the oldest is closed. Anyone may connect, and must not get all descriptors.
 pub(super) const MAX_CONNECTIONS: usize = 256;
-
-type HttpStream = Join<EvictableReader, WriteHalf>;
 
 /// Hands axum the connections whose handshake is complete. Plain ones pass in every mode, for health checks.
 pub(super) struct HttpPort {
@@ -27,14 +25,14 @@ pub(super) struct HttpPort {
     handshakes: JoinSet<Option<(HttpStream, HttpPeer)>>,
 }
 
-/// Reports the end of its stream once the connection is evicted.
-pub(super) struct EvictableReader {
-    reader: ReadHalf,
+/// Once the connection is evicted, its input ends, and no write waits for the client.
+pub(super) struct HttpStream {
+    stream: Stream,
     evicted: MaybeDone<BoxFuture<'static, ()>>,
     _slot: Slot,
 }
 
-impl AsyncRead for EvictableReader {
+impl AsyncRead for HttpStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -42,8 +40,37 @@ impl AsyncRead for EvictableReader {
     ) -> Poll<io::Result<()>> {
         match self.evicted.poll_unpin(cx) {
             Poll::Ready(()) => Poll::Ready(Ok(())),
-            Poll::Pending => Pin::new(&mut self.reader).poll_read(cx, buf),
+            Poll::Pending => Pin::new(&mut self.stream).poll_read(cx, buf),
         }
+    }
+}
+
+impl HttpStream {
+    fn write<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        step: impl FnOnce(Pin<&mut Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        match step(Pin::new(&mut self.stream), cx) {
+            Poll::Pending => {
+                self.evicted.poll_unpin(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into()))
+            }
+            done @ Poll::Ready(_) => done,
+        }
+    }
+}
+
+impl AsyncWrite for HttpStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.write(cx, |stream, cx| stream.poll_write(cx, buf))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.write(cx, AsyncWrite::poll_flush)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.write(cx, AsyncWrite::poll_shutdown)
     }
 }
 
@@ -79,6 +106,7 @@ impl axum::serve::Listener for HttpPort {
 
 async fn handshake(connection: Connection, slot: Slot, security: Security) -> Option<(HttpStream, HttpPeer)> {
     let Connection { stream, address, eviction } = connection;
+    set_write_timeout(&stream);
     let mut evicted = maybe_done(eviction.evicted().boxed());
     let accepted = tokio::select! {
         accepted = security.accept(stream, alpn::HTTP1) => accepted,
@@ -90,12 +118,36 @@ async fn handshake(connection: Connection, slot: Slot, security: Security) -> Op
         Err(AcceptError::Io(_)) => return None,
     };
     let peer = HttpPeer { address, is_tls: stream.is_tls(), caller: stream.caller().clone() };
-    let (reader, writer) = stream.into_split();
-    Some((tokio::io::join(EvictableReader { reader, evicted, _slot: slot }, writer), peer))
+    Some((HttpStream { stream, evicted, _slot: slot }, peer))
 }
 
 impl Connected<IncomingStream<'_, HttpPort>> for HttpPeer {
     fn connect_info(stream: IncomingStream<'_, HttpPort>) -> Self {
         stream.remote_addr().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use socket2::SockRef;
+    use tokio::io::{copy, repeat};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_makes_room() {
+        let mut listener = Listener::bind(Ipv4Addr::LOCALHOST.into(), 0).unwrap().evicting(1);
+        let address = listener.address();
+        let _clients =
+            [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
+        let (connection, slot) = listener.accept().await;
+        let (mut first, _) = handshake(connection, slot, Security::default()).await.unwrap();
+        assert!(SockRef::from(first.stream.tcp()).tcp_user_timeout().unwrap().is_some());
+        let written = tokio::spawn(async move { copy(&mut repeat(0), &mut first).await });
+        listener.accept().await;
+        assert_eq!(written.await.unwrap().unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
     }
 }

@@ -97,3 +97,21 @@ async fn unfinished_requests_are_bounded_and_keep_no_health_check_out() {
     assert_eq!(get(address, None, "/health/live", None).await.0, 200);
     assert!(stalled[0].read_u8().await.is_err(), "the oldest was closed");
 }
+
+#[tokio::test]
+async fn load_balancers_and_people_are_served_but_not_the_pages_of_other_sites() {
+    let address = start(Settings::default(), &Secret::generate());
+    for (head, status) in [
+        ("OPTIONS /health/live HTTP/1.0", "200"),
+        ("OPTIONS /health/ready HTTP/1.0", "503"),
+        ("HEAD /health/live HTTP/1.0", "200"),
+        ("GET / HTTP/1.0", "200"),
+        ("GET /other HTTP/1.0", "404"),
+        ("GET /metrics HTTP/1.0\r\nOrigin: http://other.example", "403"),
+    ] {
+        let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
+        stream.write_all(format!("{head}\r\n\r\n").as_bytes()).await.unwrap();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(&response[9..12], status, "{head}");
+    }
+}
