@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorumkv_etcd::login::Peer;
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_secure::{AcceptError, Login, Mode, PLAIN_REFUSED, Stream, alpn};
+use quorumkv_server::listener::set_write_timeout;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
@@ -25,8 +26,9 @@ pub(super) async fn accept(
     socket: TcpStream,
     address: SocketAddr,
 ) -> Option<(Stream, Arc<Peer>)> {
+    set_write_timeout(&socket);
     let stream = match node.security.accept(socket, alpn::HTTP).await {
-        Ok(stream) => stream,
+        Ok(stream) => stream.without_nodes(),
         Err(AcceptError::Plain(socket)) => {
             // Clients do not repeat a call after this code, and so print the text.
             let status = Status::new(Code::FailedPrecondition, format!("kvd: {PLAIN_REFUSED}, and https://"));
@@ -34,7 +36,9 @@ pub(super) async fn accept(
         }
         Err(AcceptError::Io(_)) => return None,
     };
-    // A node's certificate has no user.
+    if stream.caller().is_node() && node.login_mode() != Mode::Off {
+        node.security.explain_certificate(stream.caller(), address);
+    }
     let user = stream.caller().user();
     if let Some(user) = user.filter(|_| node.login_mode() != Mode::Off) {
         node.security.conclude_login(Login { user, address, mechanism: "certificate" }, true).await.ok()?;

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Uri, Version};
+use quorumkv_secure::origin;
 
 use super::chunk::Encoding;
 use super::connection::{Connection, Slot};
@@ -54,6 +55,10 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
             None => return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot))),
         }
     };
+    if origin::is_foreign_to_api(&head.method, &head.headers) {
+        let status = Status::new(Code::PermissionDenied, format!("kvd: {}", origin::REFUSED));
+        return Box::pin(ready(Reply::error(encoding, status, slot)));
+    }
     match route.and_then(|route: &'static Route| Ok((route, metadata(head, encoding)?))) {
         Ok((route, metadata)) => {
             let token = connection.server.service.has_logins().then(|| token(head)).flatten();

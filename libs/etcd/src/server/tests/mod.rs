@@ -221,3 +221,15 @@ async fn options_is_answered_on_any_path() {
         assert!(answer.starts_with("HTTP/1.0 200"), "{path}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn a_page_of_another_site_starts_no_call() {
+    let rig = Rig::new(Limits::DEFAULT);
+    let (mut socket, mut answer) = (rig.socket().0, String::new());
+    socket
+        .write_all(b"POST /v3/kv/put HTTP/1.0\r\norigin: https://other.example\r\ncontent-length: 0\r\n\r\n")
+        .await
+        .unwrap();
+    socket.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.starts_with("HTTP/1.0 403") && rig.outcomes().is_empty(), "{answer}");
+}
