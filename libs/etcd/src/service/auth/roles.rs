@@ -79,7 +79,7 @@ impl Service {
     ) -> Result<AuthResponse, Status> {
         let grant =
             perm.ok_or(Status::PERMISSION_NOT_GIVEN)?.grant().ok_or(Status::INVALID_AUTH_MANAGEMENT)?;
-        self.change(call, format!("grant a permission to role {name}"), |table| {
+        self.change(call, format!("grant {grant} to role {name}"), |table| {
             let mut role = existing(table, &name)?;
             role.grants.retain(|other| other.scope != grant.scope);
             role.grants.push(grant.clone());
@@ -94,7 +94,8 @@ impl Service {
         request: AuthRoleRevokePermissionRequest,
     ) -> Result<AuthResponse, Status> {
         let revoked = scope(&request.key, &request.range_end);
-        self.change(call, format!("revoke a permission from role {}", request.role), |table| {
+        let keys = revoked.as_ref().map_or_else(|| "no keys".to_owned(), Scope::to_string);
+        self.change(call, format!("revoke the rights on {keys} from role {}", request.role), |table| {
             let mut role = existing(table, &request.role)?;
             let before = role.grants.len();
             role.grants.retain(|grant| Some(&grant.scope) != revoked.as_ref());
