@@ -91,7 +91,7 @@ impl Directory {
         identity.write(dir, &options.faults)?;
         tracing::info!(
             from = %from.display(), zxid = format_args!("{zxid:#x}"),
-            "forced a new ensemble from the data of one server: start all others with empty directories, and remove --rescue before the next start"
+            "forced a new ensemble from the data of one server, so writes that only others had are lost: start all others with empty directories, and remove --rescue before the next start"
         );
         Ok(true)
     }
