@@ -56,9 +56,14 @@ impl Access {
         })
     }
 
+    /// Whether an endpoint is reached without TLS.
+    pub(super) fn is_plain(&self, endpoint: &str) -> bool {
+        self.tls.is_none() || endpoint.starts_with("http://")
+    }
+
     /// Whether an endpoint that serves this client refuses one without a certificate. In doubt, it does.
     pub(super) async fn needs_certificate(&self, endpoint: &str) -> bool {
-        let Some(trust) = self.trust.clone().filter(|_| !endpoint.starts_with("http://")) else {
+        let Some(trust) = self.trust.clone().filter(|_| !self.is_plain(endpoint)) else {
             return false;
         };
         let Ok(anonymous) = ClientTls::new(trust, None) else { return true };

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorumkv_etcd::messages::MemberListRequest;
 use quorumkv_protocol::access::Record;
 use serde_json::{Value, json};
 
@@ -23,13 +24,19 @@ const FLAGS: [(&str, &str); 3] = [
 const CERTIFICATES: &str = "etcd admits only clients with a certificate, so the copy requires a login: start the nodes with TLS \
     and etcd's CA in --tls-client-ca, and put the common names of those certificates into --admins, or give them roles";
 
+const CERTIFICATES_AND_USERS: &str = "etcd requires a client certificate even for a login by password, while kvd admits either \
+    alone; for certificates, start the nodes with TLS and etcd's CA in --tls-client-ca";
+
+const OTHER_PORT: &str = "etcd also has a port with TLS, which may require client certificates, but the copy is as open as this \
+    plain one: copy through the https:// URL, or start the nodes with --secure";
+
 /// The findings.
 pub(super) struct Survey {
     accounts: Accounts,
     needs_certificate: bool,
     /// Whether the operator wants the users, and with them the need for a login.
     with_users: bool,
-    /// The warnings that are not about logins.
+    /// The warnings that do not depend on the users.
     others: Vec<String>,
 }
 
@@ -42,13 +49,15 @@ impl Survey {
             access.page(endpoint, "/v2/keys/"),
             access.page(endpoint, "/debug/vars")
         );
-        let flags = variables.map(|(_, page)| flag_warnings(&page)).unwrap_or_default();
-        Ok(Self {
-            accounts,
-            needs_certificate,
-            with_users,
-            others: v2_warning(v2).into_iter().chain(flags).collect(),
-        })
+        let variables = variables.map(|(_, page)| page).unwrap_or_default();
+        let mut others: Vec<_> = v2_warning(v2).into_iter().chain(flag_warnings(&variables)).collect();
+        if access.is_plain(endpoint) {
+            let members = source.call(MemberListRequest::default()).await?.unwrap_or_default().members;
+            let has_tls =
+                members.iter().flat_map(|member| &member.client_urls).any(|url| url.starts_with("https://"));
+            others.extend((has_tls || variables.contains("--cert-file")).then(|| OTHER_PORT.to_owned()));
+        }
+        Ok(Self { accounts, needs_certificate, with_users, others })
     }
 
     /// The same with users and roles that were read later.
@@ -65,9 +74,8 @@ impl Survey {
         let mut warnings = self.others.clone();
         if self.with_users {
             warnings.extend(self.accounts.warnings());
-            warnings.extend(
-                (self.needs_certificate && !self.accounts.is_enabled).then(|| CERTIFICATES.to_owned()),
-            );
+            let advice = if self.accounts.is_enabled { CERTIFICATES_AND_USERS } else { CERTIFICATES };
+            warnings.extend(self.needs_certificate.then(|| advice.to_owned()));
         } else if self.is_closed() {
             warnings.push(format!("etcd requires a login, but with --without-users {OPEN}"));
         }

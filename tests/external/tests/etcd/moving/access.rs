@@ -65,6 +65,8 @@ async fn an_etcd_with_tls_needs_the_right_certificates() -> Result<()> {
     ] {
         destination.refuses(restore(url, files)?, code, advice).await?;
     }
+    let (report, _) = destination.restore(server.address(), &["--dry-run"])?.succeeds().await?;
+    ensure!(report["warnings"].to_string().contains("also has a port with TLS"), "{report}");
     let files = flags(directory.path(), &[ca, cert, key]);
     let with = |flag| destination.restore(&url, &[&files[0], &files[1], &files[2], AT_ONCE, flag]);
     let (report, _) = with("--dry-run")?.succeeds().await?;
