@@ -210,11 +210,11 @@ impl Progress {
         self.forget_in_flight();
     }
 
-    /// Advances the stall timer. A replica that receives a snapshot owes no acknowledgements.
+    /// Advances the stall timer. The transfer of a snapshot neither begins a stall nor ends one.
     pub(crate) fn tick(&mut self, now: Timestamp, committed: Version, settings: &Settings) {
         let is_due = self.matched < committed
             && now.since(self.heard) < settings.quorum_silence
-            && !matches!(self.phase, Phase::Restoring { .. });
+            && (!matches!(self.phase, Phase::Restoring { .. }) || self.stall.has_expired(settings));
         self.stall.tick(now, is_due.then_some(self.matched.get()), settings);
     }
 

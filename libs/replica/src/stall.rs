@@ -79,7 +79,9 @@ impl StallDetector {
         let state_waits =
             (is_syncing || core.disk_full) && lags(core.applied) && !core.integrity.is_damaged();
         self.log.tick(now, log_waits.then_some(core.persisted.0), settings);
-        self.state.tick(now, state_waits.then_some(core.applied.get()), settings);
+        // If a disk has space and completes syncs, it is not what delays a large entry.
+        let progress = core.applied.get() + if core.disk_full { 0 } else { core.persisted.0 };
+        self.state.tick(now, state_waits.then_some(progress), settings);
     }
 
     pub(crate) fn stall(&self, settings: &Settings) -> Option<Stall> {

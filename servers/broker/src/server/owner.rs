@@ -139,7 +139,7 @@ impl Owner {
         let (on_failure, routes) = (Arc::clone(&failure), Arc::new(Routes::default()));
         let options = LogOptions {
             must_exist: data_dir.has_log(),
-            files: wal::Options::default(),
+            files: wal::Options { wait_for_space: true, ..wal::Options::default() },
             retain_bytes: if discovery.is_some() { RETAINED_LOG_BYTES } else { 0 },
             known_durable: 0,
         };
@@ -349,7 +349,12 @@ impl Owner {
             self.measure_space();
         }
         // The segments may hold a part of the entry that waits, which a checkpoint must not list.
-        if !awaits_space && let Some(covered) = self.checkpoints.advance(self.core.state())? {
+        let covered = if awaits_space {
+            self.checkpoints.collect()
+        } else {
+            self.checkpoints.advance(self.core.state())
+        };
+        if let Some(covered) = covered? {
             let base = self.log.trim(covered, None, None);
             self.host.handle(replica::Input::Trimmed(base));
         }

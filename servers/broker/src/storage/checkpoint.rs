@@ -150,16 +150,25 @@ impl Checkpoints {
     /// # Errors
     /// A checkpoint failed, so the segments can no longer be assumed durable.
     pub fn advance(&mut self, state: &State) -> io::Result<Option<EntryId>> {
-        if let Some(done) = self.running.take_if(|running| running.is_finished()) {
-            let before = self.last;
-            return Ok(Some(self.finish(done)?).filter(|last| *last != before));
+        if self.running.is_some() {
+            return self.collect();
         }
         let is_due = self.logged >= LOGGED_BYTES || self.begun.elapsed() >= self.interval();
         let is_held = self.sent.is_some_and(|sent| sent.elapsed() < HOLD_FOR_TRANSFER);
-        if self.running.is_none() && is_due && !is_held && self.is_outdated(state) {
+        if is_due && !is_held && self.is_outdated(state) {
             self.begin(state)?;
         }
         Ok(None)
+    }
+
+    /// Like [`Self::advance`], but starts no checkpoint.
+    ///
+    /// # Errors
+    /// As for [`Self::advance`].
+    pub fn collect(&mut self) -> io::Result<Option<EntryId>> {
+        let Some(done) = self.running.take_if(|running| running.is_finished()) else { return Ok(None) };
+        let before = self.last;
+        Ok(Some(self.finish(done)?).filter(|last| *last != before))
     }
 
     /// Compaction replaces files without an entry in the log.

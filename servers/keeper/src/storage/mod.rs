@@ -296,7 +296,7 @@ impl Storage {
     /// log space too, and a server that cannot write its log counts as down.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
-        self.space.shortage().is_some()
+        self.space.shortage().is_some() || self.log.is_blocked()
     }
 
     /// Whether the log keeps up. While it does not, no new requests should be accepted.

@@ -61,6 +61,8 @@ pub(super) fn recover(
             group_bytes: 1 << 20,
             // The queued transactions must fit on a disk that is nearly full.
             queue_bytes: 16 << 20,
+            // In an ensemble, the others serve meanwhile. The clients of a standalone server would only hang.
+            wait_for_space: !is_standalone,
             faults: options.faults.hook.clone(),
             ..wal::Options::default()
         },

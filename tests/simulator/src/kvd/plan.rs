@@ -300,6 +300,8 @@ fn settings(rng: &mut Rng) -> Settings {
         failover: Duration::from_millis(rng.u64(100..600)).max(heartbeat + Duration::from_millis(50)),
         quorum_silence: Duration::from_millis(800),
         sync_stall: Duration::from_secs(1),
+        // Only runs with applications have stalled disks.
+        follower_stall: Duration::MAX,
         hedge: Duration::from_millis(rng.u64(2..30)),
         park: Duration::from_millis(rng.u64(20..400)),
         pipeline: rng.usize(1..5),
