@@ -37,8 +37,8 @@ struct Entry {
 
 #[derive(Debug)]
 enum Credential {
-    /// The password is empty. As in PostgreSQL, that means that there is none.
-    Absent,
+    /// No password logs in, for this reason. The other lines of the file still count.
+    Absent(&'static str),
     Verifier {
         verifier: Verifier,
         is_empty: OnceLock<bool>,
@@ -102,8 +102,8 @@ impl Users {
             let mut warn = |what: &str| {
                 users.warnings.push(format!("line {number} of --users: {:?} {what}", loggable(&name)));
             };
-            if matches!(entry.credential, Credential::Absent) {
-                warn("has an empty password, and can log in only with a certificate");
+            if let Credential::Absent(reason) = entry.credential {
+                warn(reason);
             }
             if users.entries.get(&name).is_some_and(|earlier| earlier.digest != entry.digest) {
                 warn("has another password on an earlier line, which does not count");
@@ -164,7 +164,7 @@ impl Users {
 
     fn derive(&self, name: &str, hash: Hash, derivation: Derivation) -> Option<&Verifier> {
         match &self.entries.get(name)?.credential {
-            Credential::Absent => None,
+            Credential::Absent(_) => None,
             Credential::Verifier { verifier, is_empty } => (verifier.hash == hash
                 && !is_empty.get_or_init(|| verifier.is_of_empty_password()))
             .then_some(verifier),
@@ -184,7 +184,7 @@ impl Users {
     #[must_use]
     pub fn password(&self, name: &str) -> Option<&Secret> {
         match &self.entries.get(name)?.credential {
-            Credential::Absent | Credential::Verifier { .. } => None,
+            Credential::Absent(_) | Credential::Verifier { .. } => None,
             Credential::Password { password, .. } => Some(password),
         }
     }
@@ -206,23 +206,22 @@ fn parse_line(line: &str, salts: &Salts) -> Result<(String, Entry), &'static str
     let (name, rest) = quoted(line).ok_or("write \"NAME\" \"PASSWORD\", with straight quotes")?;
     let (password, rest) =
         quoted(rest.trim_start()).ok_or("there is no password in quotes after the name")?;
-    // PgBouncer's export has a third, empty field.
-    let rest = rest.split(COMMENT).next().unwrap_or_default();
-    if rest.starts_with(char::is_alphanumeric) || rest.contains('"') && rest.trim() != "\"\"" {
+    // Exports have a third field. After a password with a quote, it is rather the end of a line that was joined.
+    let third = quoted(rest.trim_start()).filter(|(third, _)| third.is_empty() || !password.contains('"'));
+    let rest = third.map_or(rest, |(_, rest)| rest).split(COMMENT).next().unwrap_or_default();
+    if rest.starts_with(char::is_alphanumeric) || rest.contains('"') {
         return Err(
             "more follows the password: give each user a line, and write a quote in a password twice",
         );
     }
-    if name.trim().is_empty() {
-        return Err("the name is empty");
-    }
-    if [&name, &password].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
-        return Err("it is not in UTF-8: save the file in that encoding");
-    }
     let (digest, trimmed) = (salts.digest(&name, &password), password.trim());
     let is_md5 = |hash: &str| hash.len() == 32 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     let credential = if trimmed.is_empty() {
-        Credential::Absent
+        Credential::Absent("has an empty password, and can log in only with a certificate")
+    } else if name.trim().is_empty() {
+        Credential::Absent("is an empty name, and cannot log in")
+    } else if [&name, &password].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+        Credential::Absent("cannot log in, since its line is not in UTF-8: save the file in that encoding")
     } else if trimmed.strip_prefix("md5").is_some_and(is_md5) {
         return Err("this is an MD5 hash; give the password, or the SCRAM-SHA-256 verifier from pg_authid");
     } else if trimmed.starts_with("SCRAM-SHA-") {
@@ -298,6 +297,13 @@ mod tests {
     }
 
     #[test]
+    fn an_unusable_line_does_not_hold_up_the_others() {
+        let users = parse("\"\" \"a\"\n\"ann\" \"\u{fffd}\"\n\"bob\" \"b\" \"infinity\"").unwrap();
+        assert_eq!(["", "ann", "bob"].map(|name| users.password(name).is_some()), [false, false, true]);
+        assert!(users.warnings()[0].contains("empty name") && users.warnings()[1].contains("UTF-8"));
+    }
+
+    #[test]
     fn every_line_end_separates_users() {
         for end in ["\n", "\r\n", "\r", "\r\r\n", "\n\u{feff}", " # \"x\"\r"] {
             let users = parse(&format!("# all{end}\"ann\" \"a\"{end}\"bob\"\t\"b\"{end}\u{1a}")).unwrap();
@@ -333,8 +339,6 @@ mod tests {
             ("\"ann\" \"SCRAM-SHA-256$4096:hunter2\"", "incomplete"),
             ("\"a\" \"b\"\r\"ann\" \"hunter2\"\"bob\" \"c\"", "line 2: more follows"),
             ("\"ann\" \"a\"hunter2\"", "more follows"),
-            ("\"\" \"hunter2\"", "name is empty"),
-            ("\"ann\" \"hunter2\u{fffd}\"", "UTF-8"),
             ("\"ann\" \"SCRAM-SHA-256096:hunter2\"", "incomplete"),
             ("# nobody", "no users"),
         ] {

@@ -7,12 +7,15 @@ use tokio_rustls::rustls::pki_types::{
     CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime,
 };
 use tokio_rustls::rustls::{CertificateError, DistinguishedName};
-use webpki::{EndEntityCert, Error, KeyUsage, VerifiedPath};
+use webpki::{EndEntityCert, Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
 use super::algorithms::{key_problem, signature_problem};
 use super::fields::{Fields, NAME_CONSTRAINTS, Purpose};
 use super::restated::Restated;
 use crate::failure::unusable;
+
+#[allow(deprecated, reason = "its successor needs the lists that only webpki's own check has")]
+const WRONG_PURPOSE: Error = Error::RequiredEkuNotFound;
 
 /// The certificates that are trusted. One that is no authority vouches only for itself.
 #[derive(Clone, Debug, Default)]
@@ -105,19 +108,25 @@ impl Authorities {
         let algorithms = restated.algorithms();
         let algorithms: Vec<_> =
             algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
-        let usage =
-            if purpose == Purpose::Server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
-        let check = |path: &VerifiedPath<'_>| self.check_issuers(leaf, path, now).map(drop);
+        let check = |path: &VerifiedPath<'_>| self.check_issuers(leaf, path, purpose, now).map(drop);
         let end = EndEntityCert::try_from(&restated.certificate)?;
-        let path =
-            end.verify_for_usage(&algorithms, &self.anchors, intermediates, now, usage, None, Some(&check))?;
-        self.check_issuers(leaf, &path, now)
+        let path = end.verify_for_usage(
+            &algorithms,
+            &self.anchors,
+            intermediates,
+            now,
+            AnyPurpose,
+            None,
+            Some(&check),
+        )?;
+        self.check_issuers(leaf, &path, purpose, now)
     }
 
     fn check_issuers(
         &self,
         leaf: &Fields<'_>,
         path: &VerifiedPath<'_>,
+        purpose: Purpose,
         now: UnixTime,
     ) -> Result<Verified, Error> {
         // A renewed authority has an equal anchor, and other dates.
@@ -130,6 +139,9 @@ impl Authorities {
             check_dates(&issuer, now)?;
             if !issuer.is_authority() {
                 return Err(Error::EndEntityUsedAsCa);
+            }
+            if !issuer.is_for(purpose) {
+                return Err(WRONG_PURPOSE);
             }
             if below > issuer.max_intermediates() {
                 return Err(Error::PathLenConstraintViolated);
@@ -153,6 +165,15 @@ impl Authorities {
     }
 }
 
+/// Leaves the purposes to [`Fields::is_for`], since webpki does not know `anyExtendedKeyUsage`.
+struct AnyPurpose;
+
+impl ExtendedKeyUsageValidator for AnyPurpose {
+    fn validate(&self, mut purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), Error> {
+        purposes.try_for_each(|purpose| purpose.map(drop))
+    }
+}
+
 fn check_dates(&Fields { not_before, not_after, .. }: &Fields<'_>, time: UnixTime) -> Result<(), Error> {
     if time < not_before {
         Err(Error::CertNotValidYet { time, not_before })
@@ -170,7 +191,10 @@ fn convert(error: &Error) -> CertificateError {
         Error::InvalidSignatureForPublicKey
         | Error::UnsupportedSignatureAlgorithmContext(_)
         | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => CertificateError::BadSignature,
-        Error::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
+        error if *error == WRONG_PURPOSE => unusable(
+            "depends on an authority whose extended key usages exclude this purpose: have one sign it that permits \
+             clientAuth for a client, and serverAuth for a server",
+        ),
         Error::EndEntityUsedAsCa | Error::UnsupportedCertVersion => {
             unusable("is signed by a certificate that is no authority: that needs CA:TRUE and keyCertSign")
         }

@@ -14,7 +14,7 @@ const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
 pub(super) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 pub(super) const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
 pub(super) const POLICIES: &[u8] = &[0x55, 29, 32];
-pub(super) const PURPOSES: &[u8] = &[0x55, 29, 37];
+const PURPOSES: &[u8] = &[0x55, 29, 37];
 const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
 
 /// The bit `keyCertSign` of the key usage.

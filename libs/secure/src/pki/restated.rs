@@ -1,6 +1,5 @@
 //! Gives webpki the certificates that Go and OpenSSL accept at the end of a chain, and that it refuses for their
-//! form: those of X.509 version 1, those marked as an authority, as `openssl req -x509` does, and those for any
-//! purpose.
+//! form: those of X.509 version 1, and those marked as an authority, as `openssl req -x509` does.
 //!
 //! Such a certificate is encoded again as version 3. webpki applies all its rules to that copy, except that the
 //! issuer's signature is verified over the original bytes. The copy has no basic constraints, so it can never stand
@@ -14,13 +13,13 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
 
 use super::algorithms::SUPPORTED;
-use super::fields::{BASIC_CONSTRAINTS, Fields, POLICIES, PURPOSES};
+use super::fields::{BASIC_CONSTRAINTS, Fields, POLICIES};
 use crate::der::{self, tag};
 
 const VERSION_3: &[u8] = &[tag::EXPLICIT_0, 3, tag::INTEGER, 1, 2];
 
-/// The caller checks the purposes itself, and requires no policy.
-const OMITTED: [&[u8]; 3] = [BASIC_CONSTRAINTS, PURPOSES, POLICIES];
+/// No policy is required, so a critical list of them is no obstacle.
+const OMITTED: [&[u8]; 2] = [BASIC_CONSTRAINTS, POLICIES];
 
 /// The copy of a certificate.
 #[derive(Debug)]

@@ -72,7 +72,7 @@ impl Collector for SecurityMetrics {
         }
         let Some(expiry) = figures.certificate_expiry else { return Ok(()) };
         let seconds = expiry.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-        let help = "When this server's certificate expires, since 1970";
+        let help = "When this server's certificate or its authority expires, since 1970";
         ConstGauge::new(seconds)
             .add(&mut encoder, ("security_certificate_expiry_time", help, Some(Unit::Seconds)))
     }

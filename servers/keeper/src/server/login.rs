@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::owner::Event;
+use super::subject::subject;
 use crate::core::{ConnectionId, LoginStep, SaslToken, User};
 use crate::wire::digest_md5::{Challenge, ResponseError};
 
@@ -62,6 +63,10 @@ pub(super) fn certified_user(security: &Security, caller: &Caller) -> Option<Use
     }
     match caller {
         Caller::Anonymous | Caller::Unlisted(_) => None,
+        // ZooKeeper needs no common name, since its ACLs have the whole subject.
+        Caller::User(certificate) if caller.user().is_none() => {
+            Some(User { name: format!("x509:{}", subject(certificate.der())?.name), is_admin: false })
+        }
         Caller::User(certificate) => Some(user(security, certificate.common_name())),
         // A host that is named like an administrator is not one.
         Caller::Node(certificate) => {

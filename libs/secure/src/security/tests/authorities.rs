@@ -16,9 +16,10 @@ fn warnings(server: &Security) -> String {
 async fn an_authority_vouches_only_within_its_dates_and_constraints() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = Pki::new(dir.path(), "nodes", None);
-    let cases: [(&str, Change); 5] = [
+    let cases: [(&str, Change); 6] = [
         ("expired", |it| it.not_after = days(-1)),
         ("early", |it| it.not_before = days(1)),
+        ("mail", |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::EmailProtection]),
         ("leaf", |it| it.is_ca = IsCa::ExplicitNoCa),
         ("flat", |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))),
         ("constrained", |it| {
@@ -111,6 +112,10 @@ async fn a_user_is_recognised_in_any_form_that_etcd_accepts() {
     for (change, expected) in cases {
         assert_eq!(caller(&client(&root, Some(root.issue_with("ann", change))), &server).await, expected);
     }
+    let any = Pki::with(dir.path(), "any", Some(&root), |it| {
+        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any]
+    });
+    assert_eq!(caller(&client(&root, Some(any.issue("ann", YEAR))), &server).await, "user ann");
     let weak = client(&root, Some((sample("rsa-sha1.pem"), sample("p256.key"))));
     assert!(failure(connect(&weak, "kv1", &server).await.0).1.contains("signature by SHA-1"));
 }
