@@ -168,7 +168,7 @@ impl Config {
             return Err(ConfigError::LoginWithoutTls);
         }
         let log_segment_kib = flags.log_segment_kib.unwrap_or(32 << 10);
-        // A log segment must hold the largest entry that a client can write.
+        // Every entry within the native limits fits, so that no spare segment has to be enlarged for it.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
         let pod = flags.pod_host.as_deref().map(str::parse::<PodName>).transpose()?;
         let advertise = advertise(flags.advertise.clone(), pod.as_ref(), host, port)?;

@@ -314,7 +314,7 @@ fn an_invalid_batch_is_refused_whole() {
         vec![entry(2, 2), entry(2, 0)],
         vec![entry(2, 2), Record::Promise { epoch: epoch(4) }],
         vec![entry(2, 2), Record::Truncate { to: mark(1, 1) }],
-        vec![entry(2, 2), sized_entry(2, 3, (16 << 10) - 4096 - 47)],
+        vec![entry(2, 2), Record::Entry { mark: mark(2, 3), payload: vec![0; 1 << 30].into() }],
     ];
     for records in invalid {
         let result = running.writer.try_submit(Batch { records, ticket: 0 });
@@ -325,7 +325,7 @@ fn an_invalid_batch_is_refused_whole() {
             "{result:?}"
         );
     }
-    // The largest record there can be fills a segment to its last byte.
+    // This record fills a segment to its last byte.
     running.append(vec![entry(2, 2), sized_entry(2, 3, (16 << 10) - 4096 - 48), entry(2, 4)]);
     assert_eq!(running.read_all().len(), 4);
     drop(running);
