@@ -12,7 +12,7 @@ use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_protocol::transaction::Path;
+use quorumkv_protocol::transaction::{Path, Step};
 use quorumkv_protocol::{ClusterId, Version};
 use quorumkv_server::memory;
 use tokio::sync::Mutex;
@@ -132,6 +132,16 @@ impl NodeStore {
         }
     }
 
+    /// The version that the leader has to find in its history for a read at a revision. It knows only the end of its
+    /// log, so a revision after the last change becomes one beyond that.
+    async fn required_version(&self, revision: Version, deadline: Instant) -> Result<Version, Status> {
+        let is_reached = || check_reached(&self.node, revision, self.node.state().applied().version).is_ok();
+        if !is_reached() {
+            self.catch_up(deadline).await?;
+        }
+        Ok(if is_reached() { revision } else { Version::new(u64::MAX) })
+    }
+
     /// Compacts up to a revision. The automatic compaction reaches the present one of an idle cluster, which must not
     /// fail the first client that asks for the same.
     async fn compact(
@@ -196,6 +206,14 @@ impl Store for NodeStore {
             self.require_history(deadline).await?;
             match command {
                 Command::Compact { version } => Box::pin(self.compact(version, user, deadline)).await,
+                Command::Transaction(mut transaction) => {
+                    for step in &mut transaction.steps {
+                        if let Step::RequireVersion { version } = step {
+                            *version = Box::pin(self.required_version(*version, deadline)).await?;
+                        }
+                    }
+                    self.commit(Command::Transaction(transaction), user, deadline).await
+                }
                 command => self.commit(command, user, deadline).await,
             }
         }))

@@ -39,6 +39,10 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
 
 /// The revision of the keys at an applied version. As in etcd, it is 1 before the first change.
 pub(super) fn revision_at(node: &Node, version: Version) -> Version {
+    // The headers of older releases name any entry, and must not seem to go back for a client that changes nodes.
+    if node.has_member_below(LARGE_ENTRIES) {
+        return version;
+    }
     let database = node.state().database();
     // The version itself names the same keys, so a damaged history fails no call that has written.
     checked(node, database, node.state().last_change_upto(version)).unwrap_or(version).max(Version::new(1))
@@ -46,9 +50,7 @@ pub(super) fn revision_at(node: &Node, version: Version) -> Version {
 
 /// Refuses a revision after that of the keys at the applied version.
 pub(super) fn check_reached(node: &Node, revision: Version, applied: Version) -> Result<(), Status> {
-    // The headers of older releases name any entry, and their clients come here too.
-    let is_future = revision > revision_at(node, applied) && !node.has_member_below(LARGE_ENTRIES);
-    if is_future { Err(Status::FUTURE_REVISION) } else { Ok(()) }
+    if revision > revision_at(node, applied) { Err(Status::FUTURE_REVISION) } else { Ok(()) }
 }
 
 impl NodeView {

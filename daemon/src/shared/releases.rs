@@ -1,5 +1,7 @@
 //! What a node reports about members that run an older release (docs/design/upgrades.md).
 
+use std::sync::PoisonError;
+
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::hello::{TRANSACTIONS, VERSIONS};
 
@@ -33,6 +35,10 @@ impl Node {
 
     /// Whether the last link to some member had a protocol version below this one.
     pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
+        // Every response to an etcd client asks this.
+        if self.published.read().unwrap_or_else(PoisonError::into_inner).older_peers.is_empty() {
+            return false;
+        }
         let (older, configurations) = (self.published().older_peers, self.configurations());
         older.iter().any(|(&node, &spoken)| spoken < protocol && configurations.latest.member(node).is_some())
     }

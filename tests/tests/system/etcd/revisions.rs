@@ -40,6 +40,14 @@ async fn only_a_change_of_a_key_moves_the_revision() -> Result<()> {
     let read = |revision| etcd.call(RangeRequest { revision, ..RangeRequest::all() });
     let compact = |revision| etcd.call(CompactionRequest { revision, physical: false });
     assert_eq!(read(last + 1).await, Err(Status::FUTURE_REVISION));
+    let success = vec![
+        PutRequest::new("key", "").into(),
+        RangeRequest { revision: last + 1, ..RangeRequest::all() }.into(),
+    ];
+    assert_eq!(
+        etcd.call(TxnRequest { success, ..TxnRequest::default() }).await,
+        Err(Status::FUTURE_REVISION)
+    );
     assert_eq!(compact(last + 1).await, Err(Status::FUTURE_REVISION));
     assert_eq!(revision(compact(last).await?.header.as_ref()), last);
     assert_eq!(compact(last).await, Err(Status::COMPACTED));

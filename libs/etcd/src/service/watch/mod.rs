@@ -147,38 +147,52 @@ impl Session<'_> {
         let mut changes = self.service.changes();
         let mut horizon = self.service.events.horizon();
         horizon.mark_unchanged();
+        // Whether a watch may be before the horizon, because it is new or was catching up.
+        let mut may_be_passed = false;
         loop {
-            let (is_notifying, is_between_revisions) = (self.watches.is_notifying(), self.assembly.is_none());
+            let (is_ticking, is_between_revisions) =
+                (self.watches.is_notifying() || may_be_passed, self.assembly.is_none());
             tokio::select! {
                 Some(batch) = queue.recv(), if is_between_revisions => {
                     for request in batch {
                         let answers = self.handle(request)?;
                         self.send(answers).await?;
                     }
-                    if !is_notifying {
+                    may_be_passed = *horizon.borrow() > Version::ZERO;
+                    if !is_ticking {
                         clock.reset();
                     }
                 }
                 () = changes.next(), if is_between_revisions => self.review().await?,
                 () = self.watches.ready() => self.send_batch().await?,
                 Ok(()) = horizon.changed(), if is_between_revisions => {
-                    let endangered = self.watches.unheard_since(*horizon.borrow());
-                    for id in endangered {
-                        let answer = self.watches.report(id);
-                        self.send(answer).await?;
-                    }
+                    let passed = *horizon.borrow();
+                    may_be_passed = !self.report_before(passed).await?;
                 }
-                _ = clock.tick(), if is_notifying && is_between_revisions => {
+                _ = clock.tick(), if is_ticking && is_between_revisions => {
                     for id in self.watches.notifying() {
                         let answer = self.watches.notify(id);
                         self.send(answer).await?;
                     }
+                    let passed = *horizon.borrow();
+                    may_be_passed = may_be_passed && !self.report_before(passed).await?;
                 }
             }
             while let Some(answer) = self.watches.requested_progress() {
                 self.send([answer]).await?;
             }
         }
+    }
+
+    /// Reports progress to the watches that would resume from before a revision. Returns whether all have got it.
+    async fn report_before(&mut self, horizon: Version) -> Result<bool, Status> {
+        let mut is_complete = true;
+        for id in self.watches.unheard_since(horizon) {
+            let answer = self.watches.report(id);
+            is_complete &= answer.is_some();
+            self.send(answer).await?;
+        }
+        Ok(is_complete)
     }
 
     fn handle(&mut self, request: RequestUnion) -> Result<Vec<WatchResponse>, Status> {
