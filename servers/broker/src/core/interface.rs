@@ -113,6 +113,8 @@ pub enum Input {
     Outdated(Vec<i32>),
     /// Time has passed.
     Tick,
+    /// Time has passed while no requests are read. Members of groups do not expire: their heartbeats may be waiting.
+    TickUnderBackpressure,
 }
 
 /// The work that the server performs for the core.

@@ -257,7 +257,8 @@ impl Core {
             Input::Lagging(brokers) => self.set_lagging(brokers),
             Input::Progress(followers) => self.on_progress(followers),
             Input::Outdated(members) => self.access.set_outdated(members),
-            Input::Tick => self.tick(),
+            Input::Tick => self.tick(true),
+            Input::TickUnderBackpressure => self.tick(false),
         }
     }
 
@@ -388,9 +389,11 @@ impl Core {
         }
     }
 
-    fn tick(&mut self) {
+    fn tick(&mut self, reads_requests: bool) {
         self.expire_fetches();
-        self.tick_groups();
+        if reads_requests {
+            self.tick_groups();
+        }
         self.tick_quotas();
         self.complete_removals();
         self.release_catalog_changes();

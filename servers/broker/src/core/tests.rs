@@ -166,6 +166,12 @@ impl Fixture {
         self.flush();
     }
 
+    pub(super) fn pass_under_backpressure(&mut self, ms: u64) {
+        self.now.monotonic_ms += ms;
+        self.core.handle(self.now, Input::TickUnderBackpressure);
+        self.flush();
+    }
+
     /// Both clocks advance.
     pub(super) fn age(&mut self, ms: u64) {
         self.now.wall_ms += i64::try_from(ms).expect("it is short");

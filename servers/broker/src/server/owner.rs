@@ -244,7 +244,12 @@ impl Owner {
                 _ = self.done.1.recv_many(&mut done, MAX_EVENTS_PER_TURN) => {}
                 _ = inbox.recv_many(&mut events, MAX_EVENTS_PER_TURN), if keeps_up && !inbox.is_closed() => {}
                 Some(query) = queries.recv() => query.answer(self.core.state()),
-                _ = tick.tick() => intake.mark(self.host.now(), if inbox.is_closed() { 0 } else { inbox.len() }),
+                _ = tick.tick() => {
+                    intake.mark(self.host.now(), inbox.len());
+                    if !keeps_up || inbox.is_closed() {
+                        self.core.handle(now(self.origin), Input::TickUnderBackpressure);
+                    }
+                }
                 _ = heartbeat.tick() => {
                     self.host.handle(replica::Input::Tick);
                     self.report_progress();

@@ -189,6 +189,14 @@ fn a_join_and_a_leave_each_cause_a_rebalance() {
 }
 
 #[test]
+fn a_member_whose_heartbeat_waits_behind_backpressure_stays() {
+    let mut fixture = Fixture::new();
+    let (first, second) = fixture.stable();
+    fixture.pass_under_backpressure(60_000);
+    assert_eq!([fixture.heartbeat(&first, 2), fixture.heartbeat(&second, 2)], [0, 0]);
+}
+
+#[test]
 fn a_silent_member_expires_and_its_commits_are_refused() {
     let mut fixture = Fixture::new();
     let (first, second) = fixture.stable();
