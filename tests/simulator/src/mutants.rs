@@ -113,7 +113,10 @@ impl Mutants {
         // An ensemble of keepers, a cluster of brokers or a group of databases takes as long as ten clusters.
         let is_long = !matches!(simulation, Simulation::Kvd | Simulation::Users);
         let most = if is_long { self.seeds.div_ceil(10) } else { self.seeds };
-        let failure = witness.into_iter().chain(self.first..self.first + most).find_map(|seed| {
+        // Most bugs whose witness was a run with applications need such a run.
+        let needs_applications = simulation == Simulation::Kvd && witness.is_some_and(|seed| seed % 2 == 1);
+        let others = (self.first..self.first + most).filter(|seed| !needs_applications || seed % 2 == 1);
+        let failure = witness.into_iter().chain(others).find_map(|seed| {
             seeds += 1;
             simulation.run(seed).err()
         });
