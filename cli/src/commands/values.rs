@@ -201,7 +201,7 @@ fn staleness(got: &Got, consistency: Consistency) -> Option<String> {
         (Consistency::Quorum, _) => None,
         (Consistency::Local, Some(age)) => Some(format!("local read, up to date {age} ms ago")),
         (Consistency::Local, None) => {
-            Some("local read of a node that has had no contact with a leader since it started".to_owned())
+            Some("local read of unknown age: no quorum has confirmed the state of this node".to_owned())
         }
     }
 }
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(staleness(&got, Consistency::Quorum), None);
         assert!(staleness(&got, Consistency::Local).unwrap().contains("40 ms"));
         got.age_ms = None;
-        assert!(staleness(&got, Consistency::Local).unwrap().contains("no contact"));
+        assert!(staleness(&got, Consistency::Local).unwrap().contains("unknown age"));
     }
 
     #[test]
