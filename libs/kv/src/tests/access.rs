@@ -69,7 +69,7 @@ impl Leader {
         let mut turn = LeaderTurn {
             now,
             confirmed: now,
-            requests_taken: Timestamp::MAX,
+            requests_taken: Timestamp::ZERO,
             committed: self.log.last(),
             has_capacity: false,
             is_disk_full: false,

@@ -90,7 +90,7 @@ impl Leader {
     /// Whether a renewal of lease 1 succeeds.
     fn renews(&mut self) -> bool {
         let query = LeaseQuery::Renew { leases: vec![LeaseId::new(1)] };
-        let request = LeaseRequest { token: Token(1), query, user: None, deadline: Timestamp::MAX };
+        let request = LeaseRequest { token: Token(1), query, user: None, deadline: self.now + TICK };
         self.machine.on_lease_request(request).expect("the machine has leases");
         self.turn(|_| ());
         self.turn(|_| ());

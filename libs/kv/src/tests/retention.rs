@@ -28,7 +28,7 @@ impl Leader {
         let turn = LeaderTurn {
             now,
             confirmed: now,
-            requests_taken: Timestamp::MAX,
+            requests_taken: Timestamp::ZERO,
             committed: self.applied,
             has_capacity: true,
             is_disk_full: self.is_disk_full,

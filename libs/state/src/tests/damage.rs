@@ -196,10 +196,10 @@ fn a_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
 
 #[test]
 fn a_view_from_before_the_state_knew_any_members_is_not_comparable() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let state = State::open(dir.path(), super::options()).expect("opened");
+    let dir = tempdir().expect("a directory");
+    let state = State::open(dir.path(), options()).expect("opened");
     let before = state.view().expect("a view");
-    state.begin_with(&super::configuration_at(0)).expect("begin");
+    state.begin_with(&configuration_at(0)).expect("begin");
     let views = [before, state.view().expect("a view")];
     assert_eq!(views.map(|view| view.is_comparable().expect("readable")), [false, true]);
 }
