@@ -126,6 +126,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is full. {{ $labels.job }} refuses puts if no majority has space."
           runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#kvddiskfull
 
+      - alert: KvdDiskStalled
+        expr: kvd_disk_stalled == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} of {{ $labels.job }} keeps it from following the leader."
+          runbook_url: file:///usr/share/doc/quorumkv/docs/alerts.md#kvddiskstalled
+
       - alert: KvdDiskFillingUp
         expr: predict_linear(kvd_disk_free_bytes[1h], 4 * 3600) < 0
         for: 30m

@@ -74,6 +74,7 @@ pub(crate) struct Metrics {
     members_reachable: Gauge,
     disk_free: Gauge<u64, AtomicU64>,
     disk_full: Gauge,
+    disk_stalled: Gauge,
     data: Family<Part, Gauge<u64, AtomicU64>>,
     zookeeper: Gauge,
     syncs: Mutex<RecentSyncs>,
@@ -162,6 +163,11 @@ impl Metrics {
             connections: add(r, "connections", "Connections to this node, by the role of the peer"),
             disk_free: add_bytes(r, "disk_free", "Free space on the disk with the data directory"),
             disk_full: add(r, "disk_full", "1 while this node's disk is nearly full"),
+            disk_stalled: add(
+                r,
+                "disk_stalled",
+                "1 while this node's disk keeps it from following the leader",
+            ),
             data: add_bytes(r, "data", "Size of the data on the disk"),
             members: add(r, "members", "Members of the cluster, as this node knows them"),
             failures: add(r, "failures", "Failed requests, by error code"),
@@ -351,6 +357,7 @@ impl Metrics {
 
     /// The replica's new status.
     pub(crate) fn replica(&self, status: &Status) {
+        self.disk_stalled.set(status.stall.is_some().into());
         self.quarantined.set(status.damaged.into());
         self.leader.set((status.role == NodeRole::Leader).into());
         self.committed.set(status.committed.get());

@@ -206,6 +206,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvdDiskFull", job="kvd", instance="a"}', value: 1}
 
+  - name: KvdDiskStalled
+    interval: 1m
+    input_series:
+      - {series: 'kvd_disk_stalled{job="kvd", instance="a"}', values: 0x4 1x10}
+      - {series: 'kvd_disk_stalled{job="kvd", instance="b"}', values: 0x4 1 0x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KvdDiskStalled", job="kvd", instance="a"}', value: 1}
+
   - name: KvdDiskFillingUp
     interval: 1m
     input_series:
