@@ -110,16 +110,30 @@ impl Authorities {
             algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
         let check = |path: &VerifiedPath<'_>| self.check_issuers(leaf, path, purpose, now).map(drop);
         let end = EndEntityCert::try_from(&restated.certificate)?;
-        let path = end.verify_for_usage(
-            &algorithms,
-            &self.anchors,
-            intermediates,
-            now,
-            AnyPurpose,
-            None,
-            Some(&check),
-        )?;
-        self.check_issuers(leaf, &path, purpose, now)
+        let among = |anchors: &[TrustAnchor<'_>]| {
+            let path = end.verify_for_usage(
+                &algorithms,
+                anchors,
+                intermediates,
+                now,
+                AnyPurpose,
+                None,
+                Some(&check),
+            )?;
+            self.check_issuers(leaf, &path, purpose, now)
+        };
+        among(&self.anchors).map_err(|error| {
+            if error != Error::InvalidSignatureForPublicKey {
+                return error;
+            }
+            // Of two authorities with one name, webpki reports the wrong key of one, and hides the other's objection.
+            let has_namesake = |one: &&TrustAnchor<'_>| {
+                self.anchors.iter().filter(|it| it.subject == one.subject).count() > 1
+            };
+            let namesakes = self.anchors.iter().filter(has_namesake);
+            let mut errors = namesakes.filter_map(|anchor| among(std::slice::from_ref(anchor)).err());
+            errors.find(|other| *other != error && *other != Error::UnknownIssuer).unwrap_or(error)
+        })
     }
 
     fn check_issuers(
@@ -207,6 +221,6 @@ fn convert(error: &Error) -> CertificateError {
         Error::UnsupportedCriticalExtension => {
             unusable("has an unknown critical extension in its chain: issue it without")
         }
-        error => unusable(format!("is malformed ({error}): issue it again")),
+        error => unusable(format!("or one of its intermediates is malformed ({error}): issue that again")),
     }
 }

@@ -29,6 +29,8 @@ async fn an_authority_vouches_only_within_its_dates_and_constraints() {
     ];
     for (name, change) in cases {
         let root = Pki::with(dir.path(), name, None, change);
+        let namesake = Pki::new(&root.dir, name, None);
+        fs::write(root.ca(), namesake.issuer.pem() + &root.issuer.pem()).unwrap();
         let below = Pki::new(&root.dir, "below", Some(&root));
         let server = Security::open(settings(nodes.issue("kv1", YEAR), &nodes, &root, &[])).unwrap();
         assert_eq!(
@@ -41,7 +43,11 @@ async fn an_authority_vouches_only_within_its_dates_and_constraints() {
             failure(connect(&client(&root, None), "kv1", &server).await.0).1.contains("authority"),
             "{name}"
         );
-        assert!(warnings(&server).starts_with("this server's certificate"), "{name}");
+        let warned = warnings(&server);
+        assert!(
+            warned.starts_with("this server's certificate") && !warned.contains("not signed"),
+            "{warned}"
+        );
     }
 }
 
