@@ -8,7 +8,6 @@ use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::thread::LocalKey;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
@@ -27,15 +26,15 @@ const FACTOR: usize = 4;
 /// The maximum number of elements to preallocate, whatever length the sequence claims.
 const RESERVE: usize = 64;
 
-/// The most effects in one entry of kvd, and in all entries of a frame. A delete takes many times its encoding in
-/// memory, so effects are counted instead of being charged to the budget.
+/// The most effects in one large entry of kvd, and in all those of a frame. A delete takes many times its encoding
+/// in memory, so they are counted instead of being charged to the budget.
 pub(crate) const MAX_FRAME_EFFECTS: usize = 1 << 20;
 
 thread_local! {
     /// The budget that is left for the frame that this thread is decoding. serde offers no way to pass a
     /// context to `deserialize_with`; decoding is synchronous, so a thread holds at most one frame's budget.
     static LEFT: Cell<usize> = const { Cell::new(0) };
-    /// The number of effects that the frame may still have.
+    /// The number of effects that the frame's large entries may still have.
     static EFFECTS_LEFT: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -95,7 +94,7 @@ where
     S: Sequence<Element: Deserialize<'de>>,
 {
     let cost = size_of::<S::Element>();
-    deserializer.deserialize_seq(Bounded::<S::Element, S, MAX> { cost, left: &LEFT, sequence: PhantomData })
+    deserializer.deserialize_seq(Bounded::<S::Element, S, MAX> { cost, usual: MAX, sequence: PhantomData })
 }
 
 /// As [`bounded`], for elements that are shared: each costs its pointer, two counters and itself.
@@ -105,26 +104,27 @@ where
     T: Deserialize<'de>,
 {
     let cost = size_of::<Arc<T>>() + 2 * size_of::<usize>() + size_of::<T>();
-    deserializer.deserialize_seq(Bounded::<T, Vec<Arc<T>>, MAX> { cost, left: &LEFT, sequence: PhantomData })
+    deserializer.deserialize_seq(Bounded::<T, Vec<Arc<T>>, MAX> { cost, usual: MAX, sequence: PhantomData })
 }
 
-/// As [`bounded`], for the effects of an entry.
-pub(crate) fn bounded_effects<'de, D, S>(deserializer: D) -> Result<S, D::Error>
+/// As [`bounded`], for the effects of an entry, which is large if it has more than `USUAL`.
+pub(crate) fn bounded_effects<'de, D, S, const USUAL: usize>(deserializer: D) -> Result<S, D::Error>
 where
     D: Deserializer<'de>,
     S: Sequence<Element: Deserialize<'de>>,
 {
     deserializer.deserialize_seq(Bounded::<S::Element, S, MAX_FRAME_EFFECTS> {
-        cost: 1,
-        left: &EFFECTS_LEFT,
+        cost: size_of::<S::Element>(),
+        usual: USUAL,
         sequence: PhantomData,
     })
 }
 
-/// Decodes each element as a `T` and keeps it as an element of `S`, which takes `cost` of what is `left`.
+/// Decodes each element as a `T` and keeps it as an element of `S`, which takes `cost` bytes.
 struct Bounded<T, S, const MAX: usize> {
     cost: usize,
-    left: &'static LocalKey<Cell<usize>>,
+    /// A longer sequence counts against [`MAX_FRAME_EFFECTS`] instead of the budget.
+    usual: usize,
     sequence: PhantomData<(T, S)>,
 }
 
@@ -145,11 +145,11 @@ where
         if claimed > MAX {
             return Err(A::Error::invalid_length(claimed, &self));
         }
+        let (pool, cost) = if claimed > self.usual { (&EFFECTS_LEFT, 1) } else { (&LEFT, self.cost) };
         let mut elements = S::with_capacity_for(claimed.min(RESERVE));
         while let Some(element) = seq.next_element::<T>()? {
-            let left =
-                self.left.get().checked_sub(self.cost).ok_or_else(|| A::Error::custom("over budget"))?;
-            self.left.set(left);
+            let left = pool.get().checked_sub(cost).ok_or_else(|| A::Error::custom("over budget"))?;
+            pool.set(left);
             if elements.count() == MAX {
                 return Err(A::Error::invalid_length(MAX + 1, &self));
             }

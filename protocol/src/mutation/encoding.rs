@@ -37,7 +37,7 @@ fn controls<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [C
 struct DecodedMutation<'a> {
     request: RequestId,
     floor: u64,
-    #[serde(deserialize_with = "bounded_effects")]
+    #[serde(deserialize_with = "bounded_effects::<_, _, MAX_EFFECTS>")]
     effects: Effects,
     trailer: Trailer<'a>,
 }

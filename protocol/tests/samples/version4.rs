@@ -82,6 +82,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::SetHistory(None),
         Command::Compact { version: AT },
         Command::Access(super::access::change()),
+        Command::LargeTransaction { transaction: Transaction::default(), max_keys: 9 },
     ]
 }
 
@@ -122,6 +123,11 @@ pub(crate) fn limits() -> Vec<Limit> {
         AccessBytes,
         RolesPerUser,
         GrantsPerRole,
+        LargeValueBytes,
+        LargeSteps,
+        LargeTests,
+        LargeTransactionBytes,
+        LargeKeys,
     ]
 }
 

@@ -19,14 +19,6 @@ fn most(limit: Limit) -> usize {
 }
 
 #[test]
-fn the_variants_have_stable_bytes() {
-    let command = Command::LargeTransaction { transaction: Transaction::default(), max_keys: 9 };
-    assert_eq!(*encoded(&command), [6, 0, 9]);
-    let usual = [Limit::ValueBytes, Limit::Steps, Limit::Tests, Limit::TransactionBytes, Limit::ChangedKeys];
-    assert_eq!(*encoded(&usual.map(Limit::widened)), [22, 23, 24, 25, 26]);
-}
-
-#[test]
 fn the_most_steps_and_tests_fit_the_budget_of_their_frame() {
     let large = |steps, tests| {
         let test = Test { span: Span::key("k"), comparison: Comparison::Equal, operand: Operand::Count(0) };
@@ -42,14 +34,14 @@ fn the_most_steps_and_tests_fit_the_budget_of_their_frame() {
 }
 
 #[test]
-fn the_entries_of_a_frame_share_the_effects_of_the_largest_one() {
+fn the_large_entries_of_a_frame_share_the_effects_of_the_largest_one() {
     let deletes = |count| {
         let effects = vec![Effect::Delete { key: "k".into() }; count].into();
         encoded(&Mutation { effects, ..Mutation::default() })
     };
     let largest = deletes(most(Limit::LargeKeys));
     let decodes = |more| frame::decode::<[Mutation; 2]>(&[&largest[..], &deletes(more)].concat()).is_ok();
-    assert_eq!([0, 1].map(decodes), [true, false]);
+    assert_eq!([0, 1].map(|more| decodes(most(Limit::ChangedKeys) + more)), [true, false]);
 }
 
 #[test]
