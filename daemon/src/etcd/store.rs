@@ -111,11 +111,12 @@ impl NodeStore {
     /// long, so that its client can try another.
     async fn unless_cut_off<T>(
         &self,
+        patience: Duration,
         status: Status,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let give_up = async {
-            sleep(OUTAGE_TIMEOUT).await;
+            sleep(patience).await;
             // A node that was only busy looks the same for a moment.
             loop {
                 self.hub.outage(true).await;
@@ -201,7 +202,12 @@ impl Store for NodeStore {
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, CommandResult> {
-        Box::pin(self.unless_cut_off(Status::OUTCOME_UNKNOWN, async move {
+        // A large transaction can itself keep the node behind for seconds.
+        let micros = command
+            .transaction()
+            .map_or(0, |transaction| transaction.bytes() + 1000 * transaction.steps.len());
+        let patience = OUTAGE_TIMEOUT + Duration::from_micros(micros as u64);
+        Box::pin(self.unless_cut_off(patience, Status::OUTCOME_UNKNOWN, async move {
             self.node.load.add_request();
             self.require_history(deadline).await?;
             match command {
@@ -225,11 +231,15 @@ impl Store for NodeStore {
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, LeaseAnswer> {
-        Box::pin(self.unless_cut_off(Status::TIMED_OUT, self.leader.leases(query, user, deadline)))
+        Box::pin(self.unless_cut_off(
+            OUTAGE_TIMEOUT,
+            Status::TIMED_OUT,
+            self.leader.leases(query, user, deadline),
+        ))
     }
 
     fn barrier(&self, deadline: Instant) -> Pending<'_, ()> {
-        Box::pin(self.unless_cut_off(Status::TIMED_OUT, async move {
+        Box::pin(self.unless_cut_off(OUTAGE_TIMEOUT, Status::TIMED_OUT, async move {
             self.catch_up(deadline).await?;
             self.require_history(deadline).await
         }))

@@ -148,7 +148,15 @@ async fn a_node_whose_peers_are_frozen_sends_its_clients_elsewhere_and_drops_can
     let lease = patient.call(LeaseGrantRequest::new(3600)).await?.id;
     cluster.pause(leader)?;
     cluster.pause(other)?;
-    assert_eq!(patient.call(RangeRequest::key("key")).await, Err(Status::NO_LEADER));
+    // Until ZooKeeper ends the leader's session, the node only knows that it gets no answer.
+    let is_decided = async || match patient.call(RangeRequest::key("key")).await {
+        Err(status) if status == Status::TIMED_OUT => Err(status),
+        outcome => Ok(outcome),
+    };
+    assert_eq!(
+        wait_until(WAIT_TIMEOUT, "the node misses its leader", is_decided).await?,
+        Err(Status::NO_LEADER)
+    );
     let demanding = patient.requiring_leader();
     assert_eq!(demanding.call(PutRequest::new("refused", "")).await, Err(Status::NO_LEADER));
     let (mut renewals, mut renewed) = demanding.stream::<LeaseKeepAliveRequest>().await?;

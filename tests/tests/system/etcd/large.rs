@@ -18,8 +18,8 @@ async fn large_requests_are_forwarded_replicated_and_recovered() -> Result<()> {
     let builder =
         Cluster::builder().nodes(2).etcd().arg("--max-request-bytes=104857600").arg("--max-txn-ops=16384");
     let cluster = builder.start(&zookeeper).await?;
-    let (follower, native) = (1 - cluster.leader().await?, cluster.client().with_timeout(WAIT_TIMEOUT));
-    let etcd = client(&cluster, follower).await.with_timeout(WAIT_TIMEOUT);
+    let (follower, native) = (1 - cluster.leader().await?, cluster.client().with_timeout(4 * WAIT_TIMEOUT));
+    let etcd = client(&cluster, follower).await.with_timeout(4 * WAIT_TIMEOUT);
     put(&etcd, "many/", "").await?;
     assert_eq!(native.history_status().await?.settings.protocol, 4, "the flags alone exclude no release");
 
@@ -45,7 +45,7 @@ async fn large_requests_are_forwarded_replicated_and_recovered() -> Result<()> {
     let start_revision = put(&etcd, "large", value.clone()).await?;
     cluster.kill(follower)?;
     cluster.start_node(follower)?;
-    let etcd = client(&cluster, follower).await.with_timeout(WAIT_TIMEOUT);
+    let etcd = client(&cluster, follower).await.with_timeout(4 * WAIT_TIMEOUT);
     ensure!(get(&etcd, "large").await?.value.eq(&value));
     ensure!(native.get("large").await?.value.is_some_and(|found| found.value == value));
     let (mut requests, mut answers) = etcd.stream::<WatchRequest>().await?;
