@@ -82,7 +82,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::SetHistory(None),
         Command::Compact { version: AT },
         Command::Access(super::access::change()),
-        Command::LargeTransaction { transaction: Transaction::default(), max_keys: 9 },
+        Command::LargeTransaction { transaction: transaction(), max_keys: 9 },
     ]
 }
 

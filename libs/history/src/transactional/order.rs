@@ -55,7 +55,7 @@ pub(super) fn by_version(history: &History) -> Result<Vec<Position<'_>>, Box<Ano
     for (version, request) in of_leases {
         match request.call {
             Call::Revoke { lease } if with_keys.contains(&lease) => {
-                occupy(&mut entries, version, request, true)?
+                occupy(&mut entries, version, request, true)?;
             }
             _ => reads.push(Position { version, occurrence: Occurrence::Read { request, held: true } }),
         }
