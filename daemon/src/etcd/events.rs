@@ -20,9 +20,6 @@ use crate::watch::{Feed, Hub, Outage};
 /// How often a stream that stays through an outage looks at the node.
 const OUTAGE_CHECK: Duration = Duration::from_millis(500);
 
-/// A node that has a leader, and is still not up to date after so many checks, is at fault itself.
-const MAX_STALE_CHECKS: u32 = 30;
-
 /// The events of this node.
 pub(super) struct HubEvents {
     pub(super) node: Arc<Node>,
@@ -38,18 +35,11 @@ struct HubFeed {
 impl HubEvents {
     /// As in etcd, only a client that requires a leader is sent away for the lack of one. Many others never resume.
     async fn ending_outage(&self, requires_leader: bool) -> Outage {
-        let mut stale_checks = 0;
         loop {
-            if self.hub.refusal().is_none() || self.hub.is_isolated() {
-                stale_checks = 0;
-            }
             let outage = self.hub.outage(requires_leader).await;
-            let may_pass =
-                matches!(outage, Outage::CutOff | Outage::Stale) && stale_checks < MAX_STALE_CHECKS;
-            if requires_leader || !may_pass {
+            if requires_leader || !matches!(outage, Outage::CutOff | Outage::Stale) {
                 return outage;
             }
-            stale_checks += 1;
             sleep(OUTAGE_CHECK).await;
         }
     }
