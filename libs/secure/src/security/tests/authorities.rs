@@ -119,7 +119,7 @@ async fn a_user_is_recognised_in_any_form_that_etcd_accepts() {
         assert_eq!(caller(&client(&root, Some(root.issue_with("ann", change))), &server).await, expected);
     }
     let any = Pki::with(dir.path(), "any", Some(&root), |it| {
-        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any]
+        it.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
     });
     assert_eq!(caller(&client(&root, Some(any.issue("ann", YEAR))), &server).await, "user ann");
     let weak = client(&root, Some((sample("rsa-sha1.pem"), sample("p256.key"))));
