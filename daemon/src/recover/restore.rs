@@ -24,7 +24,7 @@ use super::target::{self, Operation, Target};
 use super::{RecoverError, bump, etcd, parse_address};
 
 const CLOSED_WITHOUT_USERS: &str = "the new cluster requires a login, as the old one did, and has no users: start it with \
-    --secure, or with --admins and --users; or restore with --without-users, which leaves it open";
+    --secure, or with --admins, --users and --login allow; or restore with --without-users, which leaves it open";
 
 /// Makes the first node of a new cluster from a backup, or from etcd.
 ///

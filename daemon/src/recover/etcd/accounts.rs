@@ -15,7 +15,7 @@ use super::{EtcdError, item};
 use crate::recover::new::CLOSED;
 
 const NO_ADMINISTRATOR: &str = "no administrator has a password in the copy: log in with a certificate, or start the nodes \
-    with --admins NAME and a --users file that has this name";
+    with --admins NAME and a --users file that has this name (without TLS, add --login allow)";
 
 /// The users and roles that kvd can hold.
 #[derive(Default)]
@@ -95,7 +95,8 @@ impl Accounts {
         if !lacking.is_empty() {
             warnings.push(format!(
                 "etcd gives out no passwords, so these users have their roles but no password: {}. Put the passwords \
-                 into the nodes' --users file, or set them with `etcdctl user passwd`; certificates need none",
+                 into the nodes' --users file (without TLS, add --login allow), or set them with \
+                 `etcdctl user passwd`; certificates need none",
                 lacking.join(", ")
             ));
         }
