@@ -268,7 +268,7 @@ impl Maintenance {
         match own {
             _ if own == before => {}
             Some(shortage) => {
-                tracing::warn!("{shortage}: writes are refused unless a majority of the nodes has space")
+                tracing::warn!("{shortage}: writes are refused unless a majority of the nodes has space");
             }
             None => tracing::info!("the disk has free space again"),
         }
