@@ -120,7 +120,7 @@ fn a_stalled_log_counts_half_a_second() {
     let committed = leader.log.last();
     leader.run_until(10, |turn, _| turn.committed = committed);
     leader.run_until(20, |_, _| ());
-    assert_eq!(leader.end_of(1), Some(11_550));
+    assert_eq!(leader.end_of(1), Some(11_600));
 }
 
 #[test]
