@@ -49,10 +49,12 @@ impl Sizes {
         let more = if self.has_more { " and more" } else { "" };
         // A transaction has more in its request than the key and the value.
         let needed = (self.largest + (64 << 10)).next_multiple_of(1 << 20);
-        (self.largest > 0).then(|| format!(
-            "large values are copied, but can be written again only if all nodes have --max-request-bytes {needed} \
+        (self.largest > 0).then(|| {
+            format!(
+                "large values are copied; to write them again, give all nodes --max-request-bytes {needed} \
              or more: {names}{more}"
-        ))
+            )
+        })
     }
 }
 

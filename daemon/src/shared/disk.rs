@@ -15,7 +15,9 @@ impl Node {
     pub(crate) fn set_refuses_growth(&self, refuses: bool) {
         match (self.published().refuses_growth, refuses) {
             (false, true) => {
-                tracing::warn!("no majority has disk space: writes are refused; deletes and reads are served");
+                tracing::warn!(
+                    "no majority has disk space: writes are refused; deletes and reads are served"
+                );
             }
             (true, false) => tracing::info!("this node no longer refuses writes for lack of space"),
             _ => return,

@@ -109,7 +109,9 @@ fn check_values(longest: usize, unattachable: Option<&[u8]>) -> Result<(), Failu
         return Err(Failure::new(Code::Limit, problem).advise("`kvd restore FILE --to DIR` restores it"));
     }
     if longest > MAX_VALUE_BYTES {
-        warn(&format!("a value has {longest} bytes, so the nodes need a --max-request-bytes above that"));
+        warn(&format!(
+            "a value has {longest} bytes; if it is refused, raise --max-request-bytes on the nodes"
+        ));
     }
     Ok(())
 }

@@ -100,7 +100,8 @@ impl Accounts {
                 lacking.join(", ")
             ));
         }
-        let admins = Settings::default().admins;
+        // The default of --admins is the same with and without --secure.
+        let admins = Settings::from_folder(".".as_ref()).admins;
         for User { name, .. } in self.users.iter().filter(|user| admins.contains(&user.name)) {
             warnings.push(format!(
                 "in kvd, the user {name} may do everything and has no stored password, unless the nodes start with \

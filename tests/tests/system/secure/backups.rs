@@ -103,5 +103,7 @@ async fn restore_online(shell: &Shell, cluster: &Cluster) -> Result<()> {
 async fn access_checksum(shell: &Shell, cluster: &Cluster) -> Result<Value> {
     let summary: Value =
         serde_json::from_str(&shell.run(cluster, ADMIN, "backup again.jsonl --json", 0).await?)?;
+    // The next backup is of another cluster, and would warn that it replaces this one.
+    fs::remove_file(shell.path().join("again.jsonl"))?;
     Ok(summary["access_checksum"].clone())
 }
