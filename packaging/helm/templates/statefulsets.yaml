@@ -26,6 +26,8 @@ spec:
     spec:
       {{- include "quorumkv.pod" (dict "root" $ "placement" $values) | nindent 6 }}
       serviceAccountName: {{ include "quorumkv.name" $ }}-servers
+      # As process 1, a server that is just starting would ignore SIGTERM, and stay for the whole grace period.
+      shareProcessNamespace: true
       terminationGracePeriodSeconds: {{ int $.Values.terminationGracePeriodSeconds }}
       {{- $affinity := dict "podAntiAffinity" (include "quorumkv.antiAffinity" $it | fromYaml) }}
       {{- range $kind, $rules := $values.affinity }}

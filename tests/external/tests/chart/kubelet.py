@@ -16,7 +16,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from containers import Network
+from containers import Network, output
 from kube_api import ApiError, Json
 from plane import PORT, Plane
 
@@ -94,7 +94,9 @@ class Pod:
             return
         self.address = self.kubelet.network.new_address()
         self.mounted = self.mounts()
-        flags = [*self.mounted, *self.names(), *self.confinement()]
+        flags = [*self.mounted, *self.names(), *self.confinement(), f"--label=pod={self.uid}"]
+        if self.spec.get("shareProcessNamespace"):
+            flags.append("--init")
         while True:
             status = self.run_container(flags)
             if self.is_deleted or self.spec["restartPolicy"] == "Never":
@@ -102,6 +104,8 @@ class Pod:
             self.report("Running", is_ready=False)
             self.restarts += 1
             time.sleep(1)
+            if self.is_deleted:
+                break
         self.report("Failed" if status else "Succeeded", is_ready=False)
         if self.is_deleted:
             self.send("DELETE", "", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}})
@@ -126,6 +130,9 @@ class Pod:
         if process.poll() is None:
             if "lifecycle" in self.container:
                 time.sleep(self.container["lifecycle"]["preStop"]["sleep"]["seconds"])
+            # Docker drops a signal for a container that it is still creating.
+            while process.poll() is None and not output("docker", "ps", "--quiet", f"--filter=label=pod={self.uid}"):
+                time.sleep(TICK)
             self.is_stopping = True
             process.terminate()
         # No server of the scenarios has a reason to wait until it is killed.
