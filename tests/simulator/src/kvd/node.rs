@@ -409,8 +409,8 @@ impl World {
                     self.elect(id);
                 }
             }
-            Notice::Promised { .. }
-            | Notice::Following { .. }
+            Notice::Promised { .. } => self.invariants.promised(id),
+            Notice::Following { .. }
             | Notice::Campaigning { .. }
             | Notice::SteppedDown {
                 reason: StepDownReason::Fenced { .. } | StepDownReason::Requested | StepDownReason::Damaged,

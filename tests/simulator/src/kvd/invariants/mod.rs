@@ -192,6 +192,11 @@ impl Invariants {
         assert!(!is_wrong, "{id} serves a snapshot of a state that it knows to be damaged");
     }
 
+    /// A node has promised a later epoch. After a pause, it may pass through many in one step.
+    pub(crate) fn promised(&mut self, id: NodeId) {
+        self.repairs.over(id);
+    }
+
     /// A node has replaced its corrupt state.
     pub(crate) fn repaired(&mut self, id: NodeId) {
         self.repairs.over(id);

@@ -23,7 +23,7 @@ impl Repairs {
         assert!(*times <= MAX_ATTEMPTS, "{id} has begun {times} repairs in {epoch}");
     }
 
-    /// A node has restarted or completed its repair.
+    /// A node has restarted, left its epoch, or completed its repair.
     pub(super) fn over(&mut self, id: NodeId) {
         self.0.remove(&id);
     }
