@@ -9,7 +9,7 @@ use tracing::debug;
 
 use super::admission::{trimmed, trimmed_with_version};
 use super::log::{hold, number, request_path};
-use super::servers::{ServerInfo, list};
+use super::servers::{FEATURE_LEVEL, ServerInfo, list};
 use super::{Event, Orderer, Status, ballots, decisions, records};
 use crate::core::Input;
 use crate::core::trim::deletable;
@@ -69,6 +69,7 @@ impl Maintenance {
                 verifies_outcomes: true,
                 diverged: now.diverged,
                 knows_turns: true,
+                feature_level: FEATURE_LEVEL,
                 turn: now.turn.clone(),
             };
             let done = async {

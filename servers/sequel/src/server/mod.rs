@@ -20,6 +20,7 @@ pub(crate) mod records;
 mod roles;
 pub mod servers;
 mod sizes;
+mod upgrades;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -213,6 +214,7 @@ impl Server {
             session: session.clone(),
             root: config.zookeeper.root().into(),
             all_know_turns: Arc::default(),
+            upgrades: Arc::new(upgrades::Upgrades::new(config.name.clone())),
         };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::servers::{self, ServerInfo};
+use super::upgrades::Upgrades;
 use super::{Event, Status, admission, roles};
 use crate::core::request::{Request, Work};
 use crate::core::turn::{Fill, Grant};
@@ -29,6 +30,7 @@ pub struct Orderer {
     pub(super) root: Arc<str>,
     /// Whether all servers were seen to know turns. An older one that joins later stops at the first turn.
     pub(super) all_know_turns: Arc<AtomicBool>,
+    pub(super) upgrades: Arc<Upgrades>,
 }
 
 /// A granted turn. Dropping it aborts the turn.
@@ -51,6 +53,11 @@ fn stopping() -> Answer {
 
 fn refused(error: &Message) -> Answer {
     Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })
+}
+
+fn not_upgraded(what: &str, server: &str) -> Answer {
+    let message = format!("{what} only when all servers are upgraded, and {server} is not");
+    refused(&Message::error("0A000", message).hint("Upgrade that server, or remove it with sequeld forget."))
 }
 
 impl Orderer {
@@ -77,14 +84,21 @@ impl Orderer {
             return Ok(());
         }
         if let Some((name, _)) = self.servers().await?.iter().find(|(_, (about, _))| !about.knows_turns) {
-            let message = format!(
-                "a transaction that is held open can write only when all servers are upgraded, and {name} is not"
-            );
-            let hint = "Upgrade that server, or remove it with sequeld forget.";
-            return Err(refused(&Message::error("0A000", message).hint(hint)));
+            return Err(not_upgraded("a transaction that is held open can write", name));
         }
         self.all_know_turns.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Refuses a feature while a server has a lower feature level. `what` begins the error's sentence.
+    pub(super) async fn check_upgraded(&self, what: &str) -> Result<(), Answer> {
+        let result = if let Some(known) = self.upgrades.known() {
+            known
+        } else {
+            let servers = self.servers().await?;
+            self.upgrades.learn(servers.into_iter().map(|(name, (about, _))| (name, about)))
+        };
+        result.map_err(|server| not_upgraded(what, &server))
     }
 
     /// Replicates a request, and returns its local result.

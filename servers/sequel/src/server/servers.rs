@@ -9,6 +9,9 @@ use crate::core::Hold;
 use crate::core::turn::OpenTurn;
 use crate::storage::{Installation, Instance};
 
+/// What this version can execute beyond turns. Level 1 has advisory locks and SQLite's pragmas.
+pub const FEATURE_LEVEL: u32 = 1;
+
 /// The state that a server publishes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
@@ -39,6 +42,8 @@ pub struct ServerInfo {
     pub diverged: Option<u64>,
     /// Whether it can apply transactions that clients hold open. Older versions cannot.
     pub knows_turns: bool,
+    /// The [`FEATURE_LEVEL`] of its version.
+    pub feature_level: u32,
     /// The turn that it holds or waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub turn: Option<OpenTurn>,
