@@ -13,6 +13,7 @@ mod applier;
 pub mod ballot;
 pub mod errors;
 mod events;
+pub mod locks;
 pub mod numbering;
 pub mod outcomes;
 pub mod ownership;
@@ -172,6 +173,12 @@ impl Core {
     #[must_use]
     pub fn open_turn(&self) -> Option<OpenTurn> {
         self.applier.open_turn(self.clock, &self.sequencer)
+    }
+
+    /// The position of the last undecided turn that this server has read.
+    #[must_use]
+    pub fn last_turn(&self) -> Option<u64> {
+        self.applier.last_turn()
     }
 
     /// Handles an input, and returns the outputs. `wall` is the wall clock in microseconds.

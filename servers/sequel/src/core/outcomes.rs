@@ -40,7 +40,7 @@ pub(super) const REPEATED: &str = "REPEATED";
 pub type Record = Vec<String>;
 
 /// The type and the body of each message in a statement's result.
-pub(super) fn frames(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+pub(crate) fn frames(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (&[tag, a, b, c, d], after) = rest.split_first_chunk()?;
         let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).ok()?.checked_sub(4)?;

@@ -15,6 +15,8 @@
 //! | `failed/<position>` | on which servers requests of this batch have failed |
 //! | `hold` | which batch an operator is about to remove: ephemeral |
 //! | `founded` | the first database has joined |
+//! | `locks` | the table of advisory locks |
+//! | `locks/<session>` | the locks of this session are valid: ephemeral |
 //! | `sums/<name>` | a server's table checksums at the last comparison |
 //! | `servers/<name>` | a server's progress |
 //! | `up/<name>` | the server is running: ephemeral |
@@ -49,6 +51,7 @@ pub(super) const CHILDREN: &[&str] = &[
     "failed",
     "hold",
     "founded",
+    "locks",
     "sums",
     "servers",
     "up",

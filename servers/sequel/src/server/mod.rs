@@ -11,6 +11,7 @@ mod database;
 pub(crate) mod decisions;
 pub mod front;
 mod listener;
+mod locks;
 pub(crate) mod log;
 mod maintenance;
 mod migration;
@@ -41,7 +42,7 @@ use crate::core::turn::{Fill, Grant, OpenTurn};
 use crate::core::{Answer, Hold, Input};
 use crate::server::front::{Backend, Front, Readers, TurnLimits};
 use crate::storage::Installation;
-use crate::storage::postgres::{self, Address, Budget, CatalogCache, Redefinitions, hazards};
+use crate::storage::postgres::{self, Address, Budget, CatalogCache, LockMonitor, Redefinitions, hazards};
 use crate::storage::sqlite::{self, Sessions};
 
 use admin::Admin;
@@ -50,6 +51,7 @@ use audit::Auditor;
 use checksums::Checksummer;
 use database::{DatabaseTask, TaskContext};
 use listener::{accept, fit_clients};
+pub use locks::Locks;
 use log::Log;
 use maintenance::Maintenance;
 pub use orderer::Orderer;
@@ -152,6 +154,8 @@ pub struct Status {
     pub diverged: Option<u64>,
     /// The turn that it holds or waits for.
     pub turn: Option<OpenTurn>,
+    /// The position of the last undecided turn that it has read.
+    pub last_turn: Option<u64>,
 }
 
 impl Status {
@@ -363,10 +367,17 @@ fn serve(
     tasks: &mut JoinSet<Option<String>>,
 ) -> Drain {
     let drain = Drain::default();
-    let (mut budget, mut catalog) = (None, None);
+    let (mut budget, mut catalog, mut locks) = (None, None, None);
     if let DatabaseLocation::Postgres(address) = config.database.clone() {
         budget = config.max_cost.map(|most| Budget::new(address.clone(), most));
         catalog = Some(CatalogCache::new(address.clone(), redefinitions));
+        let service = Arc::new(Locks::new(orderer.clone()));
+        let (monitor, monitoring) = LockMonitor::new(address.clone());
+        locks = Some((Arc::clone(&service), monitor));
+        tasks.spawn(async move {
+            tokio::join!(service.run(), monitoring);
+            None
+        });
         let mut status = orderer.status.clone();
         tasks.spawn(async move {
             status.wait_for(|status| status.caught_up).await.ok()?;
@@ -393,6 +404,7 @@ fn serve(
         turn_limits: config.turn_limits,
         budget,
         catalog,
+        locks,
         draining: drain.begun.clone(),
     });
 

@@ -13,7 +13,7 @@ use super::servers::{self, ServerInfo};
 use super::upgrades::Upgrades;
 use super::{Event, Status, admission, roles};
 use crate::core::request::{Request, Work};
-use crate::core::turn::{Fill, Grant};
+use crate::core::turn::{Fill, Grant, OpenTurn};
 use crate::core::{Answer, Reply};
 use crate::wire::Message;
 
@@ -51,7 +51,7 @@ fn stopping() -> Answer {
     Answer::Unknown("this server is stopping".to_owned())
 }
 
-fn refused(error: &Message) -> Answer {
+pub(super) fn refused(error: &Message) -> Answer {
     Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })
 }
 
@@ -153,6 +153,29 @@ impl Orderer {
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.status.borrow().serving
+    }
+
+    /// The next position that this server applies.
+    pub(super) fn position(&self) -> u64 {
+        self.status.borrow().position
+    }
+
+    /// Waits until this server has applied everything before this position.
+    pub(super) async fn reached(&self, position: u64) {
+        if self.status.clone().wait_for(|status| status.position >= position).await.is_err() {
+            // The server stops, and ends its connections.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// The turn for which all writes wait.
+    pub(super) fn open_turn(&self) -> Option<OpenTurn> {
+        self.status.borrow().turn.clone()
+    }
+
+    /// The position of the last turn for which a new write is known to have to wait.
+    pub(super) fn last_turn(&self) -> Option<u64> {
+        self.status.borrow().last_turn
     }
 
     /// Whether it also has a ZooKeeper session.

@@ -116,12 +116,13 @@ impl Owner {
             }
             self.admitted |= matches!(input, Input::Opened(_));
             let outputs = self.core.handle(now(), input);
+            // A client that has its answer may release a lock, which has to carry the new position.
+            self.report();
             for output in outputs {
                 if let Some(reason) = self.dispatch(output).await {
                     return reason;
                 }
             }
-            self.report();
         }
     }
 
@@ -216,6 +217,7 @@ impl Owner {
             held: self.core.held(),
             diverged: self.core.diverged(),
             turn: self.core.open_turn(),
+            last_turn: self.core.last_turn(),
             caught_up: self.core.is_serving(),
             serving: self.core.is_serving() && !self.finding.outvoted,
             finding: self.finding.clone(),

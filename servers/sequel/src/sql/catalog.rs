@@ -12,12 +12,14 @@ use serde::Deserialize;
 use super::bodies::bodies;
 use super::boundaries::OWN_TABLES;
 use super::effects::{Code, Effects, Verb};
-use super::{SideEffects, Tokens, begins_with, name};
+use super::{LockSources, SideEffects, Tokens, begins_with, name};
 use crate::sql::Statement;
 
 /// The definitions of one database. An empty catalog knows no table, so warnings rely on column names.
 #[derive(Debug, Default)]
 pub struct Catalog {
+    /// How functions, views and triggers may lock.
+    pub locks: LockSources,
     tables: HashMap<String, Table>,
     functions: HashMap<String, Effects>,
     /// Functions that may succeed in a read-only transaction without their write.
@@ -33,6 +35,8 @@ pub struct Catalog {
 /// The result of `storage/postgres/catalog.sql`.
 #[derive(Deserialize, Debug)]
 pub struct Definitions {
+    #[serde(default)]
+    locks: LockSources,
     tables: Vec<Table>,
     functions: Vec<Function>,
     /// The names of user-defined types, by OID.
@@ -108,8 +112,16 @@ impl Catalog {
     /// invokes.
     #[must_use]
     pub fn new(definitions: Definitions) -> Self {
-        let Definitions { tables, functions, types, foreign, expressions, mut presets, reserved_prefixes } =
-            definitions;
+        let Definitions {
+            locks,
+            tables,
+            functions,
+            types,
+            foreign,
+            expressions,
+            mut presets,
+            reserved_prefixes,
+        } = definitions;
         let defaults = tables.iter().flat_map(|table| &table.defaults).map(|default| &default.expression);
         let codes = functions.iter().map(|function| &function.body).chain(defaults).chain(&expressions);
         // A write carries these even if they are empty, so that they exist on every server.
@@ -118,7 +130,8 @@ impl Catalog {
         let settings =
             codes.flat_map(|code| code.effects.side.read_settings.union(&code.effects.side.session_settings));
         let settings = settings.chain(&presets).cloned().collect();
-        let mut catalog = Self { types, foreign, settings, presets, reserved_prefixes, ..Self::default() };
+        let mut catalog =
+            Self { locks, types, foreign, settings, presets, reserved_prefixes, ..Self::default() };
         for table in tables {
             match catalog.tables.entry(table.name.clone()) {
                 Entry::Occupied(known) => known.into_mut().merge(table),
@@ -364,7 +377,7 @@ impl Catalog {
 }
 
 /// Whether a statement names functions and tables without using them.
-fn is_definition(tokens: &Tokens<'_>) -> bool {
+pub(super) fn is_definition(tokens: &Tokens<'_>) -> bool {
     let is_query = tokens.is(0, "create") && tokens.is(1, "table") && tokens.have(&["select"]);
     tokens.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"]) && !is_query
 }

@@ -10,6 +10,7 @@ use super::boundaries::{ENDS_SESSION, ends_session};
 use super::handlers::{RERAISE, catches_missing_extension, unguarded};
 use super::kind::LARGE_OBJECTS;
 use super::lexer::unambiguous;
+use super::locks::{calls_unwrapped, is_wrapper};
 use super::warnings::{Text, warning};
 use super::{Catalog, Dialect, SideEffects, Tokens, times, unescaped};
 use crate::wire::Message;
@@ -206,7 +207,7 @@ pub(super) fn non_deterministic(tokens: &Tokens<'_>) -> Option<String> {
             || tokens.follows(first, &["on"]) && (tokens.is(1, "index") || tokens.is(2, "index"));
         let differs = tokens.is_named(at, NON_DETERMINISTIC)
             || tokens.begins_with_one_of(at, NON_DETERMINISTIC_PREFIXES);
-        (differs && !is_table).then(|| format!("{word}()"))
+        (differs && !is_table && !is_wrapper(tokens, at)).then(|| format!("{word}()"))
     })
 }
 
@@ -232,7 +233,7 @@ fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
         let message = format!("this session has no statement {} from PREPARE", tokens.text(1));
         return Err(Message::error("26000", message));
     }
-    if let Some(name) = tokens.call(SESSION_LOCKS) {
+    if let Some(name) = calls_unwrapped(tokens, SESSION_LOCKS) {
         return Err(Message::error(
             "0A000",
             format!("{name}() cannot be part of a write, which another session executes"),
@@ -260,6 +261,7 @@ fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
         }
         let is_inside = is_own(at)
             && tokens.kind(at + 1) == TokenKind::Dot
+            && !is_wrapper(tokens, at + 2)
             && !tokens.is_named(at + 2, REQUEST_FUNCTIONS)
             && !tokens.is_named(at + 2, SESSION_FUNCTIONS);
         if is_inside || tokens.is(at, "schema") && is_own(at + 1) {

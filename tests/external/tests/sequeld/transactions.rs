@@ -95,7 +95,6 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
         ("DO $$BEGIN DEALLOCATE ALL; END$$", "0A000", "DEALLOCATE"),
         ("INSERT INTO t VALUES (0); EXECUTE rollback", "26000", "PREPARE"),
         ("INSERT INTO t VALUES (0); SET exit_on_error = on; SELECT 1 / 0", "22012", "zero"),
-        ("INSERT INTO t SELECT 0 FROM pg_advisory_lock(5)", "0A000", "pg_advisory_lock"),
         ("DROP TABLE \"sequel\".applied", "42501", "belongs to sequeld"),
         ("BEGIN; INSERT INTO t VALUES (0); SAVEPOINT \"sequel\"; COMMIT", "42939", "savepoint"),
         ("BEGIN; INSERT INTO t VALUES (0); RELEASE sequel; COMMIT", "42939", "savepoint"),

@@ -119,6 +119,14 @@ impl Applier {
         })
     }
 
+    pub(in crate::core) fn last_turn(&self) -> Option<u64> {
+        let is_undecided = |Entry { position, batch }: &&Entry| {
+            batch.as_ref().is_some_and(|batch| batch.turn().is_some())
+                && !self.turns.decisions.contains_key(position)
+        };
+        self.queue.iter().rfind(is_undecided).map(|entry| entry.position)
+    }
+
     /// Whether all other servers would have to wait for this one to catch up, if it took a turn.
     pub(in crate::core) fn lags(&self) -> bool {
         self.records.count() > MAX_LAG

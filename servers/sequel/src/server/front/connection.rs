@@ -21,8 +21,8 @@ use super::rights::{Readers, Rights};
 use super::session::Session;
 use super::startup::{self, Startup, StartupError, reject};
 use super::turns::TurnLimits;
-use crate::server::Orderer;
-use crate::storage::postgres::{Budget, CatalogCache, Connected};
+use crate::server::{Locks, Orderer};
+use crate::storage::postgres::{Budget, CatalogCache, Connected, LockMonitor};
 use crate::wire::Message;
 
 /// How long a client may take to log in.
@@ -62,6 +62,8 @@ pub struct Front {
     pub budget: Option<Budget>,
     /// The definitions of a PostgreSQL database, for warnings.
     pub catalog: Option<CatalogCache>,
+    /// The advisory locks of the cluster, and those of a PostgreSQL database.
+    pub locks: Option<(Arc<Locks>, LockMonitor)>,
     /// Once cancelled, each session ends as soon as it is between transactions.
     pub draining: CancellationToken,
 }
@@ -195,6 +197,7 @@ impl Front {
         session.on_startup(&settings);
         settings.retain(|(name, _)| !matches!(name.as_str(), "user" | "database" | "replication"));
         settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+        settings.push((super::locks::CALLER.to_owned(), "ask".to_owned()));
         let connected = backend.open(&settings).await?;
         let is_superuser = || connected.greeting.iter().any(|frame| frame.body() == b"is_superuser\0on\0");
         if matches!((backend, session.rights), (Backend::Postgres(_), Rights::Read)) && is_superuser() {

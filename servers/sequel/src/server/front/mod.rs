@@ -13,6 +13,7 @@ mod functions;
 mod fuzz;
 mod group;
 mod handover;
+mod locks;
 mod open;
 mod ordering;
 mod pump;
@@ -28,6 +29,8 @@ mod settings;
 mod startup;
 mod statements;
 mod turns;
+mod waiting;
+mod waits;
 
 pub use backend::Backend;
 pub use cancels::Cancels;

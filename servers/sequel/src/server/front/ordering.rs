@@ -124,6 +124,7 @@ impl Session {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Classifying(mut group) => {
                 let hides_write = catalog.has_hidden_writes()
+                    && !group.read_only(self.read_only.unwrap_or(self.settings.read_only))
                     && group.calls().any(|statement| catalog.hides_write(&statement.executed_tokens()));
                 group.hides_write = Some(hides_write);
                 self.begin(group);
@@ -221,6 +222,7 @@ impl Session {
 
     /// Gives a request its name, and the settings of sequeld.
     pub(super) fn complete_request(&mut self, request: &mut Request) -> Result<(), Message> {
+        self.locks.mark(request);
         request.name = self.settings.request.take();
         if request.name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request is longer than {MAX_NAME} bytes")));

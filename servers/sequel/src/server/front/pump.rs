@@ -9,9 +9,11 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::connection::{CLOSE_TIMEOUT, Front, REPLAY_WAIT};
+use super::locks::{self, Agent, Job};
 use super::session::Session;
 use super::startup;
 use super::turns::{self, Command, Slot};
+use super::waiting::cancellation;
 use crate::core::request::Request;
 use crate::core::{Answer, Reply};
 use crate::server::migration;
@@ -45,7 +47,7 @@ impl Front {
         {
             return Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] });
         }
-        self.orderer.order(request).await
+        locks::explain_reply(self.orderer.order(request).await)
     }
 
     /// Relays messages until one side closes its connection.
@@ -58,6 +60,8 @@ impl Front {
         cancelled: &Notify,
     ) -> io::Result<()> {
         let Connected { stream: mut database, greeting } = connected;
+        let agent = Agent::new(self, &greeting).await;
+        let mut job = Job::default();
         frame(&mut session.to_client, b'R', |out| out.put_i32(0));
         for frame in greeting {
             // Between responses, the session forwards everything that it need not rewrite.
@@ -72,8 +76,15 @@ impl Front {
         let mut draining = std::pin::pin!(self.draining.child_token().cancelled_owned());
         let description = std::mem::take(&mut session.client);
         let mut turn = Slot::Empty;
+        // It lasts for a whole wait, so that no request falls between two ticks.
+        let mut cancel = std::pin::pin!(cancelled.notified());
         loop {
-            let mut ordered = None;
+            if let Some(agent) = &agent {
+                job.follow(agent, session);
+                if let Err(error) = agent.settle(session).await {
+                    return startup::refuse(client, &error).await;
+                }
+            }
             // The status is shared between threads, so it is read once per burst of messages.
             let mut serves = false;
             while session.awaits_client()
@@ -92,8 +103,16 @@ impl Front {
                 session.on_client(message);
             }
             match session.turn_command.take() {
-                Some(Command::Take) => turn = Slot::take(&self.orderer, &description),
+                Some(Command::Take) => {
+                    cancel.set(cancelled.notified());
+                    turn = Slot::take(&self.orderer, &description, session.locks.expected);
+                }
                 Some(Command::Fill(fill)) => {
+                    if let Some(agent) = &agent
+                        && !agent.may_commit(session).await
+                    {
+                        return startup::refuse(client, &locks::lost()).await;
+                    }
                     session.on_filled(turn.fill(&self.orderer, fill).await);
                     continue;
                 }
@@ -106,9 +125,6 @@ impl Front {
                 session.on_catalog(if is_read { catalog.for_reads().await } else { catalog.current().await });
                 // After a rejection, the client's next message may already be buffered.
                 continue;
-            }
-            if let Some(request) = session.take_order() {
-                ordered = Some(self.order(request));
             }
             if session.to_client.has_remaining() {
                 for _ in 0..session.take_denials() {
@@ -130,24 +146,40 @@ impl Front {
             if session.has_ended() {
                 return Ok(());
             }
-            if let Some(ordered) = ordered {
-                session.on_answer(ordered.await);
+            if let Some(request) = session.take_order() {
+                let answer = match self.hold_back(session, (&mut database, &mut answers), cancelled).await? {
+                    Some(refusal) => refusal,
+                    None => self.order(request).await,
+                };
+                session.on_answer(answer);
                 continue;
             }
+            if let Some(agent) = &agent {
+                agent.before_statement(session);
+            }
+            let (works_in_turn, may_drain) =
+                (turn.is_held() && !session.is_idle(), session.is_between_transactions());
             rewind(&mut received, CLIENT_BUFFER);
             rewind(&mut answers, DATABASE_BUFFER);
             let has_output = database.write.has_pending(&session.to_database);
             let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
             tokio::select! {
-                // Send a pending query before polling anything else.
+                // Send a pending query before polling anything else, unless the session has lost its locks.
                 biased;
+                error = job.run(agent.as_ref(), &mut session.locks, works_in_turn) => match (error, &agent) {
+                    (Some(error), _) => return timeout(CLOSE_TIMEOUT, startup::refuse(client, &error)).await?,
+                    (None, Some(agent)) => agent.end_local_wait(session).await,
+                    (None, None) => {}
+                },
                 // The database may have to send responses before it can read more.
                 sent = database.write.send(&mut session.to_database), if has_output => sent?,
                 event = turn.event(limits, awaits_client), if turn.is_held() || awaits_turn => {
                     match event {
                         turns::Event::Granted(grant) => session.on_grant(grant),
                         turns::Event::Refused(answer) => session.on_no_turn(answer),
-                        turns::Event::Probe => session.check_deadlock(),
+                        turns::Event::Tick => if let Slot::Waiting(_, queued) = &mut turn {
+                            self.supervise(session, (&mut database, &mut answers), queued).await?;
+                        },
                         turns::Event::Ended(error) => {
                             tracing::info!(client = description, "{}", error.message);
                             drop(database);
@@ -155,11 +187,8 @@ impl Front {
                         }
                     }
                 }
-                () = cancelled.notified(), if awaits_turn => {
-                    let error = Message::error("57014", "canceling statement due to user request");
-                    session.on_no_turn(Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] }));
-                }
-                () = &mut draining, if session.is_between_transactions() => {
+                () = &mut cancel, if awaits_turn => session.on_no_turn(cancellation()),
+                () = &mut draining, if may_drain => {
                     let message = Message::error("57P01", "terminating connection because the server is stopping");
                     return startup::refuse(client, &message).await;
                 }
@@ -192,7 +221,7 @@ fn rewind(buffer: &mut BytesMut, size: usize) {
 }
 
 /// Passes the database's responses to the session.
-fn forward(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireError> {
+pub(super) fn forward(answers: &mut BytesMut, session: &mut Session) -> Result<(), WireError> {
     while let Some(message) = Frame::take_within(answers, MAX_DATABASE_FRAME)? {
         session.on_database(&message);
     }

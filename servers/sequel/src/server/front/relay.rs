@@ -113,6 +113,9 @@ impl Relay {
 impl Session {
     /// Handles a message from the database.
     pub(super) fn on_database(&mut self, message: &Frame) {
+        if self.on_lock_message(message) {
+            return;
+        }
         if message.tag() == b'Z' && !matches!(self.state, State::Stepping(_)) {
             self.transaction = message.body().first().copied().unwrap_or(b'I');
             (self.unsynced, self.skipping) = (false, false);

@@ -11,6 +11,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::answers::{hidden_write, interactive_write, malformed_message, warning};
 use super::group::{End, Group, query};
+use super::locks::SessionLocks;
 use super::open::{Open, Steps};
 use super::relay::Relay;
 use super::rights::{Action, Rights, permission_denied};
@@ -58,6 +59,7 @@ pub(super) struct Session {
     /// Whether the request in the log has a name and a login.
     pub(super) is_named: bool,
     pub(super) open: Open,
+    pub(super) locks: SessionLocks,
     pub(super) turn_command: Option<Command>,
     /// Whether the next transaction takes its turn before it reads.
     pub(super) takes_turn_early: bool,
@@ -118,6 +120,7 @@ impl Session {
             order: None,
             is_named: false,
             open: Open::default(),
+            locks: SessionLocks::default(),
             turn_command: None,
             takes_turn_early: false,
             has_drawn: false,
@@ -271,9 +274,15 @@ impl Session {
         let may_hide_write = self.catalog.is_some() && !self.skipping && group.calls().next().is_some();
         let read_only = || group.read_only(self.read_only.unwrap_or(self.settings.read_only));
         // During a turn, the catalog stays the same.
-        if may_hide_write && group.hides_write.is_none() && !read_only() && !self.open.has_turn() {
+        if (may_hide_write && !read_only() || self.may_lock(&group))
+            && group.hides_write.is_none()
+            && !self.open.has_turn()
+        {
             self.state = State::Classifying(group);
-        } else if self.open.is_open() {
+            return;
+        }
+        self.expect_locks(&group);
+        if self.open.is_open() {
             self.step(group);
         } else if outside && self.may_step(&group) && self.settings.reads == Reads::Synced {
             self.order = Some(Request::barrier());
@@ -315,7 +324,7 @@ impl Session {
 
     /// Whether a group begins a transaction in which this session may take a turn.
     pub(super) fn may_step(&self, group: &Group) -> bool {
-        self.settings.turn_limits.is_some() && self.needs_steps(group)
+        self.settings.turn_limits.is_some() && (self.needs_steps(group) || self.locks_need_steps(group))
     }
 
     /// Sends a group to the local database.

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 
 use crate::sql::{
     COMPUTED, Catalog, Dialect, Kind, Statement, Template, Tokens, Write, bypasses_read_only, kind, name,
-    needs_catalog, pin_types, split, unescaped, with_bound_setting_names, write,
+    needs_catalog, pin_types, split, unescaped, with_bound_setting_names, with_lock_wrappers, write,
 };
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frontend};
 
@@ -88,6 +88,8 @@ pub(super) struct Statements {
     templates: HashMap<String, Template>,
     /// Whether the client's transactions are read-only.
     pub(super) read_only: bool,
+    /// Whether calls of advisory lock functions go to their wrappers.
+    pub(super) wraps_locks: bool,
 }
 
 impl Prepared {
@@ -234,6 +236,7 @@ impl Statements {
             portals: HashMap::new(),
             templates: HashMap::new(),
             read_only: false,
+            wraps_locks: false,
         }
     }
 
@@ -255,6 +258,7 @@ impl Statements {
 
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
         let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
+        let sql = &*with_lock_wrappers(sql, self.wraps_locks);
         let tokens = Tokens::in_dialect(self.dialect, sql);
         if tokens.text(0) == ";" {
             // The database skips empty statements, also in a `Parse`.

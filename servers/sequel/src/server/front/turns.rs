@@ -7,14 +7,16 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::open::aborted;
+use super::waits::Wait;
 use crate::core::Answer;
 use crate::core::turn::{Fill, Grant};
 use crate::server::Orderer;
 use crate::server::orderer::Turn;
+use crate::sql::Locking;
 use crate::wire::Message;
 
-/// The interval at which a session that waits for its turn looks for a deadlock.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which a session that waits for its turn checks its limits.
+pub(super) const TICK: Duration = Duration::from_millis(25);
 
 /// How often a turn is ordered again, if the other servers have aborted it before this one has reached it.
 const RETRIES: usize = 2;
@@ -47,7 +49,7 @@ pub(super) enum Event {
     Granted(Grant),
     Refused(Answer),
     /// The session has been waiting for another while.
-    Probe,
+    Tick,
     /// The turn has ended, and the connection has to be closed with this error.
     Ended(Message),
 }
@@ -57,14 +59,29 @@ pub(super) enum Event {
 pub(super) enum Slot<'a> {
     #[default]
     Empty,
-    Waiting(BoxFuture<'a, Result<(Grant, Turn), Answer>>),
+    Waiting(BoxFuture<'a, Result<(Grant, Turn), Answer>>, Box<Queued>),
     Held(Turn, Instant),
+}
+
+/// The state of a wait for a turn.
+pub(super) struct Queued {
+    pub(super) since: Instant,
+    /// When it was last checked for a deadlock.
+    pub(super) probed: Instant,
+    /// Its limits, from the first tick on.
+    pub(super) wait: Option<Wait>,
 }
 
 impl<'a> Slot<'a> {
     /// Orders a turn for the client with this description.
-    pub(super) fn take(orderer: &'a Orderer, client: &'a str) -> Self {
+    pub(super) fn take(orderer: &'a Orderer, client: &'a str, locking: Locking) -> Self {
         let granted = async move {
+            // Clients that poll during a long turn would fill the log with turns that they give up.
+            if (locking.has_nowait || locking.skips)
+                && let Some(turn) = orderer.open_turn().filter(|turn| turn.seconds > 0)
+            {
+                orderer.reached(turn.position + 1).await;
+            }
             let mut retries = RETRIES;
             loop {
                 match orderer.take_turn(client.to_owned()).await {
@@ -73,7 +90,8 @@ impl<'a> Slot<'a> {
                 }
             }
         };
-        Self::Waiting(granted.boxed())
+        let now = Instant::now();
+        Self::Waiting(granted.boxed(), Box::new(Queued { since: now, probed: now, wait: None }))
     }
 
     pub(super) const fn is_held(&self) -> bool {
@@ -84,7 +102,7 @@ impl<'a> Slot<'a> {
     pub(super) async fn fill(&mut self, orderer: &Orderer, fill: Fill) -> Answer {
         match std::mem::take(self) {
             Self::Held(turn, _) => orderer.fill(turn, fill).await,
-            Self::Empty | Self::Waiting(_) => Answer::NotOrdered("it has no turn".to_owned()),
+            Self::Empty | Self::Waiting(..) => Answer::NotOrdered("it has no turn".to_owned()),
         }
     }
 
@@ -92,13 +110,13 @@ impl<'a> Slot<'a> {
     pub(super) async fn event(&mut self, limits: TurnLimits, is_idle: bool) -> Event {
         let event = match self {
             Self::Empty => std::future::pending().await,
-            Self::Waiting(granted) => match tokio::time::timeout(PROBE_EVERY, granted).await {
+            Self::Waiting(granted, _) => match tokio::time::timeout(TICK, granted).await {
                 Ok(Ok((grant, turn))) => {
                     *self = Self::Held(turn, Instant::now());
                     return Event::Granted(grant);
                 }
                 Ok(Err(answer)) => Event::Refused(answer),
-                Err(_) => return Event::Probe,
+                Err(_) => return Event::Tick,
             },
             Self::Held(turn, since) => {
                 let deadline = since.checked_add(limits.total).filter(|_| !limits.total.is_zero());

@@ -13,7 +13,13 @@ use super::session::open;
 use crate::sql::Catalog;
 use crate::storage::DatabaseError;
 
-const QUERY: &str = include_str!("catalog.sql");
+const QUERY: &str = concat!(
+    "SELECT jsonb_set((",
+    include_str!("catalog.sql"),
+    ")::jsonb, '{locks}', (",
+    include_str!("lock_sources.sql"),
+    ")::jsonb)"
+);
 
 /// The lifetime of a cached catalog. Definitions can also be changed in the database directly.
 const MAX_AGE: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use crate::storage::{DatabaseError, Instance};
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The key of the lock that keeps a second server out: `sequel` in ASCII, shortened.
-const LOCK: &str = "SELECT pg_try_advisory_lock(1936028021)";
+const LOCK: &str = "SELECT pg_catalog.pg_try_advisory_lock(1936028021)";
 
 const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.application_name, a.pid, coalesce(host(a.client_addr), 'this machine')) \
      FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted \
@@ -53,7 +53,7 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
 /// Moves the lock to another session of this server. A response on the old one proves that the database has
 /// not restarted.
 pub(super) async fn transfer(old: &mut Link, new: &mut Link) -> Result<(), DatabaseError> {
-    old.query_values(&["SELECT pg_advisory_unlock_all()"]).await?;
+    old.query_values(&["SELECT pg_catalog.pg_advisory_unlock_all()"]).await?;
     old.close().await;
     if new.query_values(&[LOCK]).await?[0] == [Some("t".to_owned())] {
         Ok(())

@@ -4,6 +4,7 @@
 //! that writes; each client has its own read-only connection.
 
 mod address;
+mod advisory;
 mod applier;
 mod authentication;
 mod budget;
@@ -25,6 +26,8 @@ mod values;
 
 pub use address::Address;
 pub(crate) use address::variable;
+pub use advisory::LockMonitor;
+pub(crate) use advisory::Signal;
 pub use applier::Applier;
 pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};

@@ -3,6 +3,12 @@
 -- A session locks the row of sequel.applied while it writes in its turn. That keeps it apart from the applier, which would otherwise
 -- draw from the same sequences.
 
+-- As search_path() in session.rs.
+CREATE OR REPLACE FUNCTION sequel.with_own_functions(path text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN path LIKE '%pg\_catalog%' THEN pg_catalog.regexp_replace(path, 'pg_catalog', 'sequel, pg_catalog')
+        WHEN pg_catalog.btrim(path) = '' THEN 'sequel, pg_catalog' ELSE path || ', sequel, pg_catalog' END
+$$;
+
 -- In a client's session, before a write that follows other statements. Returns the time of the transaction.
 CREATE OR REPLACE FUNCTION sequel.resume(fence bigint, seed float8, is_first boolean, request text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -25,9 +31,7 @@ BEGIN
     ignored := pg_catalog.setseed(seed);
     ignored := pg_catalog.set_config('sequel.time', pg_catalog.to_json(pg_catalog.now()) #>> '{}', true);
     ignored := pg_catalog.set_config('sequel.own_path', path, true);
-    -- As search_path() in session.rs.
-    path := CASE WHEN path LIKE '%pg\_catalog%' THEN pg_catalog.regexp_replace(path, 'pg_catalog', 'sequel, pg_catalog')
-        WHEN pg_catalog.btrim(path) = '' THEN 'sequel, pg_catalog' ELSE path || ', sequel, pg_catalog' END;
+    path := sequel.with_own_functions(path);
     ignored := pg_catalog.set_config('sequel.write_path', pg_catalog.set_config('search_path', path, true), true);
     RETURN extract(epoch FROM pg_catalog.now()) * 1000000;
 END $$;
@@ -47,6 +51,7 @@ CREATE OR REPLACE FUNCTION sequel.context(at text, seed float8, names text[], se
 DECLARE
     numbering text;
     is_strict text;
+    locks text := pg_catalog.current_setting('sequel.locks', true);
     ignored text := pg_catalog.setseed(seed);
 BEGIN
     IF names IS NULL THEN RETURN; END IF;
@@ -54,6 +59,7 @@ BEGIN
     is_strict := pg_catalog.current_setting('sequel.strict', true);
     RESET SESSION AUTHORIZATION;
     RESET ALL;
+    ignored := pg_catalog.set_config('sequel.locks', locks, true);
     ignored := pg_catalog.set_config('sequel.numbering', numbering, true);
     ignored := pg_catalog.set_config('sequel.strict', is_strict, true);
     ignored := pg_catalog.set_config('sequel.time', at, true);
@@ -144,7 +150,7 @@ BEGIN
     PERFORM FROM sequel.applied FOR UPDATE;
 END $$;
 
--- In a session that waits for its turn. PostgreSQL cannot see that wait, and so misses a deadlock with an earlier write. The writer is
+-- In a session that waits for its turn, or for an advisory lock. PostgreSQL cannot see that wait, and so misses a deadlock with an earlier write. The writer is
 -- the applier, which has the advisory lock of lock.rs, or the session that holds the turn.
 CREATE OR REPLACE FUNCTION sequel.check_deadlock() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -152,6 +158,6 @@ BEGIN
             WHERE l.granted AND (l.locktype = 'advisory' AND l.objid = 1936028021 OR l.relation = c.oid AND l.mode = 'RowShareLock')
                 AND pg_catalog.pg_backend_pid() = ANY (pg_catalog.pg_blocking_pids(l.pid))) THEN
         RAISE deadlock_detected USING MESSAGE = 'deadlock detected',
-            DETAIL = 'This transaction waits for its turn to write, and holds a lock that an earlier write waits for.';
+            DETAIL = 'This transaction waits for its turn to write or for an advisory lock, and holds a lock that an earlier write waits for.';
     END IF;
 END $$;

@@ -71,7 +71,7 @@ fn the_wait_for_a_turn_ends_with_a_cancellation_a_deadlock_or_its_client() -> Re
     let (one, other, leaving) =
         (log.client(&servers, 0)?, log.client(&servers, 1)?, log.client(&servers, 1)?);
     let insert = "INSERT INTO t (v) VALUES ('waiting')";
-    for lock in ["SELECT v FROM t FOR UPDATE", "LOCK t", "SELECT pg_advisory_xact_lock(1)"] {
+    for lock in ["SELECT v FROM t FOR UPDATE", "LOCK t"] {
         converse(&log, &one, &[("BEGIN", ""), (lock, "")]);
         converse(&log, &other, &[("BEGIN", "")]);
         log.runtime.block_on(async {

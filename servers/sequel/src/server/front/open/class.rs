@@ -1,6 +1,6 @@
 //! Classifies a statement by what it does to an open transaction.
 
-use crate::sql::{Kind, Tokens, name};
+use crate::sql::{Kind, Tokens, calls_unwrapped, name};
 
 /// PostgreSQL truncates longer identifiers.
 const MAX_NAME_BYTES: usize = 63;
@@ -21,7 +21,7 @@ pub(in crate::server::front) enum Class {
     },
     /// It runs read-only, and becomes a write if the database reports one.
     Read,
-    /// A read that waits for an advisory lock. It takes the turn, so that it excludes others on all servers.
+    /// A read that waits for an advisory lock before all servers are upgraded. It takes the turn, as on the older ones.
     Exclusion,
     /// It locks rows or tables, which a read-only transaction cannot. It takes the turn too, and is not replicated.
     Lock,
@@ -51,7 +51,7 @@ impl Class {
             Kind::Read if tokens.is(0, "release") => Self::Release(savepoint()),
             Kind::Read if tokens.is_one_of(0, &["rollback", "abort"]) => Self::RollbackTo(savepoint()),
             Kind::Read | Kind::Copy if locks(tokens) => Self::Lock,
-            Kind::Read if tokens.call(ADVISORY_LOCKS).is_some() => Self::Exclusion,
+            Kind::Read if calls_unwrapped(tokens, ADVISORY_LOCKS).is_some() => Self::Exclusion,
             Kind::Read | Kind::Copy => Self::Read,
         }
     }

@@ -146,26 +146,33 @@ impl Exchange {
         }
     }
 
-    /// Adds a unit as the client has sent it.
-    pub(super) fn forward(&mut self, unit: &Unit) {
+    /// Adds a unit as the client has sent it, up to its execution.
+    pub(super) fn bind_unit(&mut self, unit: &Unit) {
         match &unit.execution {
             Some(Execution { message: None, bound, .. }) => {
-                self.substitute(
-                    unit,
-                    &Statement { sql: bound.statement.sql.clone(), ..Statement::default() },
-                );
+                self.rebind(unit, &Statement { sql: bound.statement.sql.clone(), ..Statement::default() });
             }
-            Some(Execution { message: Some(message), .. }) => {
-                self.messages(&unit.messages);
-                self.out.put_slice(message.bytes());
-                self.pending.push_back(Role::Result);
-            }
-            None => self.messages(&unit.messages),
+            _ => self.messages(&unit.messages),
+        }
+    }
+
+    /// Adds that execution.
+    pub(super) fn execute_unit(&mut self, unit: &Unit) {
+        if let Some(Execution { message: Some(message), .. }) = &unit.execution {
+            self.out.put_slice(message.bytes());
+            self.pending.push_back(Role::Result);
+        } else {
+            self.execute_to_end(unit);
         }
     }
 
     /// Adds a unit with another statement in the client's portal, and executes that to its end.
     pub(super) fn substitute(&mut self, unit: &Unit, statement: &Statement) {
+        self.rebind(unit, statement);
+        self.execute_to_end(unit);
+    }
+
+    fn rebind(&mut self, unit: &Unit, statement: &Statement) {
         let Some(execution) = &unit.execution else { return };
         let portal = execution.portal();
         let binds =
@@ -185,7 +192,11 @@ impl Exchange {
             self.bind(portal, statement, [Role::Quiet, Role::Quiet]);
             self.messages(&unit.messages);
         }
-        frontend::execute(&mut self.out, portal);
+    }
+
+    fn execute_to_end(&mut self, unit: &Unit) {
+        let Some(execution) = &unit.execution else { return };
+        frontend::execute(&mut self.out, execution.portal());
         self.pending.push_back(if execution.is_own { Role::Quiet } else { Role::Result });
     }
 

@@ -12,6 +12,7 @@ mod copy;
 mod ending;
 mod exchange;
 mod journal;
+mod locks;
 mod reads;
 mod unit;
 mod writes;
@@ -97,6 +98,8 @@ enum Stage {
     Preparation,
     /// A check for a deadlock, while the session waits for its turn.
     Probe,
+    /// The description of a statement that skips all rows, and then has this tag.
+    Skipping(&'static str),
     /// The unit itself, unless it writes or ends the transaction. Some reads can still become writes.
     Forwarding {
         may_write: bool,
@@ -185,6 +188,7 @@ impl Session {
 
     /// Takes the next step of the first unit.
     fn start(&mut self, steps: &mut Steps) {
+        self.begin_attempt(steps);
         if let Some(refusal) = steps.units[0].refusal.take() {
             return self.refuse(steps, &refusal);
         }
@@ -271,11 +275,13 @@ impl Session {
         steps.units[0].messages.drain(..exchange.answered);
         let Some((error, purpose)) = exchange.error.take() else {
             return match stage {
+                Stage::Skipping(tag) => self.on_skipped(steps, tag),
                 Stage::Probe => steps.stage = Some(Stage::Turn),
                 Stage::Forwarding { .. } => self.on_forwarded(steps),
                 Stage::Write(write) => self.on_written(steps, *write, exchange),
                 Stage::Closing { commits, context } => {
                     self.on_resumed(context, &exchange);
+                    self.journal_locks();
                     self.on_closed(steps, commits, &exchange);
                 }
                 Stage::Repetition => self.complete_block(steps, true),
@@ -285,6 +291,9 @@ impl Session {
             };
         };
         let code = error_field(error.body(), b'C').unwrap_or_default();
+        if let Some(lock) = self.locks.yields_for.take().filter(|_| code == "P0004") {
+            return self.yield_turn(steps, &exchange, lock);
+        }
         // The retry of a transaction whose snapshot was too old must not lose the same race.
         self.takes_turn_early |= purpose == Some(Value::Time) && code == "40001";
         match stage {

@@ -2,7 +2,7 @@
 
 use super::class::{declares_held_cursor, exports_snapshot};
 use super::exchange::Exchange;
-use super::unit::Execution;
+use super::unit::{Execution, Unit};
 use super::{Block, Class, Stage, Steps, is_repeatable};
 use crate::server::front::answers::{rows_before_write, warning};
 use crate::server::front::session::Session;
@@ -96,6 +96,10 @@ impl Session {
         if self.is_read_only() && statement.bypasses_read_only {
             return self.refuse(steps, &Message::error("25006", "cannot write in a read-only transaction"));
         }
+        // A read-only transaction may lock tables too.
+        if self.locks.is_enabled && self.locks.expected.locks_tables && !self.open.has_turn() {
+            return self.request_turn(steps);
+        }
         if self.is_read_only() || execution.is_resumed || is_sqlite_noop {
             return self.forward(steps, true, false);
         }
@@ -114,10 +118,15 @@ impl Session {
         let is_lock = *class == Class::Lock && self.dialect == Dialect::Postgres;
         let is_locking_write =
             is_lock && (stores_rows(&tokens) || tokens.call(&["nextval", "setval"]).is_some());
+        // These lock their rows when they are executed, which a guard would refuse.
+        let is_unguarded = is_lock && tokens.is_one_of(0, &["copy", "declare"]);
+        let may_call =
+            || self.catalog.as_ref().is_some_and(|catalog| catalog.locks.reads_computed_rows(&tokens));
         let hides_write = is_locking_write
+            || is_lock && tokens.is(0, "copy") && may_call()
             || statement.may_set
                 && self.catalog.as_ref().is_some_and(|catalog| {
-                    // Without a guard, the write of a function would go unnoticed.
+                    // A guard would stop the write of a function too late if the client has rows by then.
                     catalog.hides_write(&tokens)
                         || is_lock && (catalog.is_called_by(&tokens) || self.has_new_functions())
                 });
@@ -130,7 +139,7 @@ impl Session {
             self.request_turn(steps);
         } else {
             self.open.has_read = true;
-            self.forward(steps, !is_lock && !exports_snapshot(&tokens), may_write);
+            self.forward(steps, !is_unguarded && !exports_snapshot(&tokens), may_write);
         }
     }
 
@@ -141,16 +150,31 @@ impl Session {
         self.pause(&mut exchange);
         if is_guarded {
             exchange.own("SAVEPOINT sequel_guard");
-            // The sessions of SQLite are read-only unless they are told to write.
-            if self.dialect == Dialect::Postgres {
-                exchange.own("SET LOCAL transaction_read_only = on");
-            }
         }
-        exchange.forward(&steps.units[0]);
+        self.forward_unit(&mut exchange, &steps.units[0], is_guarded);
         if is_guarded {
             exchange.own("RELEASE sequel_guard");
         }
         self.send(steps, exchange, Stage::Forwarding { may_write: may_write && is_guarded });
+    }
+
+    fn forward_unit(&mut self, exchange: &mut Exchange, unit: &Unit, is_guarded: bool) {
+        // PostgreSQL refuses row locks when it binds a query, and the writes of its functions when they run.
+        let is_lock = unit.execution.as_ref().is_some_and(|own| *own.bound.statement.class() == Class::Lock);
+        let binds_first = is_lock && self.open.has_turn() && !self.is_read_only();
+        self.find_wrappers(exchange);
+        if binds_first {
+            exchange.bind_unit(unit);
+        }
+        // The sessions of SQLite are read-only unless they are told to write.
+        if is_guarded && self.dialect == Dialect::Postgres {
+            exchange.own("SET LOCAL transaction_read_only = on");
+        }
+        if !binds_first {
+            exchange.bind_unit(unit);
+        }
+        exchange.execute_unit(unit);
+        self.check_locks(exchange);
     }
 
     /// Handles a unit that has succeeded.
@@ -224,6 +248,7 @@ impl Session {
         let mut exchange = self.exchange();
         exchange.own("ROLLBACK TO sequel_guard");
         exchange.own("RELEASE sequel_guard");
+        self.undo_locks(&mut exchange);
         self.send(steps, exchange, Stage::Preparation);
     }
 

@@ -86,7 +86,7 @@ impl Session {
         if self.open.has_held_cursor {
             return self.refuse(steps, &held_cursor());
         }
-        self.takes_turn_early = false;
+        (self.takes_turn_early, self.locks.has_new_turn) = (false, true);
         self.turn_command = Some(Command::Take);
         steps.stage = Some(Stage::Turn);
     }
@@ -164,7 +164,7 @@ impl Session {
 
     /// Asks the database whether an earlier write waits for this session, which waits for its turn.
     pub(in crate::server::front) fn check_deadlock(&mut self) {
-        if self.open.has_read && self.dialect == Dialect::Postgres {
+        if (self.open.has_read || self.locks.holds_any) && self.dialect == Dialect::Postgres {
             self.resume_steps(|session, steps, _| {
                 let mut exchange = session.exchange();
                 exchange.own("SELECT sequel.check_deadlock()");
@@ -206,6 +206,7 @@ impl Session {
             Err(error) => return self.refuse(steps, &error),
         };
         let mut exchange = self.exchange();
+        self.prepare_to_yield(&mut exchange, bound.statement.copies_in);
         let context = self.resume(&mut exchange);
         if is_stale {
             exchange.revalidate(&bound.statement.name);
@@ -214,6 +215,9 @@ impl Session {
         exchange.digest = Some(Digest::new(self.dialect == Dialect::Postgres));
         exchange.holds_tag = self.open.block == Block::Implicit && steps.units.len() == 1;
         exchange.substitute(&steps.units[0], &statement);
+        if !bound.statement.copies_in {
+            self.check_locks(&mut exchange);
+        }
         let input = bound.statement.copies_in.then(BytesMut::new);
         let write = PendingWrite {
             statement,
@@ -326,6 +330,7 @@ impl Session {
         let PendingWrite { statement, effects, context, input, .. } = write;
         steps.units.pop_front();
         self.on_resumed(context, &exchange);
+        self.journal_locks();
         steps.tag = exchange.tag;
         if let Some(catalog) = &self.catalog {
             for name in effects.session_settings.union(&effects.local_settings) {

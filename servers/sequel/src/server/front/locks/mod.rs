@@ -1,0 +1,181 @@
+//! The advisory locks of a session.
+//!
+//! A wrapper (`storage/postgres/advisory.sql`) asks this server for a lock in the middle of its statement, and then
+//! takes PostgreSQL's own. So PostgreSQL decides how long the session holds it. After each statement, the `agent`
+//! releases in the cluster what the session no longer holds in its database.
+
+mod agent;
+mod calls;
+mod errors;
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+pub(super) use agent::{Agent, Job};
+pub(super) use errors::{explain_reply, lost, timed_out};
+
+use super::answers::warning;
+use super::group::Group;
+use super::session::Session;
+use super::statements::Bound;
+use crate::core::locks::Lock;
+use crate::core::request::{Request, Work};
+use crate::sql::{Kind, Locking, begins_with, parse_timeout};
+use crate::wire::{Frame, Message, error_field};
+use calls::Calls;
+
+/// The setting that tells the wrappers who calls them.
+pub(super) const CALLER: &str = "sequel.locks";
+
+/// The sans-IO part of a session's locks.
+#[derive(Debug, Default)]
+pub(super) struct SessionLocks {
+    /// Whether locks hold on all servers. It changes between transactions only.
+    pub(super) is_enabled: bool,
+    /// How the current statement may lock.
+    pub(super) expected: Locking,
+    /// The calls of wrappers in the current attempt at that statement.
+    pub(super) calls: Calls,
+    /// Whether the session has taken its turn for that statement, and whether it can still give it back.
+    pub(super) has_new_turn: bool,
+    pub(super) can_yield: bool,
+    /// The lock for which it does so.
+    pub(super) yields_for: Option<Lock>,
+    pub(super) holds_any: bool,
+    /// Whether its locks may have changed since the agent has compared them with the cluster's.
+    is_unsettled: bool,
+    /// A position that the database had reached before the current statement.
+    position: Option<u64>,
+    /// The question that the database waits at.
+    question: Option<Question>,
+    /// The error that replaces the database's next one.
+    failure: Option<Message>,
+    is_warned: bool,
+}
+
+/// A call of `sequel.ask()`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Question {
+    id: i32,
+    lock_timeout: Option<Duration>,
+    subject: Subject,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Subject {
+    Try(Lock),
+    Wait(Lock),
+    /// The same between two attempts at a statement, which keeps the locks of the first.
+    Reserve(Lock),
+    /// The session may have locks that no wrapper has asked for.
+    Check,
+}
+
+impl Question {
+    fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        let (id, lock_timeout) = (words.next()?.parse().ok()?, parse_timeout(words.next()?));
+        let subject = match (words.next()?, words.next().and_then(Lock::parse)) {
+            ("try", Some(lock)) => Subject::Try(lock),
+            ("wait", Some(lock)) => Subject::Wait(lock),
+            ("reserve", Some(lock)) => Subject::Reserve(lock),
+            _ => Subject::Check,
+        };
+        Some(Self { id, lock_timeout, subject })
+    }
+}
+
+impl SessionLocks {
+    /// Whether the current statement may take locks without asking.
+    pub(super) const fn needs_check(&self) -> bool {
+        self.is_enabled && (self.expected.is_unwrapped || self.expected.is_dynamic)
+    }
+
+    /// Tells the appliers what the wrappers do in this request.
+    pub(super) fn mark(&self, request: &mut Request) {
+        let caller = if matches!(request.work, Work::Script(_)) { "replay" } else { "refuse" };
+        request.settings.extend(self.is_enabled.then(|| (CALLER.to_owned(), caller.to_owned())));
+    }
+}
+
+impl Session {
+    /// How a statement may lock, by the last catalog.
+    pub(super) fn locking(&self, bound: &Bound) -> Locking {
+        let Some(catalog) = &self.catalog else { return Locking::default() };
+        catalog.locks.locking(&bound.statement.executed_tokens())
+    }
+
+    /// Whether the prediction for a group needs the current catalog.
+    pub(super) fn may_lock(&self, group: &Group) -> bool {
+        let accesses = |Bound { statement, .. }: &Bound| {
+            matches!(statement.kind, Kind::Read | Kind::Write | Kind::Copy) && statement.needs_catalog
+        };
+        self.locks.is_enabled && !self.skipping && group.executed.iter().any(accesses)
+    }
+
+    /// Predicts the locking of a group that begins.
+    pub(super) fn expect_locks(&mut self, group: &Group) {
+        let mut expected =
+            group.executed.iter().map(|bound| self.locking(bound)).fold(Locking::default(), Locking::and);
+        // No catalog has a function that the group itself creates.
+        let texts = group.executed.iter().map(|bound| bound.statement.sql.as_str());
+        let mut later =
+            texts.skip_while(|sql| !(begins_with(sql, &["create"]) && sql.contains("_advisory_")));
+        expected.is_advisory |= later.any(|sql| !begins_with(sql, &["create"]));
+        self.locks.expected = expected;
+        let is_local = expected.is_advisory && self.catalog.is_some() && !self.locks.is_enabled;
+        if is_local && !std::mem::replace(&mut self.locks.is_warned, true) {
+            let text = "advisory locks hold on this server only, until all servers are upgraded";
+            warning(text.to_owned()).put(&mut self.to_client);
+        }
+    }
+
+    /// Whether a group needs a transaction of this session because of locks. The applier can neither take one nor
+    /// give up a wait, and only a turn keeps out the write of a session that has lost its locks.
+    pub(super) fn locks_need_steps(&self, group: &Group) -> bool {
+        let Locking { is_advisory, locks_tables, has_nowait, skips, .. } = self.locks.expected;
+        let accesses = |Bound { statement, .. }: &Bound| {
+            let queries = ["copy", "execute", "explain", "select", "table", "values", "with"];
+            statement.kind == Kind::Write
+                || begins_with(&statement.sql, &queries)
+                || statement.sql.starts_with('(')
+        };
+        self.locks.is_enabled
+            && (is_advisory
+                || has_nowait
+                || skips
+                || self.locks.holds_any
+                || locks_tables && !group.is_orderable())
+            && group.executed.iter().any(accesses)
+    }
+
+    /// Handles a message from the database if it comes from a wrapper. Returns whether it does.
+    pub(super) fn on_lock_message(&mut self, message: &Frame) -> bool {
+        let locks = &mut self.locks;
+        locks.is_unsettled |= locks.holds_any || locks.needs_check();
+        let field = |field| error_field(message.body(), field).unwrap_or_default();
+        match message.tag() {
+            b'N' if field(b'C') == "QLASK" => {
+                (locks.question, locks.is_unsettled) = (Question::parse(field(b'M')), true);
+            }
+            b'N' if field(b'C') == "QLDID" => {
+                if self.open.is_open() && !locks.calls.push(field(b'M')) && !self.has_ended() {
+                    Message { severity: "FATAL", ..errors::too_many_calls() }.put(&mut self.to_client);
+                    self.end();
+                }
+            }
+            b'E' if locks.failure.is_some() && matches!(field(b'C'), "P0004" | "57014") => {
+                let mut bytes = BytesMut::new();
+                locks.failure.take().unwrap_or_default().put(&mut bytes);
+                Frame::take(&mut bytes).into_iter().flatten().for_each(|error| self.on_database(&error));
+            }
+            b'E' | b'Z' => {
+                (locks.question, locks.failure) = (None, None);
+                return false;
+            }
+            _ => return false,
+        }
+        true
+    }
+}

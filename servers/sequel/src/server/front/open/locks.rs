@@ -1,0 +1,104 @@
+//! What locks add to the statements of an open transaction (`front::locks`, `front::waits`).
+
+use super::exchange::{Exchange, Role};
+use super::{Stage, Steps};
+use crate::core::locks::Lock;
+use crate::server::front::session::{Session, State};
+use crate::server::front::turns::Command;
+use crate::sql::tag_without_rows;
+use crate::wire::{Message, command_complete};
+
+impl Session {
+    /// Whether the client has rows of the running statement, which therefore cannot be repeated.
+    pub(in crate::server::front) fn has_sent_rows(&self) -> bool {
+        matches!(&self.state, State::Stepping(steps) if steps.exchange.has_rows)
+    }
+
+    /// Begins an attempt at the first unit.
+    pub(super) fn begin_attempt(&mut self, steps: &Steps) {
+        let execution = steps.units[0].execution.as_ref();
+        self.locks.expected = execution.map(|execution| self.locking(&execution.bound)).unwrap_or_default();
+        (self.locks.can_yield, self.locks.yields_for) = (false, None);
+        self.locks.calls.clear();
+    }
+
+    /// Precedes a read. The search path of a write has the wrappers anyway.
+    pub(super) fn find_wrappers(&mut self, exchange: &mut Exchange) {
+        self.locks.has_new_turn = false;
+        if self.locks.is_enabled && self.locks.expected.is_unwrapped {
+            exchange.own("SELECT sequel.find_wrappers()");
+        }
+    }
+
+    /// Precedes a write. If it is the first of its turn, it can give the turn back to wait for a lock.
+    pub(super) fn prepare_to_yield(&mut self, exchange: &mut Exchange, copies: bool) {
+        let locks = &mut self.locks;
+        locks.can_yield = std::mem::take(&mut locks.has_new_turn) && locks.expected.is_advisory && !copies;
+        if locks.can_yield {
+            exchange.own("SAVEPOINT sequel_yield");
+        }
+    }
+
+    /// Follows a read or a write.
+    pub(super) fn check_locks(&self, exchange: &mut Exchange) {
+        if self.locks.needs_check() {
+            exchange.own(&format!("SELECT sequel.check_locks({})", self.open.has_turn()));
+        }
+        if self.locks.can_yield {
+            exchange.own("RELEASE sequel_yield");
+        }
+    }
+
+    /// Follows the rollback of an attempt.
+    pub(super) fn undo_locks(&self, exchange: &mut Exchange) {
+        self.locks.calls.undo().for_each(|sql| exchange.query(&sql, &[], Role::Quiet));
+    }
+
+    /// Records what the lock functions of a write have returned.
+    pub(super) fn journal_locks(&mut self) {
+        if let Some(results) = self.locks.calls.record() {
+            self.open.journal.push(results, None, None);
+        }
+    }
+
+    /// Gives the turn back, waits for a lock, and starts the write again. Its failure has released the fence.
+    pub(super) fn yield_turn(&mut self, steps: &mut Steps, failed: &Exchange, lock: Lock) {
+        (self.open.turn, self.turn_command) = (None, Some(Command::Withdraw));
+        if let Some(execution) = &mut steps.units[0].execution {
+            execution.bound.describe &= !failed.has_columns;
+        }
+        let mut exchange = self.exchange();
+        exchange.own("ROLLBACK TO sequel_yield");
+        exchange.own("RELEASE sequel_yield");
+        self.undo_locks(&mut exchange);
+        exchange.own(&format!("SELECT sequel.ask('reserve {lock}')"));
+        self.send(steps, exchange, Stage::Preparation);
+    }
+
+    /// The command tag of the statement that waits for its turn, if it has no rows when all of them are locked.
+    pub(in crate::server::front) fn skipping_tag(&self) -> Option<&'static str> {
+        let State::Stepping(steps) = &self.state else { return None };
+        let statement = &steps.units.front()?.execution.as_ref()?.bound.statement;
+        self.locks.expected.skips.then(|| tag_without_rows(&statement.executed_tokens()))?
+    }
+
+    /// Answers that statement without executing it. The database still checks and describes it.
+    pub(in crate::server::front) fn skip_all_rows(&mut self, tag: &'static str) {
+        self.turn_command = Some(Command::Withdraw);
+        self.resume_steps(|session, steps, _| {
+            let mut exchange = session.exchange();
+            exchange.own("SAVEPOINT sequel_skip");
+            exchange.bind_unit(&steps.units[0]);
+            exchange.own("ROLLBACK TO sequel_skip");
+            exchange.own("RELEASE sequel_skip");
+            session.send(steps, exchange, Stage::Skipping(tag));
+        });
+    }
+
+    pub(super) fn on_skipped(&mut self, steps: &mut Steps, tag: &str) {
+        let text = "SKIP LOCKED has skipped all rows, because another transaction has the turn to write";
+        Message { severity: "NOTICE", ..Message::error("00000", text) }.put(&mut self.to_client);
+        command_complete(&mut self.to_client, tag);
+        steps.units.pop_front();
+    }
+}

@@ -1,0 +1,111 @@
+-- The wrappers of PostgreSQL's advisory lock functions (server/front/locks). The setting sequel.locks says who calls them:
+--
+--   ask      a client's session. It gets the lock from the cluster, and then takes PostgreSQL's own, which counts and releases it.
+--   replay   the applier, in a transaction whose session has held the locks. It returns the results that the session has seen.
+--   refuse   the applier, in any other write.
+--   (none)   a direct connection, or a write from before the upgrade. They are PostgreSQL's functions.
+--
+-- Errors have the code assert_failure, which WHEN OTHERS does not catch: a replay would not take the handler's path.
+
+-- The advisory locks of a session, as `Lock` of core/locks.rs.
+CREATE OR REPLACE FUNCTION sequel.locks_of(process int) RETURNS SETOF text LANGUAGE sql STABLE AS $$
+    SELECT ((classid::bigint << 32) | objid::bigint) || ',' || (objsubid = 2) || ',' || (mode = 'ShareLock')
+        FROM pg_catalog.pg_locks WHERE pid = process AND locktype = 'advisory' AND granted
+$$;
+
+-- Asks the server in the middle of a statement. The question is a notice. The answer is a lock that another connection takes
+-- (advisory.rs), since a read-only transaction sees that whatever its snapshot is.
+CREATE OR REPLACE FUNCTION sequel.ask(question text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    -- random() belongs to the write.
+    id int := pg_catalog.uuid_hash(pg_catalog.gen_random_uuid()) & 2147483647;
+    polls int := 0;
+    answer bigint;
+BEGIN
+    LOOP
+        -- The repetition also ends a session whose connection is closed.
+        IF polls % 50 = 0 THEN
+            RAISE INFO '% % %', id, pg_catalog.current_setting('lock_timeout'), question USING ERRCODE = 'QLASK';
+            IF polls > 0 THEN PERFORM sequel.check_deadlock(); END IF;
+        END IF;
+        polls := polls + 1;
+        PERFORM pg_catalog.pg_sleep(least(polls, 100) / 4000.0);
+        SELECT objid::bigint - 1936028000 INTO answer FROM pg_catalog.pg_locks
+            WHERE locktype = 'advisory' AND objsubid = 2 AND classid = id::oid AND objid BETWEEN 1936028000 AND 1936028002;
+        EXIT WHEN FOUND;
+    END LOOP;
+    IF answer = 2 THEN RAISE assert_failure USING MESSAGE = 'sequeld: lock failed'; END IF;
+    RETURN answer = 1;
+END $$;
+
+-- The next recorded result of a call. The last one repeats. A call that the session has not made gets no lock.
+CREATE OR REPLACE FUNCTION sequel.recorded_result(call text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    results text := coalesce(pg_catalog.current_setting('sequel.lock_results', true), '');
+    at int := nullif(pg_catalog.strpos(results, ';' || call || '='), 0) + pg_catalog.length(call) + 2;
+BEGIN
+    IF pg_catalog.substr(results, at + 1, 1) IN ('t', 'f') THEN
+        PERFORM pg_catalog.set_config('sequel.lock_results', overlay(results PLACING '' FROM at FOR 1), true);
+    END IF;
+    RETURN coalesce(pg_catalog.substr(results, at, 1) = 't', false);
+END $$;
+
+-- Does the work of the function with this name, without its suffix _shared.
+CREATE OR REPLACE FUNCTION sequel.advisory(name text, key bigint, is_pair boolean, is_shared boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    caller text := pg_catalog.current_setting('sequel.locks', true);
+    lock text := key || ',' || is_pair || ',' || is_shared;
+    result boolean := true;
+BEGIN
+    IF caller = 'replay' THEN RETURN sequel.recorded_result(name || ' ' || lock); END IF;
+    IF caller = 'refuse' THEN RAISE assert_failure USING MESSAGE = 'sequeld: lock without a turn'; END IF;
+    IF caller = 'ask' AND name NOT LIKE '%unlock%' AND lock NOT IN (SELECT * FROM sequel.locks_of(pg_catalog.pg_backend_pid())) THEN
+        result := sequel.ask(CASE WHEN name LIKE '%try%' THEN 'try ' ELSE 'wait ' END || lock);
+    END IF;
+    IF result THEN
+        EXECUTE pg_catalog.format('SELECT pg_catalog.%I(%s)::text <> ''false''', name || CASE WHEN is_shared THEN '_shared' ELSE '' END,
+                CASE WHEN key IS NULL THEN '' WHEN is_pair THEN '($1 >> 32)::int, $1::bit(32)::int' ELSE '$1' END)
+            INTO result USING key;
+    END IF;
+    IF caller = 'ask' AND key IS NOT NULL AND name <> 'pg_advisory_xact_lock' THEN
+        RAISE INFO '% % %', name, lock, result::text USING ERRCODE = 'QLDID';
+    END IF;
+    RETURN result;
+END $$;
+
+DO $$
+DECLARE
+    own record;
+BEGIN
+    FOR own IN SELECT * FROM pg_catalog.pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace AND proname ~ '^pg_(try_)?advisory_' LOOP
+        EXECUTE format('CREATE OR REPLACE FUNCTION sequel.%I(%s) RETURNS %s LANGUAGE plpgsql STRICT AS %L',
+            own.proname, oidvectortypes(own.proargtypes), own.prorettype::regtype,
+            format('BEGIN %s sequel.advisory(%L, %s, %L, %L); END',
+                CASE own.prorettype WHEN 'void'::regtype THEN 'PERFORM' ELSE 'RETURN' END, replace(own.proname, '_shared', ''),
+                (ARRAY['NULL', '$1', '($1::bigint << 32) | ($2 & 4294967295)'])[own.pronargs + 1], own.pronargs = 2, own.proname ~ 'shared'));
+    END LOOP;
+END $$;
+
+-- Before a read whose functions may name PostgreSQL's own: those that are older than the wrappers, and dynamic SQL.
+CREATE OR REPLACE FUNCTION sequel.find_wrappers() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    path text := pg_catalog.set_config('sequel.lock_path', pg_catalog.current_setting('search_path'), true);
+BEGIN
+    PERFORM pg_catalog.set_config('search_path', sequel.with_own_functions(path), true);
+END $$;
+
+-- After a statement that may have taken locks which no other server knows of.
+CREATE OR REPLACE FUNCTION sequel.check_locks(has_turn boolean) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    path text := pg_catalog.current_setting('sequel.lock_path', true);
+BEGIN
+    IF path <> '' AND pg_catalog.current_setting('search_path') = sequel.with_own_functions(path) THEN
+        PERFORM pg_catalog.set_config('search_path', path, true), pg_catalog.set_config('sequel.lock_path', '', true);
+    END IF;
+    IF NOT has_turn AND EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
+            AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')) THEN
+        RAISE feature_not_supported USING MESSAGE = 'a function has locked a table on this server only',
+            HINT = 'Send LOCK TABLE before you call it.';
+    END IF;
+    IF EXISTS (SELECT FROM sequel.locks_of(pg_catalog.pg_backend_pid())) THEN PERFORM sequel.ask('check'); END IF;
+END $$;
