@@ -21,8 +21,7 @@ pub(super) fn apply(flags: &mut Flags) -> Result<Option<PodName>, ConfigError> {
         return Err(ConfigError::ListInPod);
     }
     let size = flags.cluster_size.unwrap_or(3);
-    // With a list of one server, a lost volume would start a second ensemble.
-    in_range("cluster-size", "3 to 9", (3..=9).contains(&size))?;
+    in_range("cluster-size", "1 to 9", (1..=9).contains(&size))?;
     let port = flags.common.port.unwrap_or(PROFILE.port);
     let entry = |ordinal: u8| format!("server.{}={}:{PEER_PORTS};{port}", ordinal + 1, pod.sibling(ordinal));
     let servers: Vec<_> = (0..size.max(pod.ordinal() + 1)).map(entry).collect();

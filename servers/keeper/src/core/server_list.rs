@@ -116,6 +116,11 @@ pub(super) fn members(listed: &Servers, state: &State, settings: &Settings) -> S
     Servers(state.members.learners.iter().chain(&state.members.voters).filter_map(entry).collect())
 }
 
+/// Whether a reconfiguration has stored a list.
+pub(super) fn has_stored_list(state: &State) -> bool {
+    state.tree.get(CONFIG).and_then(stored).is_some()
+}
+
 /// The list that a reconfiguration has stored.
 fn stored(node: &Node) -> Option<&Bytes> {
     node.data().filter(|_| node.stat().version == CONFIG_VERSION)

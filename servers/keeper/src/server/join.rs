@@ -1,6 +1,6 @@
 //! Opens a server's storage, and joins its ensemble.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use quorumkv_driver::Driver;
 use quorumkv_node::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
@@ -12,80 +12,53 @@ use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
 use super::owner::Event;
-use super::peers::{LocalServer, Members, PeerPort};
-use super::{Config, StartError, blocking, bootstrap, fail, interfaces};
+use super::peers::{LocalServer, PeerPort};
+use super::{Config, StartError, blocking, bootstrap, fail, interfaces, succession};
 use crate::core::Keeper;
-use crate::core::ensemble::{self, Roster};
+use crate::core::ensemble::{self, Address, Holdings, Provenance, Roster, Servers, Situation};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
-use crate::storage::{Directory, Identity, Opened, Storage};
+use crate::storage::{Directory, Identity, OpenError, Opened, Storage};
 
 /// The parts of a server that has joined.
 pub(super) struct JoinedServer {
     pub(super) storage: Storage,
     pub(super) host: ReplicaHost<Keeper>,
-    pub(super) members: Members,
+    pub(super) local: LocalServer,
     pub(super) state: State,
     pub(super) durable: watch::Receiver<PersistId>,
 }
 
-/// Opens the storage and joins the ensemble, bootstrapping it at the first start.
+/// Opens the storage and joins the ensemble, bootstrapping it at the first start. `None`: the content of the
+/// directory was replaced, so the server has to start again.
 pub(super) async fn join(
     config: &Config,
     (events, peer_events): (mpsc::Sender<Event>, mpsc::Sender<PeerEvent>),
     tasks: Tasks,
     (stopping, closing): (&CancellationToken, &CancellationToken),
     to_failure: &Arc<watch::Sender<Option<String>>>,
-) -> Result<JoinedServer, StartError> {
-    let (dir, options, ensemble_config) =
-        (config.data_dir.clone(), config.storage.clone(), config.ensemble.clone());
-    let server = ensemble_config.as_ref().map_or(0, |ensemble_config| ensemble_config.server);
-    let is_standalone =
-        ensemble_config.as_ref().is_none_or(|ensemble_config| ensemble_config.servers.0.len() == 1);
-    if let Some(from) = config.rescue.clone() {
-        let (dir, options) = (dir.clone(), options.clone());
-        blocking(move || Directory::rescue(&from, &dir, &options, server)).await??;
-    }
-    let mut directory = blocking(move || Directory::open(&dir, options, server, is_standalone)).await??;
-    if let Some(ensemble_config) = ensemble_config.as_ref().filter(|_| !is_standalone) {
-        check_owner(directory.identity(), ensemble_config)?;
-    }
+) -> Result<Option<JoinedServer>, StartError> {
+    // A server may know only the wildcard address that it listens on, so it states none.
+    let dialer = Dialer::new(config.security.clone(), None);
+    let (mut directory, local) = open_directory(config, &dialer).await?;
     let routes = Arc::<Routes<LoggedTxn>>::default();
-    let members = Arc::new(Mutex::new(Configuration::UNKNOWN));
     let peers = Peers {
         me: directory.identity().node,
         routes: Arc::clone(&routes),
         address_book: Arc::new(AddressBook::new()),
-        // A server may know only the wildcard address that it listens on, so it states none.
-        dialer: Dialer::new(config.security.clone(), None),
+        dialer,
         events: peer_events,
-        tasks: tasks.clone(),
+        tasks,
     };
-    if let Some(ensemble_config) = ensemble_config {
-        let servers = &ensemble_config.servers.0;
-        let own = servers.get(&ensemble_config.server).ok_or_else(|| {
-            let problem = format!("--id is {}, but --servers has no such server", ensemble_config.server);
-            StartError::Ensemble(problem)
-        })?;
-        let identity = directory.identity().clone();
-        let local = LocalServer::new(
-            ensemble_config.server,
-            ensemble_config.servers.addresses(),
-            identity,
-            Arc::clone(&members),
-        );
-        let port =
-            PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
-        for listener in interfaces::listen_for_servers(config, own, &ensemble_config.servers).await? {
-            tracing::info!(address = %listener.address(), "listening for peers");
-            PeerListener::spawn(port.clone(), listener, MAX_PEER_CONNECTIONS, &tasks, stopping.clone());
-        }
+    let port = PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
+    if let Some(list) = &config.ensemble {
+        listen(config, list, &port).await?;
         directory.expect_others();
         if !directory.identity().has_begun {
-            directory = bootstrap::run(directory, &local, &peers.dialer, &ensemble_config.servers).await?;
-        } else if directory.identity().is_single() {
-            bootstrap::check_peers_can_join(&local, &peers.dialer, &ensemble_config.servers).await?;
+            directory = bootstrap::run(directory, (config, list), &local, &peers.dialer).await?;
         }
+    } else {
+        peers.tasks.spawn_until(stopping.clone(), listen_at_former_address(config.clone(), port));
     }
     let identity = directory.identity().clone();
     let (to_durable, durable) = watch::channel(PersistId::default());
@@ -101,7 +74,12 @@ pub(super) async fn join(
     let cluster = identity.ensemble.as_ref().map(|ensemble| ensemble.id).ok_or_else(|| {
         StartError::Ensemble("this data directory names no ensemble: is a part of it missing?".to_owned())
     })?;
-    *members.lock().unwrap_or_else(PoisonError::into_inner) = state.members.clone();
+    local.set_members(&state.members);
+    let (snapshot, entries) = (state.clone(), recovered.unapplied.clone());
+    let holdings = blocking(move || Holdings::new(snapshot, &entries)).await?;
+    let Some(storage) = succession::settle(config, (&local, &peers.dialer), storage, holdings).await? else {
+        return Ok(None);
+    };
     if let Some(ensemble_config) =
         config.ensemble.as_ref().filter(|_| identity.has_begun && config.pod.is_none())
     {
@@ -109,13 +87,57 @@ pub(super) async fn join(
     }
     let driver = Driver::new(peers.me, &recovered, state.members.clone());
     let host = ReplicaHost::new(driver, cluster, peers, closing.clone());
-    let servers = host.replica().configuration().members().count();
-    if config.ensemble.is_none() && servers > 1 {
-        return Err(StartError::Ensemble(format!(
-            "this data directory belongs to an ensemble of {servers} servers: --id and --servers are required"
-        )));
+    local.update(|situation| situation.runs(&state, (recovered.last, host.replica().configuration()), false));
+    Ok(Some(JoinedServer { storage, host, local, state, durable }))
+}
+
+/// Locks the directory, after a rescue if one is due.
+async fn open_directory(config: &Config, dialer: &Dialer) -> Result<(Directory, LocalServer), StartError> {
+    let has_spent_rescue = succession::rescue(config, dialer).await?;
+    let (dir, options, server) = (config.data_dir.clone(), config.storage.clone(), config.slot());
+    let is_standalone = config.ensemble.as_ref().is_none_or(|list| list.servers.0.len() == 1);
+    let open = move || -> Result<_, OpenError> {
+        Ok((Directory::open(&dir, options, server, is_standalone)?, Provenance::read(&dir)?))
+    };
+    let (directory, provenance) = blocking(open).await??;
+    if let Some(list) = config.ensemble.as_ref().filter(|_| !is_standalone) {
+        check_owner(directory.identity(), list)?;
     }
-    Ok(JoinedServer { storage, host, members, state, durable })
+    let mut situation = Situation::new(directory.identity().clone(), provenance, config.ensemble.clone());
+    (situation.is_pod, situation.has_spent_rescue) = (config.pod.is_some(), has_spent_rescue);
+    if !situation.identity.has_begun && is_standalone && directory.has_superseded_data() {
+        return Err(StartError::Ensemble(ensemble::Obstacle::NeedsList.to_string()));
+    }
+    Ok((directory, LocalServer::new(situation)))
+}
+
+/// Opens the peer port.
+async fn listen(config: &Config, list: &ensemble::Config, port: &PeerPort) -> Result<(), StartError> {
+    let own = list.servers.0.get(&list.server).ok_or_else(|| {
+        StartError::Ensemble(format!("--id is {}, but --servers has no such server", list.server))
+    })?;
+    for listener in interfaces::listen_for_servers(config, own, &list.servers).await? {
+        tracing::info!(address = %listener.address(), "listening for peers");
+        PeerListener::spawn(
+            port.clone(),
+            listener,
+            MAX_PEER_CONNECTIONS,
+            &port.peers.tasks,
+            port.stopping.clone(),
+        );
+    }
+    Ok(())
+}
+
+/// Lets the servers that a survivor without a list has left behind learn that they are superseded.
+async fn listen_at_former_address(config: Config, port: PeerPort) {
+    let Some(address) = port.local.situation().provenance.former_address else { return };
+    let Ok((host, number)) = quorumkv_connect::split(&address) else { return };
+    let list =
+        ensemble::Config { server: 0, servers: Servers([(0, Address::participant(0, host, number))].into()) };
+    if let Err(error) = listen(&config, &list, &port).await {
+        tracing::warn!("former members cannot learn that they are superseded, so keep them stopped: {error}");
+    }
 }
 
 /// Refuses the data directory of another server.

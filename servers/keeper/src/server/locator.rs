@@ -52,7 +52,7 @@ impl Locator {
             let (events, dialer) = (events.clone(), dialer.clone());
             tasks.spawn(async move {
                 if let Ok(Introduction { node, members, ensemble: Some((id, _)), .. }) =
-                    peers::probe(&dialer, &address).await
+                    peers::probe(&dialer, &address).await.map(|answer| answer.introduction)
                     && id == cluster
                 {
                     // The owner may have exited.

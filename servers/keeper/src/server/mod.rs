@@ -27,38 +27,28 @@ mod notices;
 mod outbox;
 mod owner;
 mod peers;
+mod pods;
+mod run;
 mod settings;
 mod startup;
 mod subject;
+mod succession;
 mod tasks;
 mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 use quorumkv_scaling::Pod;
-use quorumkv_server::Tasks;
-use quorumkv_server::admin::{routes, serve};
-use quorumkv_server::listener::{ConnectionLimit, ListenError, Listener};
+use quorumkv_server::listener::ListenError;
 use thiserror::Error;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::admin::Admin;
-use self::connection::Context;
-use self::four_letter::Status;
-use self::frames::Budget;
-use self::join::{JoinedServer, join};
-use self::listener::Clients;
-use self::outbox::OutboxBudget;
-use self::owner::{Event, Owner, Sources};
-use self::tls::{Handshakes, Port};
-use crate::core::Settings;
-use crate::storage::{self, Storage};
+use self::run::{Addresses, Run};
+use crate::storage;
 
 pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
@@ -70,16 +60,6 @@ pub use self::{TlsConfig as Secure, UnknownWord as NoWord};
 
 /// An event from other servers, for the replica.
 type PeerEvent = quorumkv_node::PeerEvent<crate::core::txn::LoggedTxn>;
-
-/// The capacity of the owner's event queue. It exceeds what all connections together can queue, so none of
-/// them waits.
-const QUEUED_EVENTS: usize = 1 << 18;
-
-/// The capacity of the owner's queue of peer messages.
-const QUEUED_MESSAGES: usize = 1 << 14;
-
-/// How long clients have to read their last replies at shutdown.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// Why a server cannot start.
 #[derive(Debug, Error)]
@@ -140,111 +120,15 @@ impl Server {
         Box::pin(Self::recover_and_serve(config))
     }
 
-    async fn recover_and_serve(config: Config) -> Result<Self, StartError> {
-        let handshakes = Arc::new(Handshakes::new(&config.security, config.secure.as_ref())?);
-        let plain_host = if config.is_tls_only { std::net::Ipv4Addr::LOCALHOST.into() } else { config.host };
-        let mut listener = Listener::bind(plain_host, config.port)?;
-        let secure =
-            config.secure.as_ref().map(|secure| Listener::bind(config.host, secure.port)).transpose()?;
-        let admin_host = config.admin_host.unwrap_or(config.host);
-        let admin_listener = config.admin_port.map(|port| Listener::bind(admin_host, port)).transpose()?;
-        let address = listener.address();
-        let [secure_address, admin_address] =
-            [&secure, &admin_listener].map(|it| it.as_ref().map(Listener::address));
+    async fn recover_and_serve(mut config: Config) -> Result<Self, StartError> {
         let (to_failure, failure) = watch::channel(None);
-        let to_failure = Arc::new(to_failure);
-        let (events_in, events) = mpsc::channel(QUEUED_EVENTS);
-        let (stopping, closing) = (CancellationToken::new(), CancellationToken::new());
-        let tasks = Tasks::default();
-        let (peers_in, peers_out) = mpsc::channel(QUEUED_MESSAGES);
-        let linked = CancellationToken::new();
-        if let Some(pod) = config.pod.clone() {
-            pod.clear_if_removed().map_err(|error| StartError::Ensemble(error.to_string()))?;
-            tasks.spawn_until(stopping.clone(), pod.follow());
-        }
-        if config.ensemble.is_some() {
-            // Older builds refuse unknown files in the data directory, but not in the log's folder.
-            quorumkv_connect::persist_in(config.data_dir.join("log").join(quorumkv_connect::ADDRESSES_FILE));
-        }
+        let (to_failure, stopping) = (Arc::new(to_failure), CancellationToken::new());
         // A start that fails or is cancelled closes the ports that are already open.
         let stop_on_drop = stopping.clone().drop_guard();
-        let admin = Admin { pod: config.pod.clone(), ..Admin::default() };
-        if let Some(listener) = admin_listener {
-            tracing::info!(address = %listener.address(), "listening for health and metrics");
-            let routes = routes("keeperd", admin.clone(), &config.security);
-            tasks.spawn(serve(listener, routes, config.security.clone(), stopping.clone()));
-        }
-        let probed = config.ensemble.as_ref().map(|_| &config.four_letter_words);
-        let joined =
-            join(&config, (events_in.clone(), peers_in), tasks.clone(), (&stopping, &linked), &to_failure);
-        let JoinedServer { storage, host, members, state, durable } = tokio::select! {
-            joined = joined => joined?,
-            never = startup::refuse_clients(&mut listener, probed) => match never {},
-        };
-
-        let per_address = Some(config.max_client_connections).filter(|&limit| limit > 0);
-        let slots = ConnectionLimit::new(config.limits.connections, per_address);
-        let status = Status {
-            started: Instant::now(),
-            built: built(),
-            received: 0,
-            sent: 0,
-            connect_requests: 0,
-            expired_sessions: 0,
-            slots: Arc::clone(&slots),
-            handshakes: Arc::clone(&handshakes),
-            reachable: 1,
-            observers: 0,
-            is_voter: true,
-            is_standalone: false,
-            settings: describe(&config, address, secure_address),
-        };
-        let keep_open = events_in.clone();
-        let outboxes = Arc::new(OutboxBudget::new(config.limits.all_outbox_bytes));
-        let context = Context {
-            events: events_in,
-            whitelist: config.four_letter_words.clone(),
-            limits: config.limits.clone(),
-            budget: Budget::new(config.limits.packet_bytes.max(config.limits.max_packet as usize)),
-            outboxes: Arc::clone(&outboxes),
-            security: config.security.clone(),
-        };
-        admin.owner.get_or_init(|| context.events.clone());
-        let clients = Clients {
-            context,
-            next: Arc::default(),
-            handshakes,
-            warnings: Arc::default(),
-            tasks: tasks.clone(),
-            stopping: stopping.clone(),
-            closing: closing.clone(),
-        };
-        tracing::info!(%address, data_dir = %config.data_dir.display(), "listening");
-        tasks.spawn(clients.clone().run(listener.refusing(Arc::clone(&slots)), Port::Main));
-        if let Some(listener) = secure {
-            tracing::info!(address = %listener.address(), "listening for TLS clients");
-            tasks.spawn(clients.run(listener.refusing(slots), Port::Secure));
-        }
-        let owner = Owner::new(state, storage, (host, members), &config, status, outboxes, keep_open.clone());
-        let sources = Sources {
-            events,
-            peers: peers_out,
-            durable,
-            failure: failure.clone(),
-            stopping: stopping.clone(),
-        };
-        let shutdown =
-            Shutdown { to_failure, tasks, stopping: stopping.clone(), closing, linked, _events: keep_open };
-        let running = tokio::spawn(shutdown.run(tokio::spawn(owner.run(sources))));
-        Ok(Self {
-            address,
-            secure_address,
-            admin_address,
-            failure,
-            running,
-            pod: config.pod,
-            stopping: stop_on_drop,
-        })
+        let run = Run::start(&mut config, &to_failure, &stopping).await?;
+        let (Addresses { address, secure_address, admin_address }, pod) = (run.addresses, config.pod.clone());
+        let running = tokio::spawn(run.supervise(config, to_failure, stopping));
+        Ok(Self { address, secure_address, admin_address, failure, running, pod, stopping: stop_on_drop })
     }
 
     /// The client address.
@@ -299,48 +183,6 @@ impl Server {
     }
 }
 
-/// Shuts down the rest of the server when the owner exits.
-struct Shutdown {
-    to_failure: Arc<watch::Sender<Option<String>>>,
-    tasks: Tasks,
-    stopping: CancellationToken,
-    closing: CancellationToken,
-    /// Closes the links to peers.
-    linked: CancellationToken,
-    /// Keeps the owner's queue open as long as the owner lives.
-    _events: mpsc::Sender<Event>,
-}
-
-impl Shutdown {
-    /// Waits for the owner to exit, and then stops the other tasks.
-    async fn run(self, owner: JoinHandle<Storage>) {
-        let storage = owner.await;
-        self.linked.cancel();
-        let was_requested = self.stopping.is_cancelled();
-        self.stopping.cancel();
-        match storage {
-            Ok(storage) => {
-                let closed = tokio::task::spawn_blocking(move || storage.close()).await;
-                if closed.is_err() {
-                    self.fail("the storage could not be closed");
-                } else if !was_requested && self.to_failure.borrow().is_none() {
-                    self.fail("the log has stopped");
-                }
-            }
-            Err(error) => self.fail(&format!("the server's main task has failed: {error}")),
-        }
-        if timeout(SHUTDOWN_GRACE, self.tasks.wait()).await.is_err() {
-            tracing::debug!("some connections did not close in time");
-        }
-        self.closing.cancel();
-        tracing::info!("stopped");
-    }
-
-    fn fail(&self, reason: &str) {
-        fail(&self.to_failure, reason.to_owned());
-    }
-}
-
 /// Records why the server has failed. The first reason wins.
 fn fail(to_failure: &watch::Sender<Option<String>>, reason: String) {
     tracing::error!("{reason}; shutting down");
@@ -354,26 +196,4 @@ fn fail(to_failure: &watch::Sender<Option<String>>, reason: String) {
 /// Runs slow work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StartError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| StartError::Panic(error.to_string()))
-}
-
-/// When the running program was built.
-fn built() -> SystemTime {
-    let program = std::env::current_exe().and_then(std::fs::metadata);
-    program.and_then(|file| file.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
-}
-
-/// The data for `conf`.
-fn describe(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> four_letter::Settings {
-    let Settings { tick_ms, min_session_ms, max_session_ms, .. } = config.settings();
-    four_letter::Settings {
-        address,
-        secure,
-        snapshots: config.data_dir.join("snapshots"),
-        log: config.data_dir.join("log"),
-        tick_ms,
-        max_client_connections: config.max_client_connections,
-        min_session_ms,
-        max_session_ms,
-        ensemble: config.ensemble.clone(),
-    }
 }

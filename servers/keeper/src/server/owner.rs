@@ -7,7 +7,7 @@ mod host;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,7 +31,7 @@ use super::frames::Charge;
 use super::locator::Locator;
 use super::notices::Notices;
 use super::outbox::OutboxBudget;
-use super::peers::Members;
+use super::peers::LocalServer;
 use super::tasks::TaskResult;
 use super::{Config, PeerEvent};
 use crate::core::state::State;
@@ -68,8 +68,11 @@ pub(super) struct Owner {
     keeper: Keeper,
     storage: Storage,
     host: ReplicaHost<Keeper>,
-    /// The members for the peer port, and a copy to compare with, which needs no lock.
-    members: (Members, Configuration),
+    local: LocalServer,
+    /// A copy of the members that `local` shows, to compare with without a lock.
+    members: Configuration,
+    /// Whether this server has had a leader since its start.
+    has_had_leader: bool,
     /// The forwarding link to the leader, if that is another server.
     link: Option<ForwardingLink>,
     /// The number of forwarding links opened so far.
@@ -118,7 +121,7 @@ impl Owner {
     pub(super) fn new(
         state: State,
         storage: Storage,
-        (host, members): (ReplicaHost<Keeper>, Members),
+        (host, local): (ReplicaHost<Keeper>, LocalServer),
         config: &Config,
         status: Status,
         outboxes: Arc<OutboxBudget>,
@@ -127,7 +130,7 @@ impl Owner {
         let (settings, security) = (config.settings(), config.security.clone());
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
-        let members = (members, state.members.clone());
+        let members = state.members.clone();
         let logged = state.tree.last_zxid();
         let settings = Settings { node: host.peers.me, ..settings };
         let keeper = Keeper::new(state, settings, clock.now()).with_audit_details();
@@ -137,7 +140,9 @@ impl Owner {
             keeper,
             storage,
             host,
+            local,
             members,
+            has_had_leader: false,
             link: None,
             link_number: 0,
             links: HashMap::new(),
@@ -247,6 +252,7 @@ impl Owner {
         if let Some(pod) = &self.pod {
             pod.report(&self.host.replica().status(), self.host.replica().configuration());
         }
+        self.publish_situation();
         self.locate_members();
         self.reconcile_members();
         self.warn_of_no_leader();
@@ -422,10 +428,11 @@ impl Owner {
         }
         let Ok(()) = quorumkv_driver::run(self);
         let members = &self.keeper.state().members;
-        if self.members.1 != *members {
-            self.members.1.clone_from(members);
-            self.members.0.lock().unwrap_or_else(PoisonError::into_inner).clone_from(members);
+        if self.members != *members {
+            self.members.clone_from(members);
+            self.local.set_members(members);
         }
+        self.has_had_leader |= self.keeper.has_leader();
         self.follow();
         if let Some(base) = self.storage.maybe_snapshot(self.keeper.state()) {
             self.host.handle(replica::Input::Trimmed(base));

@@ -1,14 +1,16 @@
 //! The peer port: replication, forwarding links, and introductions.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use futures::future::join_all;
 use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
 use quorumkv_node::{AddressBook, Dialer, Peers};
-use quorumkv_protocol::Version;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_secure::Security;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -17,43 +19,61 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::forwarding;
 use super::owner::Event;
-use crate::core::ensemble::{Introduction, introduce};
+use crate::core::ensemble::{Answer, Situation, Standing, Survey};
 use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
 
-/// The members of the applied state, which the owner shares with the peer port.
-pub(super) type Members = Arc<Mutex<Configuration>>;
-
-/// This server as its peers see it, which changes during bootstrap.
+/// This server as its peers see it. Clones share their state.
 #[derive(Clone, Debug)]
 pub(super) struct LocalServer {
-    pub(super) server: u8,
-    pub(super) servers: BTreeMap<u8, String>,
-    identity: Arc<Mutex<Identity>>,
-    members: Members,
+    shared: Arc<Mutex<Shared>>,
+    /// Cancelled to make the server stop, and start again within its process.
+    pub(super) restart: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Shared {
+    situation: Situation,
+    /// The members of the applied state.
+    members: Configuration,
+    reaches_all: bool,
 }
 
 impl LocalServer {
-    pub(super) fn new(
-        server: u8,
-        servers: BTreeMap<u8, String>,
-        identity: Identity,
-        members: Members,
-    ) -> Self {
-        Self { server, servers, identity: Arc::new(Mutex::new(identity)), members }
+    pub(super) fn new(situation: Situation) -> Self {
+        let shared = Shared { situation, members: Configuration::UNKNOWN, reaches_all: false };
+        Self { shared: Arc::new(Mutex::new(shared)), restart: CancellationToken::new() }
     }
 
-    pub(super) fn identity(&self) -> Identity {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn situation(&self) -> Situation {
+        self.lock().situation.clone()
     }
 
-    pub(super) fn set(&self, identity: Identity) {
-        *self.identity.lock().unwrap_or_else(PoisonError::into_inner) = identity;
+    pub(super) fn update(&self, change: impl FnOnce(&mut Situation)) {
+        change(&mut self.lock().situation);
     }
 
-    fn introduction(&self) -> Introduction {
-        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
-        introduce(self.server, &self.servers, &self.identity(), &members)
+    pub(super) fn set_members(&self, members: &Configuration) {
+        self.lock().members.clone_from(members);
+    }
+
+    pub(super) fn set_reaches_all(&self, reaches_all: bool) {
+        self.lock().reaches_all = reaches_all;
+    }
+
+    /// Whether a member or a listed server is missing, so that another ensemble may run in its place.
+    pub(super) fn misses_servers(&self) -> bool {
+        let shared = self.lock();
+        !(shared.reaches_all && shared.situation.is_complete())
+    }
+
+    fn answer(&self) -> Answer {
+        let shared = self.lock();
+        shared.situation.answer(&shared.members)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,7 +90,7 @@ impl PeerHandler for PeerPort {
     type Client = ();
 
     fn identity(&self) -> LocalIdentity {
-        let Identity { node, ensemble, has_begun, .. } = self.local.identity();
+        let Identity { node, ensemble, has_begun, .. } = self.local.situation().identity;
         let cluster = ensemble.filter(|_| has_begun).map(|ensemble| ensemble.id);
         LocalIdentity { node, cluster, committed: Version::ZERO }
     }
@@ -85,6 +105,11 @@ impl PeerHandler for PeerPort {
 
     async fn serve(&self, handshake: Handshake, _client: Option<()>) -> Result<(), ConnectionError> {
         match handshake.role {
+            Role::Peer { .. } | Role::Forwarder { .. } if !self.local.situation().accepts_replicas() => {
+                Err(handshake
+                    .refuse(ErrorCode::NotReady, "this server takes no part in replication now")
+                    .await)
+            }
             Role::Peer { node } => handshake.serve_peer(node, &self.peers).await,
             Role::Forwarder { node } => {
                 let (reader, writer) = handshake.check_member(node).await?.accept().await?;
@@ -93,15 +118,47 @@ impl PeerHandler for PeerPort {
             }
             Role::Client { .. } => {
                 let (_reader, mut writer) = handshake.accept().await?;
-                Ok(frames::send(&mut writer, &self.local.introduction()).await?)
+                let Answer { introduction, standing } = self.local.answer();
+                frames::send(&mut writer, &introduction).await?;
+                Ok(frames::send(&mut writer, &standing).await?)
             }
         }
     }
 }
 
-/// Fetches another server's introduction.
-pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Introduction, ConnectionError> {
+/// Asks another server who it is, and what it holds.
+pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Answer, ConnectionError> {
     let hello = Hello::new(None, Role::Client { name: "keeperd".to_owned() });
     let (mut reader, _writer, _) = dialer.connect(address, &hello, 1 << 20).await?;
-    timeout(HELLO_TIMEOUT, frames::receive(&mut reader)).await.unwrap_or(Err(ConnectionError::Silent))
+    let receive = async {
+        let introduction = frames::receive(&mut reader).await?;
+        let standing = match frames::receive(&mut reader).await {
+            Ok(standing) => standing,
+            // Older releases close the connection here, without ending TLS first.
+            Err(ConnectionError::Closed | ConnectionError::Io(_)) => Standing::default(),
+            Err(error) => return Err(error),
+        };
+        Ok(Answer { introduction, standing })
+    };
+    timeout(HELLO_TIMEOUT, receive).await.unwrap_or(Err(ConnectionError::Silent))
+}
+
+/// Probes these addresses at once. Also returns the error of each that gave no answer.
+pub(super) async fn survey(
+    dialer: &Dialer,
+    addresses: BTreeSet<String>,
+    patience: Duration,
+) -> (Survey, BTreeMap<String, ConnectionError>) {
+    let results = join_all(addresses.iter().map(|address| timeout(patience, probe(dialer, address)))).await;
+    let (mut survey, mut errors) = (Survey::default(), BTreeMap::new());
+    for (address, result) in addresses.into_iter().zip(results) {
+        match result.unwrap_or(Err(ConnectionError::Silent)) {
+            Ok(answer) => drop(survey.answers.insert(address, answer)),
+            Err(error) => {
+                survey.closed.extend(error.is_connection_refused().then(|| address.clone()));
+                errors.insert(address, error);
+            }
+        }
+    }
+    (survey, errors)
 }

@@ -146,13 +146,18 @@ impl Config {
         }
     }
 
+    /// The slot of this server; 0 without a list.
+    pub(super) fn slot(&self) -> u8 {
+        self.ensemble.as_ref().map_or(0, |ensemble| ensemble.server)
+    }
+
     /// The settings for the keeper's core.
     pub(super) fn settings(&self) -> Settings {
         let ms = |time: Duration| i32::try_from(time.as_millis()).unwrap_or(i32::MAX);
         let tick_ms = u32::try_from(self.tick.as_millis()).unwrap_or(u32::MAX).clamp(1, MAX_TICK_MS);
         let defaults = Settings::with_tick(tick_ms);
         Settings {
-            server: self.ensemble.as_ref().map_or(0, |ensemble| ensemble.server),
+            server: self.slot(),
             min_session_ms: self.min_session_timeout.map_or(defaults.min_session_ms, ms),
             max_session_ms: self.max_session_timeout.map_or(defaults.max_session_ms, ms),
             super_digest: self.super_digest.clone(),

@@ -55,6 +55,7 @@ impl DataDirectory {
         let directory = Self { directory, version };
         if version == VERSION {
             directory.replace(faults)?;
+            directory.finish_replacement(faults)?;
         }
         let snapshots = directory.snapshots();
         faults.create_directory(&snapshots).map_err(io_error("create", &snapshots))?;
@@ -121,7 +122,7 @@ pub(super) fn parse_format(bytes: &[u8]) -> Result<u32, String> {
 }
 
 /// Writes the file atomically, by renaming a temporary one.
-fn write_format(directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
+pub(super) fn write_format(directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
     let (path, new) = (directory.join("format"), directory.join("format.new"));
     let write = || -> io::Result<()> {
         let mut file = faults.create(&new)?;

@@ -62,7 +62,7 @@ impl Faults {
     }
 
     /// Makes the entries of a directory durable.
-    fn sync_directory(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn sync_directory(&self, path: &Path) -> io::Result<()> {
         self.attempt(Operation::SyncDirectory, path)?;
         File::open(path)?.sync_all()
     }

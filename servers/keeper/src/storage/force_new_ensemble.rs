@@ -1,25 +1,20 @@
-//! `--rescue`: forces a new ensemble from the data of one survivor, after a permanent loss of quorum.
+//! Gives a directory a new identity: in a successor, with an imported or restored tree, or without data.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
-use quorumkv_node::log::{entry_id, read_entries};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch, Version};
-use quorumkv_wal as wal;
 
-use super::convert::begin;
-use super::directory::DataDirectory;
-use super::recover::{apply, load_newest};
-use super::{Directory, Ensemble, Identity, OpenError, Options, snapshot};
+use super::directory::{DataDirectory, SINGLE, io_error};
+use super::{Directory, Ensemble, Identity, Old, OpenError, Options};
+use crate::core::ensemble::{Holdings, Lineage, Provenance, Situation};
 use crate::core::state::State;
+use crate::core::tree::Tree;
 use crate::core::txn::{Change, Txn};
 use crate::wire::path::CONFIG;
-
-/// The bytes of the log to read at once.
-const REPLAY_BYTES: u64 = 4 << 20;
 
 /// The zxid epochs that a rescue skips if the clock is wrong.
 const SKIPPED_EPOCHS: i64 = 1 << 16;
@@ -37,64 +32,106 @@ const CLOCK_ORIGIN_S: i64 = 1_735_689_600;
 /// The highest epoch taken from the clock. A clock that is far ahead leaves half of all epochs unused.
 const MAX_CLOCK_EPOCH: i64 = 1 << 30;
 
+/// The source of a tree with which an ensemble is to begin.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Seed {
+    /// ZooKeeper's files. The tree never replaces the data of an ensemble.
+    Import,
+    /// A backup. Servers with data from before the restore stop serving when they meet this one.
+    Restore,
+}
+
 impl Directory {
-    /// Fills the empty directory `dir` with all data of the directory `from`, committed or not. `from` is
-    /// unchanged. Returns false if this was done before.
+    /// Whether the server of this directory has taken part in an ensemble. An unused seed does not count.
+    ///
+    /// # Errors
+    /// The directory is in use, or cannot be read.
+    pub fn has_begun(dir: &Path) -> Result<bool, OpenError> {
+        Ok(dir.join("format").exists() && DataDirectory::open(dir, &super::Faults::default())?.has_begun()?)
+    }
+
+    /// Stores a tree in a directory that [has not begun](Self::has_begun), atomically. When the listed servers
+    /// start, they form an ensemble with the tree of the highest rank.
     ///
     /// # Errors
     /// See [`OpenError`].
-    pub fn rescue(from: &Path, dir: &Path, options: &Options, server: u8) -> Result<bool, OpenError> {
-        if from.canonicalize().is_ok_and(|from| dir.canonicalize().is_ok_and(|dir| dir == from)) {
-            return Err(OpenError::Rescue("--data-dir must be another, empty directory".to_owned()));
+    pub fn seed(
+        dir: &Path,
+        options: &Options,
+        tree: Tree,
+        rank: (u64, u64),
+        source: Seed,
+    ) -> Result<(), OpenError> {
+        let directory = DataDirectory::open(dir, &options.faults)?;
+        if directory.has_begun()? {
+            let problem = std::io::Error::other("it has a server's data: choose an empty directory");
+            return Err(io_error("fill", dir)(problem).into());
         }
-        // A server that has only waited for the others has no data.
-        if let Some(present) = Identity::read(dir)?.filter(|present| present.has_begun) {
-            if !present.is_single() {
-                let problem = "has joined an ensemble: --data-dir must be empty";
-                return Err(OpenError::Rescue(format!("{} {problem}", dir.display())));
-            }
-            tracing::warn!(
-                "--rescue is ignored: --data-dir already has data, as after an earlier rescue. Remove the flag, or the loss of this directory would bring back the old data"
-            );
-            return Ok(false);
-        }
-        if !Identity::read(from)?.is_some_and(|lost| lost.has_begun) {
-            return Err(OpenError::Rescue(format!("{} has no server data", from.display())));
-        }
-        let old = DataDirectory::open(from, &options.faults)?;
-        let mut snapshots = snapshot::list(&old.snapshots()).map_err(OpenError::Snapshot)?;
-        let (found, _) = load_newest(&old.snapshots(), &mut snapshots)?;
-        let identity = Identity::new(server, true);
-        let members = identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, Ensemble::configuration);
-        let mut state = found.unwrap_or_else(|| State::first(members.clone()));
-        if let Some((reader, log)) = wal::Log::read_only(old.log())? {
-            while state.applied.version.get() < log.last.version {
-                let next = state.applied.version.next();
-                let entries = read_entries(&reader, next, REPLAY_BYTES);
-                for entry in entries.map_err(|error| OpenError::Convert(error.to_string()))? {
-                    apply(&mut state, &entry);
-                }
-            }
-            state.applied = entry_id(log.last).max(state.applied);
-        }
-        if state.applied == EntryId::ZERO {
-            // A state before the first entry would get no snapshot.
-            state.applied = EntryId::new(Epoch::new(1, identity.node), Version::new(1));
-        }
-        state.members = members;
-        let zxid = state.tree.last_zxid();
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        open_rescued_epoch(&mut state, i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX));
-        let new = DataDirectory::open(dir, &options.faults)?;
-        begin(&new, options, &state)?;
-        // The commit point: a rescue that is interrupted before it starts over.
-        identity.write(dir, &options.faults)?;
-        tracing::info!(
-            from = %from.display(), zxid = format_args!("{zxid:#x}"),
-            "forced a new ensemble from the data of one server, so writes that only others had are lost: start all others with empty directories, and remove --rescue before the next start"
-        );
-        Ok(true)
+        let identity = Identity::new(0, true);
+        let begun_ms = if source == Seed::Restore { now_ms() } else { 0 };
+        let lineage = Lineage { begun_ms, seed: Some(rank), ..Lineage::default() };
+        let provenance = Provenance { lineage, is_candidate: true, ..Provenance::default() };
+        directory.stage(options, (&identity, &provenance, &first_state(&identity, tree)), Old::Discard)?;
+        Ok(directory.commit(&options.faults)?)
     }
+
+    /// Makes the server of this directory the only member of a successor.
+    pub(crate) fn shrink(
+        dir: &Path,
+        options: &Options,
+        server: u8,
+        survivor: (&Situation, &Holdings),
+    ) -> Result<(), OpenError> {
+        let directory = DataDirectory::open(dir, &options.faults)?;
+        directory.stage_successor(options, server, survivor, true)?;
+        Ok(directory.commit(&options.faults)?)
+    }
+
+    /// Makes this directory that of a new server.
+    pub(crate) fn reset(dir: &Path, options: &Options, server: u8, old: Old) -> Result<(), OpenError> {
+        let directory = DataDirectory::open(dir, &options.faults)?;
+        let (identity, state) = (Identity::new(server, false), State::first(Configuration::UNKNOWN));
+        directory.stage(options, (&identity, &Provenance::default(), &state), old)?;
+        Ok(directory.commit(&options.faults)?)
+    }
+}
+
+impl DataDirectory {
+    /// Prepares a successor with a survivor's data, and returns the identity of its only member.
+    pub(super) fn stage_successor(
+        &self,
+        options: &Options,
+        server: u8,
+        (situation, holdings): (&Situation, &Holdings),
+        is_shrunk: bool,
+    ) -> Result<Identity, OpenError> {
+        let (identity, time_ms) = (Identity::new(server, true), now_ms());
+        let mut state = first_state(&identity, holdings.state().tree.clone());
+        open_rescued_epoch(&mut state, time_ms);
+        let provenance = situation.successor(holdings, is_shrunk, time_ms);
+        self.stage(
+            options,
+            (&identity, &provenance, &state),
+            if is_shrunk { Old::Keep } else { Old::Discard },
+        )?;
+        Ok(identity)
+    }
+
+    fn has_begun(&self) -> Result<bool, OpenError> {
+        let is_member = Identity::read(self.path())?.is_some_and(|identity| identity.has_begun);
+        Ok(self.version == SINGLE || (is_member && !Provenance::read(self.path())?.is_candidate))
+    }
+}
+
+/// The state with which a standalone server begins. It counts as one entry, so that it gets a snapshot.
+fn first_state(identity: &Identity, tree: Tree) -> State {
+    let members = identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, Ensemble::configuration);
+    State { tree, applied: EntryId::new(Epoch::new(1, identity.node), Version::new(1)), members }
+}
+
+fn now_ms() -> i64 {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Applies the first transaction of the new ensemble. It clears the list that `reconfig` has stored, so that

@@ -6,12 +6,14 @@ use std::path::Path;
 
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_replica::TargetMembers;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::directory::{DirectoryError, io_error};
 use super::disk::Faults;
 use crate::core::ensemble::{Ensemble, Identity, InitialMember};
 
-const NAME: &str = "node.json";
+pub(super) const IDENTITY: &str = "node.json";
 
 /// The placeholder address of a standalone server.
 const NO_ADDRESS: &str = "localhost:0";
@@ -29,25 +31,37 @@ impl Identity {
 
     /// Reads the identity of a directory, if it has one.
     pub(super) fn read(directory: &Path) -> Result<Option<Self>, DirectoryError> {
-        let path = directory.join(NAME);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(io_error("read", &path)(error)),
-        };
-        let damaged = |error: serde_json::Error| DirectoryError::Format { path, reason: error.to_string() };
-        serde_json::from_slice(&text).map(Some).map_err(damaged)
+        read_json(&directory.join(IDENTITY))
     }
 
-    /// Writes the identity atomically, by renaming a temporary file.
+    /// Writes the identity atomically.
     pub(super) fn write(&self, directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
-        let (path, new) = (directory.join(NAME), directory.join("node.json.new"));
-        let text = serde_json::to_string_pretty(self).expect("it is text");
-        let written = faults.create(&new).and_then(|mut file| {
-            writeln!(file, "{text}")?;
-            faults.sync(&file, &new)?;
-            faults.rename(&new, &path)
-        });
-        written.map_err(io_error("write", &path))
+        write_json(&directory.join(IDENTITY), self, faults)
     }
+}
+
+/// Reads a file, if it exists.
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DirectoryError> {
+    let text = match fs::read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_error("read", path)(error)),
+    };
+    let damaged = |error: serde_json::Error| DirectoryError::Format {
+        path: path.to_owned(),
+        reason: error.to_string(),
+    };
+    serde_json::from_slice(&text).map(Some).map_err(damaged)
+}
+
+/// Writes a file atomically, by renaming a temporary one.
+pub(super) fn write_json(path: &Path, value: &impl Serialize, faults: &Faults) -> Result<(), DirectoryError> {
+    let (new, text) =
+        (path.with_added_extension("new"), serde_json::to_string_pretty(value).expect("it is text"));
+    let written = faults.create(&new).and_then(|mut file| {
+        writeln!(file, "{text}")?;
+        faults.sync(&file, &new)?;
+        faults.rename(&new, path)
+    });
+    written.map_err(io_error("write", path))
 }

@@ -5,6 +5,9 @@
 //! | `LOCK` | locked while a server runs |
 //! | `format` | the marker of a keeper's directory, and the version of its layout |
 //! | `node.json` | the identity of this server and of its ensemble |
+//! | `provenance.json` | where the data comes from, and whether it is still current; optional |
+//! | `rescued` | the mark of a directory that `--rescue` has copied |
+//! | `.superseded/N/` | earlier content of the directory |
 //! | `log/` | the log of the replica |
 //! | `snapshots/snapshot.<version>` | the state right after that entry |
 //!
@@ -20,7 +23,10 @@ mod force_new_ensemble;
 #[cfg(test)]
 mod fuzz;
 mod identity;
+mod provenance;
 mod recover;
+mod replacement;
+mod rescue;
 mod snapshot;
 mod snapshots;
 mod space_monitor;
@@ -39,12 +45,15 @@ use thiserror::Error;
 pub use self::directory::DirectoryError;
 use self::directory::{DataDirectory, SINGLE};
 pub use self::disk::Faults;
-pub use self::force_new_ensemble::open_rescued_epoch;
+pub use self::force_new_ensemble::{Seed, open_rescued_epoch};
 use self::recover::{Recovery, entry_at};
+pub(crate) use self::replacement::Old;
+pub(crate) use self::rescue::RescuePlan;
 pub use self::snapshot::{SnapshotError, SnapshotMeta};
 use self::snapshots::Snapshots;
 use self::space_monitor::SpaceMonitor;
 pub use self::transfer::{SnapshotReceiver, SnapshotSource};
+use crate::core::ensemble::Provenance;
 pub use crate::core::ensemble::{Ensemble, Identity, InitialMember};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
@@ -104,7 +113,7 @@ pub enum OpenError {
     /// A directory of an earlier version cannot be converted. It is unchanged.
     #[error("cannot convert the data directory to its new format; it is unchanged: {0}")]
     Convert(String),
-    /// A rescue is impossible. Both directories are unchanged.
+    /// A rescue is impossible. No data was changed.
     #[error("--rescue: {0}")]
     Rescue(String),
     /// An undamaged record is not a transaction.
@@ -324,6 +333,12 @@ impl Storage {
     #[must_use]
     pub fn incoming(&self) -> SnapshotReceiver {
         self.incoming.clone()
+    }
+
+    /// Records that this server's removal is committed. Blocks.
+    pub(crate) fn mark_removed(&self) -> Result<(), DirectoryError> {
+        let path = self.directory.path();
+        Provenance { is_removed: true, ..Provenance::read(path)? }.write(path, &self.options.faults)
     }
 
     /// Reports a fatal error, after which the server exits.

@@ -150,7 +150,7 @@ fn replay(path: &Path, state: &mut State) -> Result<u64, OpenError> {
     Ok(bytes)
 }
 
-pub(super) fn apply(state: &mut State, entry: &Entry<LoggedTxn>) {
+fn apply(state: &mut State, entry: &Entry<LoggedTxn>) {
     if let Body::Write(logged) = &*entry.body {
         state.tree.apply(&logged.txn);
     }

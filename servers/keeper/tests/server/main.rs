@@ -13,6 +13,7 @@ mod raw;
 mod reconnect;
 mod released_api;
 mod secure;
+mod seeds;
 mod timeouts;
 mod tls;
 mod words;

@@ -13,7 +13,7 @@ fn settings_that_compete_with_the_stateful_set_are_refused() -> Result<()> {
         ("kvd", &[POD, "--advertise=127.0.0.1:1"], "--advertise cannot be used"),
         ("keeperd", &[POD, "--id=1"], "leave out --id"),
         ("keeperd", &[POD, "--reconfig-enabled"], "--reconfig-enabled"),
-        ("keeperd", &[POD, "--cluster-size=1"], "3 to 9"),
+        ("keeperd", &[POD, "--cluster-size=10"], "1 to 9"),
         ("keeperd", &["--cluster-size=3"], "requires --pod-host"),
         ("brokerd", &[POD], "requires --zookeeper"),
         ("brokerd", &[POD, "--zookeeper=127.0.0.1:1", "--id=2"], "decides --id"),

@@ -17,7 +17,7 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Ensemble, Identity, InitialMember, is_wildcard};
+use super::{Ensemble, Identity, InitialMember, Situation, Survey, is_wildcard};
 
 /// The message that servers exchange before they form an ensemble. All of its content is durable.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -83,6 +83,12 @@ impl Bootstrap {
     /// Records another server's introduction.
     pub fn on_introduction(&mut self, other: Introduction) {
         self.introductions.insert(other.server, other);
+    }
+
+    /// Records the introductions of a survey that this server may act on, and discards all earlier ones.
+    pub fn on_survey(&mut self, own: &Situation, survey: &Survey) {
+        let usable = survey.answers.values().filter(|answer| own.may_bootstrap_with(answer, survey));
+        self.introductions = usable.map(|it| (it.introduction.server, it.introduction.clone())).collect();
     }
 
     /// Records that the identity of a step was persisted.

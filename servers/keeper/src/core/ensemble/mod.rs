@@ -1,15 +1,24 @@
-//! The ensemble: the operator's server list, server identities, bootstrap, and the target membership.
+//! The ensemble: the operator's server list, server identities, bootstrap, succession, and the target membership.
 
 mod bootstrap;
 mod identity;
+mod lineage;
 mod roster;
 mod servers;
+mod situation;
+mod succession;
+mod survey;
+mod verdict;
 
 pub use bootstrap::{Bootstrap, Introduction, Step, introduce};
 pub use identity::{Ensemble, Identity, InitialMember};
+pub use lineage::{Holdings, Lineage, Provenance};
 pub use quorumkv_replica::TargetMembers;
 pub use roster::Roster;
 pub use servers::{Address, ServerListError, Servers, is_wildcard};
+pub use situation::Situation;
+pub use survey::{Answer, Standing, Survey};
+pub use verdict::{Obstacle, Verdict};
 
 // Released names.
 #[doc(hidden)]
@@ -24,4 +33,11 @@ pub struct Config {
     pub server: u8,
     /// All servers, including this one.
     pub servers: Servers,
+}
+
+impl Config {
+    /// Whether this server is the only voter of its list.
+    pub(crate) fn has_no_other_voter(&self) -> bool {
+        self.servers.0.iter().all(|(&slot, server)| slot == self.server || server.is_observer)
+    }
 }

@@ -7,11 +7,11 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Member;
 
 use super::Owner;
-use crate::core::ensemble::{Address, Roster, Servers, is_wildcard};
+use crate::core::ensemble::{Roster, is_wildcard};
 use crate::core::{Input, LeaderReply};
-use crate::server::bootstrap;
 use crate::server::discovery::JoiningServer;
 use crate::server::forwarding::ForwardingLink;
+use crate::server::pods;
 use crate::storage::Identity;
 
 impl Owner {
@@ -52,12 +52,7 @@ impl Owner {
                 self.keeper.state().members.members().filter_map(|it| pod.name().ordinal_of(it)).collect()
             }
         };
-        let port = ensemble.servers.0[&ensemble.server].port;
-        let server = |ordinal: u8| {
-            let id = u64::from(ordinal) + 1;
-            (Servers::slot_of(id), Address::participant(id, &pod.name().sibling(ordinal), port))
-        };
-        Some(Roster::new(&Servers(ordinals.into_iter().map(server).collect()), replicas.is_some()))
+        Some(Roster::new(&pods::list(pod, ensemble, ordinals), replicas.is_some()))
     }
 
     /// Handles a server that the leader has discovered at a target address.
@@ -73,16 +68,34 @@ impl Owner {
             return;
         }
         let id = self.id_of(server);
-        // Only one of the two data sets may survive, and the operator has to choose. A client's `reconfig` is
-        // no such choice.
-        if self.keeper.is_standalone() && self.keeper.target_members().is_some_and(|target| !target.is_exact)
-        {
-            self.storage.fail(&bootstrap::foreign(id));
-        } else if self.foreign.next(Instant::now()).is_some() {
+        if self.foreign.next(Instant::now()).is_some() {
             tracing::warn!(
-                "server {id} cannot join: its --data-dir has the data of another ensemble. If it belongs there, correct --servers; to join this one, it needs an empty --data-dir"
+                "server {id} cannot join yet: its --data-dir has the data of another ensemble. If this persists, see its log: correct --servers, or give it an empty --data-dir"
             );
         }
+    }
+
+    /// Shows this server's progress to the peer port, and to the rules of succession.
+    pub(super) fn publish_situation(&self) {
+        let (replica, keeper) = (self.host.replica(), &self.keeper);
+        let log = (replica.status().last, replica.configuration());
+        // A leader takes seconds to step down after its followers have stopped.
+        let is_led = keeper.has_leader() && replica.status().reachable >= replica.configuration().quorum();
+        self.local.update(|situation| situation.runs(keeper.state(), log, is_led));
+        self.local.set_reaches_all(self.reaches_all());
+    }
+
+    /// Exits after this server's removal. If that took place before its start, it waits to be added instead.
+    pub(super) fn on_removed(&self) {
+        if let Some(pod) = &self.pod {
+            pod.mark_removed();
+        } else if let Err(error) = self.storage.mark_removed() {
+            tracing::warn!("the next start will not know that this server was removed: {error}");
+        } else if !self.has_had_leader {
+            return self.local.restart.cancel();
+        }
+        self.storage
+            .fail("this server was removed from its ensemble: if it is started again, it waits to be added");
     }
 
     /// Whether this server has links to all voters and, if it leads, all members respond.
@@ -120,7 +133,7 @@ impl Owner {
     /// A list of one server bootstraps a new ensemble whenever the data directory is empty.
     pub(super) fn warn_of_lone_list(&self) {
         let is_lone = self.status.settings.ensemble.as_ref().is_some_and(|list| list.servers.0.len() == 1);
-        if is_lone && self.host.replica().configuration().members().count() > 1 {
+        if is_lone && self.pod.is_none() && self.host.replica().configuration().members().count() > 1 {
             tracing::warn!(
                 "--servers lists only this server, but the ensemble has others: add them, or this server will bootstrap a second ensemble if it loses its disk"
             );

@@ -65,14 +65,7 @@ impl Host<Keeper> for Owner {
         match notice {
             Notice::SteppedDown { .. } => self.links.clear(),
             Notice::Reconfigured { .. } | Notice::ConfigurationCommitted { .. } => self.warn_of_lone_list(),
-            Notice::Removed { .. } => {
-                if let Some(pod) = &self.pod {
-                    pod.mark_removed();
-                }
-                self.storage.fail(
-                    "this server was removed from its ensemble: to add it again, start it with an empty --data-dir",
-                );
-            }
+            Notice::Removed { .. } => self.on_removed(),
             Notice::Following { epoch } => {
                 tracing::info!(server = self.number_of(epoch.node()), %epoch, "following leader");
             }

@@ -3,6 +3,7 @@
 mod directory;
 mod disk;
 mod recovery;
+mod replacement;
 
 use std::fs;
 use std::path::{Path, PathBuf};

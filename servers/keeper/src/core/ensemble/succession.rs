@@ -1,0 +1,251 @@
+//! Decides whether a server's data is current, by comparing it with what other servers report.
+//!
+//! Quorums protect one log. They cannot protect a successor from the servers that it has left behind, which
+//! may be a majority of the old ensemble. So each server asks the others before it serves, and again for as
+//! long as any is missing. No rule sets data aside unless another server has shown that it has those writes.
+
+use std::cmp::Reverse;
+
+use super::survey::Phase;
+use super::{Answer, Holdings, Obstacle, Provenance, Situation, Survey, Verdict};
+
+impl Situation {
+    /// Decides what a server that has begun, and has [loaded](Self::loaded) these holdings, does with them.
+    #[must_use]
+    pub fn decide(&self, survey: &Survey, holdings: &Holdings) -> Verdict {
+        self.objection(survey, Some(holdings)).or_else(|| self.remember_list()).unwrap_or(Verdict::Serve)
+    }
+
+    /// Whether a running server has to stop, and to [decide](Self::decide) again with its log at rest.
+    #[must_use]
+    pub fn must_stop(&self, survey: &Survey) -> bool {
+        self.objection(survey, None).is_some()
+    }
+
+    /// The address of a server which shows that this data needs no rescue: its ensemble has a quorum, or a
+    /// successor.
+    #[must_use]
+    pub fn rescue_objector<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
+        let has_quorum =
+            self.members.is_quorum(|voter| self.fellows(survey).any(|(_, it)| it.introduction.node == voter));
+        let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.standing.has_leader);
+        serving.next().or_else(|| survey.holders().find(|(_, it)| self.is_ancestor_of(it))).map(|(at, _)| at)
+    }
+
+    /// The first rule that keeps the server from serving. Holdings affect the verdict, but not whether there
+    /// is one.
+    fn objection(&self, survey: &Survey, holdings: Option<&Holdings>) -> Option<Verdict> {
+        if self.provenance.is_candidate {
+            return Some(self.compare_seeds(survey));
+        }
+        if self.is_empty() {
+            return self.leave_lost_ensemble(survey);
+        }
+        self.give_way(survey, holdings)
+            .or_else(|| self.await_rival(survey))
+            .or_else(|| self.stay_retired(survey))
+            .or_else(|| self.undo_stale_shrink(survey, holdings))
+            .or_else(|| self.avoid_strangers(survey))
+            .or_else(|| self.shrink(survey))
+    }
+
+    /// The best imported or restored tree begins the ensemble. All voters have to answer, so that they agree
+    /// which that is.
+    fn compare_seeds(&self, survey: &Survey) -> Verdict {
+        let (own, mut chosen) =
+            (&self.provenance.lineage, Provenance { is_candidate: false, ..self.provenance.clone() });
+        let Some(list) = &self.list else { return Verdict::Store(chosen) };
+        let is_observer = list.servers.observers().contains(&list.server);
+        // A restore replaces the ensembles from before it.
+        let begun = survey.holders().filter(|(_, it)| {
+            !it.standing.is_candidate && (is_observer || it.standing.lineage.begun_ms >= own.begun_ms)
+        });
+        match begun.max_by_key(|(_, it)| it.standing.lineage.seed) {
+            Some((at, it)) if it.standing.lineage.seed >= own.seed => return self.rejoin_through(at),
+            Some((at, _)) => return Verdict::Refuse(Obstacle::Unrelated(at.clone())),
+            None => {}
+        }
+        for (&slot, voter) in
+            list.servers.0.iter().filter(|(slot, it)| **slot != list.server && !it.is_observer)
+        {
+            let pending = Verdict::Wait(Obstacle::Pending(voter.peer_address()));
+            let Some(Answer { standing, .. }) = survey.answers.get(&voter.peer_address()) else {
+                return pending;
+            };
+            let is_better = (standing.lineage.seed, Reverse(slot)) > (own.seed, Reverse(list.server));
+            if is_observer || (standing.is_candidate && is_better) {
+                return pending;
+            }
+            chosen.lineage.begun_ms = chosen.lineage.begun_ms.max(standing.lineage.begun_ms);
+        }
+        Verdict::Store(chosen)
+    }
+
+    /// A server without entries leaves an ensemble that will never send it any.
+    fn leave_lost_ensemble(&self, survey: &Survey) -> Option<Verdict> {
+        if self.is_listed_alone() {
+            return self.list.is_none().then_some(Verdict::Refuse(Obstacle::NeedsList));
+        }
+        let is_empty = |at: &String| match survey.answers.get(at) {
+            Some(answer) => !answer.may_have_data(),
+            None => false,
+        };
+        // Founders have no entries either, until their first election.
+        let is_present = |node| {
+            node == self.identity.node || survey.answers.values().any(|it| it.introduction.node == node)
+        };
+        let is_lost = self.contacts().iter().all(is_empty) && !self.members.is_quorum(is_present);
+        let is_replaced = self.strangers(survey).any(|(at, it)| self.is_listed(at) && survey.is_joinable(it))
+            && !self.fellows(survey).any(|(_, it)| survey.is_joinable(it));
+        (is_lost || is_replaced || self.provenance.is_removed).then_some(Verdict::Rejoin)
+    }
+
+    /// A server that meets a newer ensemble joins it, unless that could lose a write.
+    fn give_way(&self, survey: &Survey, holdings: Option<&Holdings>) -> Option<Verdict> {
+        let newer =
+            self.strangers(survey).filter(|(_, it)| self.is_ancestor_of(it) || self.is_replaced_by(it));
+        let (at, newer) = newer.max_by_key(|(at, it)| (it.is_running(), self.is_listed(at)))?;
+        let left = newer.standing.lineage.ancestor(self.ensemble());
+        if left.zip(holdings).is_some_and(|(left, holdings)| holdings.is_included_in(left)) {
+            // A successor that does not run may yet be undone, and then this vote is needed.
+            let pending = Verdict::Wait(Obstacle::Pending(at.clone()));
+            return Some(if newer.is_running() { self.rejoin_through(at) } else { pending });
+        }
+        let rival = newer.ensemble().map(|ensemble| (ensemble, at.clone()));
+        Some(if self.provenance.rival == rival {
+            Verdict::Wait(Obstacle::Superseded(at.clone()))
+        } else {
+            Verdict::Store(Provenance { rival, ..self.provenance.clone() })
+        })
+    }
+
+    /// A refusal outlasts the downtime of the newer server. It ends when that server is emptied.
+    fn await_rival(&self, survey: &Survey) -> Option<Verdict> {
+        let (rival, at) = self.provenance.rival.as_ref()?;
+        let may_exist = self.contacts().contains(at)
+            && survey.answers.get(at).is_none_or(|it| it.may_have_data() && it.ensemble() == Some(*rival));
+        Some(if may_exist {
+            Verdict::Wait(Obstacle::Superseded(at.clone()))
+        } else {
+            Verdict::Store(Provenance { rival: None, ..self.provenance.clone() })
+        })
+    }
+
+    /// Removed or rescued data never votes again. It may be the last copy until a leader is seen.
+    fn stay_retired(&self, survey: &Survey) -> Option<Verdict> {
+        let Provenance { is_removed, is_rescued, .. } = self.provenance;
+        if !is_removed && !is_rescued {
+            return None;
+        }
+        let is_led = |it: &Answer| it.standing.has_leader || it.standing.phase == Phase::Unknown;
+        Some(if self.is_listed_alone() {
+            Verdict::Refuse(Obstacle::NeedsList)
+        } else if !is_rescued && self.fellows(survey).any(|(at, it)| self.is_listed(at) && is_led(it)) {
+            Verdict::Rejoin
+        } else {
+            Verdict::Wait(Obstacle::Retired)
+        })
+    }
+
+    /// A server that was started alone stops when it learns that it lacks writes. If it has taken none of its
+    /// own, it returns to the old ensemble.
+    fn undo_stale_shrink(&self, survey: &Survey, holdings: Option<&Holdings>) -> Option<Verdict> {
+        let lineage = &self.provenance.lineage;
+        let parent = lineage.ancestors.last().filter(|_| lineage.is_shrunk && self.is_sole_voter())?;
+        let (at, objector) = survey.holders().find(|(_, it)| it.standing.rival == self.ensemble())?;
+        let is_of_parent = |it: &Answer| it.ensemble() == Some(parent.ensemble);
+        let is_unchanged = |it: &Holdings| it.has_znodes_of(parent);
+        let may_return = is_of_parent(objector)
+            && survey.holders().filter(|(_, it)| is_of_parent(it)).count() >= parent.quorum
+            && self.fellows(survey).next().is_none()
+            && holdings.is_some_and(is_unchanged);
+        Some(if may_return { self.rejoin_through(at) } else { Verdict::Wait(Obstacle::Stale(at.clone())) })
+    }
+
+    /// A sole voter needs nobody's vote, so only this rule keeps it from serving beside another ensemble.
+    fn avoid_strangers(&self, survey: &Survey) -> Option<Verdict> {
+        // Only its data may show that a server is newer.
+        if let Some((at, _)) = self.strangers(survey).find(|(_, it)| it.standing.phase == Phase::Loading) {
+            return (self.phase == Phase::Checking).then(|| Verdict::Wait(Obstacle::Pending(at.clone())));
+        }
+        let list = self.list.as_ref().filter(|_| self.is_sole_voter() && !self.has_stored_list)?;
+        let gives_way = |Answer { standing, .. }: &Answer| {
+            let is_older = standing.lineage.begun_ms < self.provenance.lineage.begun_ms;
+            standing.is_candidate || (is_older && standing.phase != Phase::Unknown)
+        };
+        let is_copy =
+            |it: &Answer| it.introduction.node == self.identity.node && it.introduction.server != list.server;
+        let (at, _) = survey
+            .holders()
+            .find(|(_, it)| is_copy(it) || (it.ensemble() != self.ensemble() && !gives_way(it)))?;
+        Some(Verdict::Refuse(Obstacle::Unrelated(at.clone())))
+    }
+
+    /// A member that is started with a list of one, or with none, continues alone when the others are down.
+    fn shrink(&self, survey: &Survey) -> Option<Verdict> {
+        let is_wanted = if self.list.is_some() {
+            // The list of a server whose ensemble has grown by `reconfig` is merely outdated.
+            let may_have_grown = self.identity.is_single() && self.has_stored_list;
+            let is_outdated = self.provenance.had_lone_list.unwrap_or(may_have_grown);
+            self.is_listed_alone() && !self.is_sole_voter() && !is_outdated && !self.is_pod
+        } else {
+            self.others().next().is_some() || self.has_stored_list
+        };
+        if !is_wanted {
+            return None;
+        }
+        let mut running = self.fellows(survey).filter(|(_, it)| it.introduction.node != self.identity.node);
+        if let Some((at, _)) = running.next() {
+            return self.list.is_none().then(|| Verdict::Refuse(Obstacle::MemberRuns(at.clone())));
+        }
+        // A start is an operator's decision. Later on, silence may be a partition.
+        let is_gone = |at: &String| survey.closed.contains(at) || survey.answers.contains_key(at);
+        if self.phase == Phase::Running && !self.contacts().iter().all(is_gone) {
+            return None;
+        }
+        let is_member = self.members.member(self.identity.node).is_some();
+        Some(if is_member { Verdict::Shrink } else { Verdict::Refuse(Obstacle::NeedsList) })
+    }
+
+    /// Stores what [`Self::shrink`] needs to tell a list that was shortened from one that was never extended.
+    fn remember_list(&self) -> Option<Verdict> {
+        let (known, is_lone) = (self.provenance.had_lone_list, self.list.as_ref()?.has_no_other_voter());
+        let matters =
+            if is_lone { self.is_sole_voter() } else { known.is_some() || self.identity.is_single() };
+        (matters && known != Some(is_lone))
+            .then(|| Verdict::Store(Provenance { had_lone_list: Some(is_lone), ..self.provenance.clone() }))
+    }
+
+    /// An emptied server looks only at its list. If that lacks this address, it could found an empty ensemble.
+    fn rejoin_through(&self, address: &str) -> Verdict {
+        if self.is_listed(address) && !self.is_listed_alone() {
+            Verdict::Rejoin
+        } else {
+            Verdict::Refuse(Obstacle::NeedsList)
+        }
+    }
+
+    fn is_ancestor_of(&self, other: &Answer) -> bool {
+        other.standing.lineage.ancestor(self.ensemble()).is_some()
+    }
+
+    /// Whether an operator has put the other ensemble in the place of this one, although its lineage does not
+    /// name this one. A leftover disk that cannot serve is no such sign, nor is a server of another list.
+    fn is_replaced_by(&self, Answer { introduction, standing }: &Answer) -> bool {
+        let mut listed =
+            introduction.servers.iter().filter(|(slot, _)| **slot != introduction.server).peekable();
+        standing.lineage.begun_ms > self.provenance.lineage.begun_ms
+            && (standing.is_sole_voter || standing.has_leader)
+            && (listed.peek().is_none() || listed.any(|(_, at)| self.is_listed(at)))
+    }
+
+    /// The servers with data of this ensemble.
+    fn fellows<'a>(&self, survey: &'a Survey) -> impl Iterator<Item = (&'a String, &'a Answer)> {
+        survey.holders().filter(|(_, it)| it.ensemble() == self.ensemble())
+    }
+
+    /// The servers with data of other ensembles.
+    fn strangers<'a>(&self, survey: &'a Survey) -> impl Iterator<Item = (&'a String, &'a Answer)> {
+        survey.holders().filter(|(_, it)| it.ensemble() != self.ensemble())
+    }
+}

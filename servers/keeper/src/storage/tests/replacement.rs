@@ -1,0 +1,85 @@
+//! Rescues and replacements that are interrupted at each of their disk operations.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::small;
+use crate::core::tree::Tree;
+use crate::core::txn::{Change, Txn};
+use crate::storage::{Directory, Faults, Old, OpenError, Options, Seed, Storage};
+
+const SESSION: i64 = 7;
+
+fn fill(dir: &Path) {
+    let (mut tree, change) = (Tree::new(), Change::CreateSession { timeout_ms: 1, password: [0; 16] });
+    tree.apply(&Txn { zxid: 1, session: SESSION, time_ms: 0, change });
+    Directory::seed(dir, &small(), tree, (0, 1), Seed::Import).expect("seeded");
+}
+
+/// Whether a directory has the data of [`fill`]. Its identity must fit its data.
+fn is_filled(dir: &Path) -> bool {
+    let directory = Directory::open(dir, small(), 1, false).expect("opened");
+    let node = directory.identity().node;
+    let (storage, opened) =
+        Storage::open(directory, Arc::default(), |_, _| {}, Arc::new(|_| {})).expect("recovered");
+    storage.close();
+    let is_filled = opened.state.tree.session(SESSION).is_some();
+    assert_eq!(opened.state.members.is_voter(node), is_filled);
+    is_filled
+}
+
+fn failing(fails: impl Fn(&Path) -> bool + Send + Sync + 'static) -> Options {
+    let hook = move |_, path: &Path| {
+        if fails(path) { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(()) }
+    };
+    Options { faults: Faults { hook: Some(Arc::new(hook)), free_bytes: None }, ..small() }
+}
+
+/// Runs `trial` with a disk that fails after more and more operations, until it reports success.
+fn at_each_operation(trial: impl Fn(&Path, &Options) -> bool) {
+    let needed = (0..1000).find(|&permitted| {
+        let (top, done) = (tempfile::tempdir().expect("a directory"), AtomicUsize::new(0));
+        trial(top.path(), &failing(move |_| done.fetch_add(1, Ordering::Relaxed) >= permitted))
+    });
+    assert!(needed > Some(20), "{needed:?}");
+}
+
+#[test]
+fn an_interrupted_reset_leaves_the_data_in_place_or_aside() {
+    at_each_operation(|dir, options| {
+        fill(dir);
+        let is_done = Directory::reset(dir, options, 1, Old::Keep).is_ok();
+        if is_filled(dir) {
+            assert!(!is_done);
+            Directory::reset(dir, &small(), 1, Old::Keep).expect("reset");
+        }
+        assert!(!is_filled(dir) && is_filled(&dir.join(".superseded/1")));
+        is_done
+    });
+}
+
+#[test]
+fn an_interrupted_rescue_fills_exactly_one_directory() {
+    at_each_operation(|top, options| {
+        let [old, first, second] = ["old", "first", "second"].map(|name| top.join(name));
+        fill(&old);
+        let is_done = Directory::rescue(&old, &first, options, 1).is_ok();
+        let succeeded = [&second, &first].map(|dir| Directory::rescue(&old, dir, &small(), 1).is_ok());
+        assert_ne!(succeeded[0], succeeded[1]);
+        assert_eq!([is_filled(&second), is_filled(&first)], succeeded);
+        is_done
+    });
+}
+
+#[test]
+fn a_source_that_cannot_be_marked_is_not_rescued() {
+    let top = tempfile::tempdir().expect("a directory");
+    let [old, new] = ["old", "new"].map(|name| top.path().join(name));
+    fill(&old);
+    let source = old.clone();
+    let result = Directory::rescue(&old, &new, &failing(move |path| path.starts_with(&source)), 1);
+    assert!(matches!(result, Err(OpenError::Rescue(text)) if text.contains("must be writable")));
+    assert!(!is_filled(&new));
+}
